@@ -13,10 +13,10 @@ use web_console::{ConsoleSettings, Server};
 
 use crate::context::CommandError;
 
-/// Time after which ZooKeeper ends the gateway's session if the gateway is silent.
+/// Time after which ZooKeeper expires the gateway's session if the gateway is silent.
 const ZOOKEEPER_SESSION: Duration = Duration::from_secs(10);
 
-/// An HTTP client without a login: requests carry the login of the user who views the pages. None, with a warning, if
+/// An HTTP client without credentials: requests carry those of the user who views the pages. None, with a warning, if
 /// the TLS settings can't be used for outgoing connections; the server then runs without its console.
 pub fn client(tls: Option<&TlsSettings>) -> Option<HttpClient> {
     match tls.cloned().map(ClientTls::load).transpose() {
@@ -41,7 +41,7 @@ pub fn scheduler(
 ) -> Result<Option<Server>, CommandError> {
     let Some(text) = flag.text().filter(|text| !text.trim().is_empty()) else { return Ok(None) };
     let refused = |why: &str| CommandError::from(flag.invalid_value(&without_login(text), why));
-    let expected = "expected host:port or http(s)://host:port, without a login";
+    let expected = "expected host:port or http(s)://host:port, without credentials";
     let (address, client) = match text.trim().trim_end_matches('/').split_once("://") {
         None => (text.trim(), client.clone()),
         Some(("http", address)) => (address, HttpClient::new()),
@@ -81,7 +81,7 @@ pub fn with_console(config: marathon::Config, own: watch::Receiver<Option<Leader
         is_encrypted: service.http.tls.is_some(),
         begins_with_apps: true,
         cluster: String::new(),
-        // Requests to masters use the scheduler's TLS, but the login of the user who views the pages.
+        // Requests to masters use the scheduler's TLS, but the credentials of the user who views the pages.
         master: Server::new(leader, service.client.without_login()),
         marathon: Some(Server::new(own, client)),
         chronos: None,

@@ -134,8 +134,8 @@ impl Invocation {
     pub fn flags(&self, table: &FlagSet, matches: &ArgMatches, level: Level) -> Result<Flags, CommandError> {
         let (directories, files) = legacy_places(self.legacy);
         let command = self.arguments.get(1).and_then(|command| command.to_str()).unwrap_or_default();
-        // Variables of schedulers begin with the scheduler's name, except one for its login. Names with CMD come from
-        // the start scripts of their packages.
+        // Variables of schedulers begin with the scheduler's name, except one for its credentials. Names with CMD
+        // come from the start scripts of their packages.
         let own = ["marathon", "chronos"].contains(&command).then(|| command.to_uppercase());
         let of_package = match self.legacy {
             Some(Legacy::Marathon) => legacy_arguments::read_variables("/etc/default/marathon")?,
@@ -178,7 +178,7 @@ impl Invocation {
     }
 }
 
-/// Renews a certificate from `tepui ca` whenever it is due. Commands wait for the first attempt, as they may end before
+/// Renews a certificate from `tepui ca` whenever it is due. Commands wait for the first attempt, as they may exit before
 /// they would load a new file.
 fn keep_certificate_renewed(flags: &Flags, level: Level) -> Result<(), CommandError> {
     let TlsFlags { ssl_dir, .. } = flags.typed();
@@ -240,6 +240,11 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Resul
 pub fn run_async(work: impl Future<Output = anyhow::Result<()>>) -> CommandResult {
     block_on(async { work.await.map_err(failed) })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The result of a command whose last step is to print.
+pub fn finish(printed: std::io::Result<()>) -> CommandResult {
+    printed.map(|()| ExitCode::SUCCESS).map_err(failed)
 }
 
 /// Selects the TLS implementation for connections to registries and other web servers.

@@ -56,7 +56,7 @@ pub fn of_scheduler(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
 type Variable = (String, Option<String>);
 
 /// Reads a file such as `/etc/default/marathon`, with variables for the start scripts of the packages. A missing file
-/// is no error, and neither is one for root alone: systemd reads it and passes its variables on.
+/// is not an error, and neither is one for root alone: systemd reads it and passes its variables on.
 pub fn read_variables(path: &str) -> Result<Vec<Variable>, BadUsage> {
     match std::fs::read(path) {
         Ok(file) => Ok(variables(&String::from_utf8_lossy(&file))),

@@ -7,14 +7,12 @@
 // These macros panic if the reader has closed the stream; the functions of `print` don't.
 #![warn(clippy::print_stderr, clippy::print_stdout)]
 
-mod agent_client;
 mod api;
 mod commands;
 mod console;
 mod container_io;
 mod context;
 mod flags;
-mod image_pull;
 mod legacy_arguments;
 mod logging;
 mod names;

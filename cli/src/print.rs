@@ -13,7 +13,7 @@ const MIN_COLUMN: usize = 8;
 /// Spaces between two columns.
 const GAP: usize = 2;
 
-/// The reader of our output has closed it. Broken connections have errors of the same kind, but must not end the
+/// The reader of our output has closed it. Broken connections have errors of the same kind, but must not stop the
 /// program quietly.
 #[derive(Debug, thiserror::Error)]
 #[error("nobody reads the output any more")]
@@ -137,6 +137,11 @@ pub fn visible(text: &str) -> String {
 pub fn utc(seconds: u64) -> String {
     let time = i64::try_from(seconds).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
     time.map(|time| time.to_string()).unwrap_or_default()
+}
+
+/// Formats a number with at most three decimals, without trailing zeros.
+pub fn plain(number: f64) -> String {
+    format!("{number:.3}").trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// Writes a text to standard output.

@@ -1,4 +1,4 @@
-//! Signals that end commands which wait for a task, and their exit codes.
+//! Signals that interrupt commands which wait for a task, and their exit codes.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

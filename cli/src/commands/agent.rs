@@ -53,7 +53,7 @@ async fn serve(config: Config) -> Result<(), CommandError> {
     loop {
         tokio::select! {
             ended = agent.ended() => return match ended {
-                Ok(()) if !is_done => Err(failed(anyhow!("the master has removed this agent; the log above has the reason, and what to do"))),
+                Ok(()) if !is_done => Err(failed(anyhow!("the master has removed this agent; see the log above for the reason and the remedy"))),
                 ended => ended.map_err(failed),
             },
             () = stop.received() => {

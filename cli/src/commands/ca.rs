@@ -36,7 +36,7 @@ model::flags! {
         ip: Option<IpAddr>,
         /// Port to listen on.
         port: u16 = "5055",
-        /// Comma-separated names and further addresses of this host, for its certificate. Other hosts connect to the
+        /// Comma-separated names and additional addresses of this host, for its certificate. Other hosts connect to the
         /// first one instead of --ip.
         hostname: Option<String>,
         /// Lifetime of certificates, from 10secs to 3650days. They are renewed after a third of it.
@@ -68,7 +68,7 @@ model::flags! {
 
 const SERVER: FlagSet = FlagSet::of::<ServerFlags>().ignoring(&[LOGGING]);
 const DAY: u64 = 86_400;
-/// Most bytes of standard input that are read for a token.
+/// Maximum number of bytes of standard input that are read for a token.
 const MAX_TOKEN: u64 = 4096;
 
 const COMMANDS: &[Member] = &[
@@ -78,7 +78,7 @@ const COMMANDS: &[Member] = &[
         describe: |command| {
             let names = Arg::new("names").required(true).num_args(1..).value_name("NAME");
             command
-                .about("Print a token with which one host joins; run this on the authority's host")
+                .about("Print a join token for one host; run this on the authority's host")
                 .arg(names.help("Addresses and host names by which others connect to the new host"))
         },
         run: token,
@@ -98,7 +98,7 @@ const COMMANDS: &[Member] = &[
         name: "renew",
         flags: FlagSet::of::<HostFlags>(),
         describe: |command| {
-            command.about("Renew the certificate of this host now; servers do that by themselves")
+            command.about("Renew the certificate of this host now; servers renew it automatically")
         },
         run: renew,
     },

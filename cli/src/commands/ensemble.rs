@@ -43,16 +43,14 @@ const COMMANDS: &[Member] = &[
     Member {
         name: "status",
         flags: FlagSet::of::<StatusFlags>(),
-        describe: |command| {
-            command.about("Show the servers of the ensemble; exits with 1 while no majority serves")
-        },
+        describe: |command| command.about("Show the servers of the ensemble; exits with 1 without a quorum"),
         run: status,
     },
     Member {
         name: "backup",
         flags: FlagSet::of::<BackupFlags>(),
         describe: |command| {
-            command.about("Save the data of this host's server, also while it runs").arg(argument(
+            command.about("Save the data of this host's server, even while it runs").arg(argument(
                 "file",
                 "FILE",
                 "File to write, such as ensemble.tar.gz",
@@ -75,9 +73,7 @@ const COMMANDS: &[Member] = &[
         flags: FlagSet::of::<ReplaceFlags>(),
         describe: |command| {
             command
-                .about(
-                    "Put a new server into the place of a failed one; run this on the host of one that works",
-                )
+                .about("Replace a failed server with a new one; run this on the host of a healthy server")
                 .arg(argument("old", "OLD", "Host or number of the failed server"))
                 .arg(argument("new", "NEW", "Host of the new server"))
         },

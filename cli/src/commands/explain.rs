@@ -1,7 +1,6 @@
 //! `tepui explain`: shows for each agent the first thing that prevents an offer to a role or a framework.
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::{Arg, ArgMatches, Command};
@@ -10,9 +9,8 @@ use model::text::nearest;
 use serde_json::json;
 
 use super::role::{fetch, fetch_all};
-use super::task::with_cluster;
-use crate::api::{self, escape, text};
-use crate::context::{CommandResult, Invocation, failed};
+use crate::api::{self, FrameworkList, escape, with_master};
+use crate::context::{CommandResult, Invocation, finish};
 use crate::flags::FlagSet;
 use crate::logging::Level;
 use crate::print::{self, TextTable, visible};
@@ -42,19 +40,17 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let own: ExplainFlags = flags.typed();
     let name = matches.get_one::<String>("subject").map_or("", String::as_str).trim();
     let (as_role, as_json) = (own.as_role.get()?, flags.json()?);
-    let mut explanation: OfferExplanation = with_cluster(&flags, async |cluster| {
-        let roles = fetch_all(&cluster).await?.roles;
+    let mut explanation: OfferExplanation = with_master(&flags, async |master| {
+        let roles = fetch_all(&master).await?.roles;
         let roles: Vec<&str> = roles.iter().map(|role| role.name.as_str()).collect();
-        let page = api::get(&cluster.http, &cluster.master, "/overview/frameworks").await?;
-        let frameworks = api::list(&page, "frameworks").iter().filter(|_| !as_role);
-        let frameworks: Vec<(&str, &str)> = frameworks.map(|it| (text(it, "id"), text(it, "name"))).collect();
+        let page: FrameworkList = master.get("/overview/frameworks").await?;
+        let frameworks = page.frameworks.iter().filter(|_| !as_role);
+        let frameworks: Vec<(&str, &str)> = frameworks.map(|it| (it.id.as_str(), it.name.as_str())).collect();
         let path = format!("/overview/offers?{}", query(name, &roles, &frameworks)?);
-        Ok(serde_json::from_value(fetch(&cluster, &path).await?)?)
+        Ok(serde_json::from_value(fetch(&master, &path).await?)?)
     })?;
     explanation.agents.sort_by(|a, b| (&a.hostname, &a.agent_id).cmp(&(&b.hostname, &b.agent_id)));
-    let printed = if as_json { print::json(&json!(explanation)) } else { show(&explanation) };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(if as_json { print::json(&json!(explanation)) } else { show(&explanation) })
 }
 
 /// The query for a name, which is looked for among the ids and names of frameworks and then among roles.

@@ -1,38 +1,48 @@
 //! `tepui frameworks list`: the frameworks that the master knows.
 
 use clap::{ArgMatches, Command};
-use serde_json::Value;
 
-use super::list;
-use crate::api::{self, text};
-use crate::context::{CommandResult, Invocation};
-use crate::print::TextTable;
+use super::group::{self, Member};
+use crate::api::{FrameworkList, MasterClientFlags, WithJson, with_master};
+use crate::context::{CommandResult, Invocation, finish};
+use crate::flags::{FlagSet, Flags};
+use crate::print::{self, TextTable};
+
+const FLAGS: FlagSet = FlagSet::of::<MasterClientFlags>();
+const COMMANDS: &[Member] = &[Member { name: "list", flags: FLAGS, describe: describe_list, run: list }];
 
 pub fn describe(command: Command) -> Command {
-    list::describe(command, "List frameworks", "List frameworks with the resources that they use")
+    group::describe(command, "List frameworks", COMMANDS)
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
-    list::run(invocation, matches, "/frameworks", table)
+    group::run(invocation, matches, COMMANDS)
 }
 
-fn table(answer: &Value) -> TextTable {
+fn describe_list(command: Command) -> Command {
+    command.about("List frameworks with the resources that they use")
+}
+
+fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let all: WithJson<FrameworkList> = with_master(flags, async |master| master.get("/frameworks").await)?;
+    finish(if flags.json()? { print::json(&all.json) } else { table(&all).print() })
+}
+
+fn table(answer: &FrameworkList) -> TextTable {
     let mut table = TextTable::new(&["ID", "NAME", "STATE", "TASKS", "USED"]);
-    let flag = |framework: &Value, name: &str| framework.get(name).and_then(Value::as_bool).unwrap_or(false);
-    for framework in api::list(answer, "frameworks") {
-        let state =
-            match (flag(framework, "active"), flag(framework, "connected"), flag(framework, "recovered")) {
-                (true, ..) => "active",
-                (_, true, _) => "inactive",
-                (.., true) => "recovered",
-                _ => "disconnected",
-            };
+    for framework in &answer.frameworks {
+        let state = match (framework.active, framework.connected, framework.recovered) {
+            (true, ..) => "active",
+            (_, true, _) => "inactive",
+            (.., true) => "recovered",
+            _ => "disconnected",
+        };
         table.row([
-            text(framework, "id").to_owned(),
-            text(framework, "name").to_owned(),
+            framework.id.clone(),
+            framework.name.clone(),
             state.to_owned(),
-            api::list(framework, "tasks").len().to_string(),
-            api::resources(framework.get("used_resources")),
+            framework.tasks.len().to_string(),
+            framework.used_resources.to_string(),
         ]);
     }
     table

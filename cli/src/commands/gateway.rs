@@ -1,4 +1,4 @@
-//! `tepui gateway`: starts one address for masters, schedulers, agents and apps, with a login and the web console.
+//! `tepui gateway`: starts the authenticating reverse proxy with the web console, and ingress for apps.
 
 use std::process::ExitCode;
 
@@ -7,10 +7,11 @@ use gateway::{Config, Gateway};
 use security::tls::flags as tls;
 
 use super::service::{LOGGING, ShutdownSignal, raise_open_files};
+use crate::api::Connection;
+use crate::console;
 use crate::context::{CommandResult, Invocation, block_on, failed, provide_tls};
 use crate::flags::FlagSet;
 use crate::logging::Level;
-use crate::{api, console};
 
 const TABLE: FlagSet = FlagSet::of::<gateway::Flags>().ignoring(&[LOGGING, tls::IGNORED]);
 
@@ -30,7 +31,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     raise_open_files();
     super::forbid_core_files();
     let own: gateway::Flags = flags.typed();
-    let config = Config::from_flags(&own, api::http(&flags)?)?;
+    let config = Config::from_flags(&own, Connection::new(&flags).http()?)?;
     block_on(async {
         let mut stop = ShutdownSignal::listen().map_err(failed)?;
         let config = console::with_gateway_console(config, &own)?;

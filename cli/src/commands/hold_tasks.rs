@@ -1,5 +1,5 @@
 //! `tepui hold-tasks`: the main process of the systemd unit tepui-tasks.service. The agent's containers run in the
-//! cgroup of this unit, and end with it.
+//! cgroup of this unit, and stop with it.
 
 use std::ffi::OsStr;
 use std::io;
@@ -16,7 +16,7 @@ pub fn describe(command: Command) -> Command {
     command.about("Internal: holds the cgroup of containers; started by tepui-tasks.service").hide(true)
 }
 
-/// Runs until SIGTERM, and then until the last container has ended.
+/// Runs until SIGTERM, and then until the last container has exited.
 pub fn run(_: &Invocation, _: &ArgMatches) -> CommandResult {
     let held = own_cgroup().and_then(|own| Layout::host()?.hold_containers(&own, notify_systemd));
     held.map_err(failed)?;

@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::{ArgMatches, Command};
 use model::text::shell_word;
-use sdk::http::HttpClient;
 use sso::{DevicePoll, SignInClient, SignedIn};
 
-use crate::api;
+use crate::api::{self, Connection};
 use crate::context::{CommandResult, Invocation, block_on, failed, usage};
 use crate::flags::FlagSet;
 use crate::logging::Level;
@@ -35,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub fn describe(command: Command) -> Command {
     TABLE.add_to(
         command.about("Sign in at the cluster's identity provider, and keep a token for other commands").after_help(
-        "Without single sign-on, commands read a login from --credential=FILE. Logins for registries are read from \
+        "Without single sign-on, commands read credentials from --credential=FILE. Registry credentials are read from \
          ~/.docker/config.json.",
     ),
     )
@@ -48,10 +47,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let file = own.token_file.get()?.or_else(default);
     let file = file.ok_or_else(|| usage("there is no home directory; give --token_file"))?;
     let file = std::path::absolute(file).map_err(failed)?;
-    let (master, http) = (api::master(&flags)?, HttpClient::secured(api::tls(&flags)?, None));
+    let masters = Connection::new(&flags).anonymous_masters()?;
     let signed_in = block_on(async {
-        let master = api::find_leader(&master).await.map_err(failed)?;
-        sign_in(&SignInClient::new(&http, master)).await.map_err(failed)
+        let master = masters.leader().await.map_err(failed)?;
+        sign_in(&SignInClient::new(&masters.http, master.address)).await.map_err(failed)
     })?;
     let written = write_token(&file, &signed_in.token);
     written.with_context(|| format!("can't write the token to {}", file.display())).map_err(failed)?;

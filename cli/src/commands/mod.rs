@@ -18,7 +18,6 @@ mod group;
 mod hold_tasks;
 mod image;
 mod job;
-mod list;
 mod login;
 mod logs;
 mod marathon;

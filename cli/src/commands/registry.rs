@@ -18,17 +18,17 @@ use crate::logging::Level;
 use crate::print;
 
 model::flags! {
-    /// Where the registry is.
+    /// Location of the registry.
     pub struct LocationFlags {
-        /// The ensemble that keeps it, as for `tepui master`.
+        /// ZooKeeper URL of the registry, as for `tepui master`.
         zk: Option<String>,
-        /// The directory of a single master that keeps it; it must not run.
+        /// Work directory of a single master, which must be stopped.
         work_dir: Option<PathBuf>,
     }
 
     pub struct ImportFlags {
         location: LocationFlags,
-        /// Put the imported registry in the place of another one.
+        /// Overwrite an existing registry.
         force: bool,
         json: api::JsonFlag,
     }
@@ -38,18 +38,17 @@ const EXPORT: FlagSet = FlagSet::of::<LocationFlags>();
 const IMPORT: FlagSet = FlagSet::of::<ImportFlags>();
 
 pub fn describe(command: Command) -> Command {
-    let file =
-        Arg::new("file").value_name("FILE").help("What `export` printed; standard input when left out");
+    let file = Arg::new("file").value_name("FILE").help("Output of `export`; standard input when left out");
     command
         .about("Export and import the master's registry, for backups and moves")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(EXPORT.add_to(Command::new("export").about("Prints the registry as JSON")))
-        .subcommand(IMPORT.add_to(Command::new("import").about("Reads a registry as JSON").arg(file)))
+        .subcommand(EXPORT.add_to(Command::new("export").about("Print the registry as JSON")))
+        .subcommand(IMPORT.add_to(Command::new("import").about("Read a registry from JSON").arg(file)))
         .subcommand(
             EXPORT.add_to(
                 Command::new("reset-access")
-                    .about("Grants 'everyone admin /' again, when no admin can log in any more"),
+                    .about("Grant 'everyone admin /' again, when no admin can log in any more"),
             ),
         )
 }
@@ -90,7 +89,7 @@ fn registry_location(flags: &Flags) -> Result<RegistryLocation, CommandError> {
             Ok(RegistryLocation::Ensemble(url))
         }
         (None, Some(directory)) => Ok(RegistryLocation::File(directory)),
-        _ => Err(usage("give --zk=zk://host1:2181,…/path or --work_dir=DIRECTORY, one of both")),
+        _ => Err(usage("give --zk=zk://host1:2181,…/path or --work_dir=DIRECTORY, but not both")),
     }
 }
 

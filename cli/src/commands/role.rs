@@ -1,7 +1,5 @@
 //! `tepui role list`: the roles that the master knows, with their shares and resources.
 
-use std::process::ExitCode;
-
 use anyhow::{Context as _, bail};
 use clap::{ArgMatches, Command};
 use http::StatusCode;
@@ -11,9 +9,8 @@ use sdk::http::HttpRequest;
 use serde_json::{Value, json};
 
 use super::group::{self, Member};
-use super::task::{Cluster, with_cluster};
-use crate::api::{self, escape, master_error};
-use crate::context::{CommandResult, Invocation, failed};
+use crate::api::{self, Master, escape, with_master};
+use crate::context::{CommandResult, Invocation, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable, visible};
 
@@ -36,10 +33,8 @@ fn describe_list(command: Command) -> Command {
 
 fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let all = with_cluster(flags, async |cluster| fetch_all(&cluster).await)?;
-    let printed = if as_json { print::json(&json!(all)) } else { table(&all.roles).print() };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    let all = with_master(flags, async |master| fetch_all(&master).await)?;
+    finish(if as_json { print::json(&json!(all)) } else { table(&all.roles).print() })
 }
 
 fn table(roles: &[RoleRow]) -> TextTable {
@@ -52,20 +47,18 @@ fn table(roles: &[RoleRow]) -> TextTable {
     table
 }
 
-/// Amounts for a table.
 pub(super) fn cell(amounts: &NamedAmounts) -> String {
     if amounts.is_empty() { "-".to_owned() } else { amounts_text(amounts) }
 }
 
 /// Fetches a page about roles from the master.
-pub(super) async fn fetch(cluster: &Cluster, path: &str) -> anyhow::Result<Value> {
-    let answer = cluster.http.send_request(&cluster.master, &HttpRequest::get(path)).await;
-    let answer = answer.map_err(|error| master_error(&cluster.master, &error))?;
+pub(super) async fn fetch(master: &Master, path: &str) -> anyhow::Result<Value> {
+    let answer = master.request(&HttpRequest::get(path)).await?;
     let from = &answer.from;
     if !answer.status.is_success() && answer.status != StatusCode::NOT_FOUND {
         bail!("{path} at {from}: {} {}", answer.status, visible(&answer.message()));
     }
-    // Older masters answer with the page of the whole cluster, or not at all.
+    // Older masters respond with the page of the whole cluster, or not at all.
     let page = serde_json::from_slice::<Value>(&answer.body).ok();
     page.filter(|page| page.get("capacity").or(page.get("subject")).is_some()).with_context(|| {
         format!("the master at {from} doesn't know {path}; if it is older than this command, upgrade it")
@@ -73,11 +66,11 @@ pub(super) async fn fetch(cluster: &Cluster, path: &str) -> anyhow::Result<Value
 }
 
 /// Fetches all roles, page by page.
-pub(super) async fn fetch_all(cluster: &Cluster) -> anyhow::Result<RoleList> {
+pub(super) async fn fetch_all(master: &Master) -> anyhow::Result<RoleList> {
     let mut roles = Vec::new();
     loop {
         let path = format!("/overview/roles?limit=1000&offset={}", roles.len());
-        let mut page: RoleList = serde_json::from_value(fetch(cluster, &path).await?)?;
+        let mut page: RoleList = serde_json::from_value(fetch(master, &path).await?)?;
         let is_last = page.roles.is_empty() || roles.len() + page.roles.len() >= page.total;
         roles.append(&mut page.roles);
         if is_last {
@@ -87,9 +80,9 @@ pub(super) async fn fetch_all(cluster: &Cluster) -> anyhow::Result<RoleList> {
 }
 
 /// Fetches one role, which need not exist yet, and the resources of the cluster.
-pub(super) async fn fetch_one(cluster: &Cluster, role: &Role) -> anyhow::Result<(RoleRow, NamedAmounts)> {
+pub(super) async fn fetch_one(master: &Master, role: &Role) -> anyhow::Result<(RoleRow, NamedAmounts)> {
     let path = format!("/overview/roles?role={}", escape(role.as_str()));
-    let mut page: RoleList = serde_json::from_value(fetch(cluster, &path).await?)?;
+    let mut page: RoleList = serde_json::from_value(fetch(master, &path).await?)?;
     let new = || RoleRow { name: role.to_string(), weight: 1.0, ..RoleRow::default() };
     Ok((page.roles.pop().unwrap_or_else(new), page.capacity))
 }

@@ -21,7 +21,7 @@ pub fn extra_arguments() -> Arg {
 
 pub fn warn_of_extra_arguments(matches: &ArgMatches) {
     for word in matches.get_many::<String>("words").into_iter().flatten() {
-        tracing::warn!("ignoring the argument '{word}': it is no flag; flags are written --name=value");
+        tracing::warn!("ignoring the argument '{word}': it is not a flag; flags are written --name=value");
     }
 }
 
@@ -62,7 +62,7 @@ pub fn forbid_core_files() {
     let _ = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
 }
 
-/// Waits for SIGTERM or SIGINT, and in a command that ends with its terminal also for SIGHUP.
+/// Waits for SIGTERM or SIGINT, and in a command that exits with its terminal also for SIGHUP.
 #[derive(Debug)]
 pub struct ShutdownSignal {
     terminate: Signal,
@@ -72,7 +72,7 @@ pub struct ShutdownSignal {
 }
 
 impl ShutdownSignal {
-    /// Starts catching the signals. A server reloads its files on SIGHUP, so that signal never ends it, even if it has
+    /// Starts catching the signals. A server reloads its files on SIGHUP, so that signal never stops it, even if it has
     /// no such files. Must be called within a tokio runtime.
     pub fn listen() -> io::Result<ShutdownSignal> {
         Ok(ShutdownSignal {
@@ -83,7 +83,7 @@ impl ShutdownSignal {
         })
     }
 
-    /// Like [`ShutdownSignal::listen`], for a command that ends with its terminal.
+    /// Like [`ShutdownSignal::listen`], for a command that exits with its terminal.
     pub fn listen_in_terminal() -> io::Result<ShutdownSignal> {
         Ok(ShutdownSignal { ends_with_terminal: true, ..ShutdownSignal::listen()? })
     }

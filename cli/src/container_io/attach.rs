@@ -42,7 +42,7 @@ pub enum Outcome {
     Interrupted(u8),
 }
 
-/// Copies a container's output to standard output and error until the container ends, and input to the container.
+/// Copies a container's output to standard output and error until the container exits, and input to the container.
 pub async fn attach(
     client: &ContainerClient,
     id: &ContainerId,

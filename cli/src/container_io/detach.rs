@@ -1,4 +1,4 @@
-//! Finds the keys Ctrl-P Ctrl-Q, which detach a terminal from a container without ending it, as in Docker.
+//! Finds the keys Ctrl-P Ctrl-Q, which detach a terminal from a container without stopping it, as in Docker.
 
 const CTRL_P: u8 = 0x10;
 const CTRL_Q: u8 = 0x11;

@@ -90,7 +90,7 @@ impl ContainerClient {
             let response = response.context("the connection for the standard input is lost")?;
             let response = response.into_whole(MAX_MESSAGE).await?;
             match response.status {
-                // The container reads no more, or has just ended.
+                // The container reads no more, or has just exited.
                 StatusCode::OK | StatusCode::INTERNAL_SERVER_ERROR | StatusCode::NOT_FOUND => Ok(()),
                 // The middle two come from a master that has lost the agent.
                 StatusCode::SERVICE_UNAVAILABLE

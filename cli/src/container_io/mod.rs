@@ -1,4 +1,4 @@
-//! Client for running containers, over the operator API of agents: runs further commands in them, and connects their
+//! Client for running containers, over the operator API of agents: runs additional commands in them, and connects their
 //! input and output.
 
 pub mod attach;
@@ -18,7 +18,7 @@ use wire::v1::container_info::DockerInfo;
 use wire::v1::tty_info::WindowSize;
 use wire::v1::{CommandInfo, ContainerId, ContainerInfo, Parameter, TtyInfo, container_info};
 
-use crate::agent_client::{AgentClient, call_request};
+use crate::api::{AgentClient, call_request};
 
 pub use input::{InputOutcome, StdinPart, read_stdin};
 pub use output::OutputReader;
@@ -44,7 +44,7 @@ pub fn is_temporary(error: &anyhow::Error) -> bool {
     error.is::<HttpError>() || error.is::<TemporaryRefusal>()
 }
 
-/// How a container ended.
+/// How a container exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ContainerEnd {
     /// It exited with this code; 128 + n for signal n.
@@ -58,8 +58,8 @@ impl ContainerClient {
         ContainerClient { agent }
     }
 
-    /// Runs a command as a nested container, which ends when the returned reader is dropped. It starts in `workdir`, if
-    /// given.
+    /// Runs a command as a nested container, which is killed when the returned reader is dropped. It starts in
+    /// `workdir`, if given.
     pub async fn launch(
         &self,
         id: &ContainerId,

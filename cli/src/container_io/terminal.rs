@@ -12,7 +12,7 @@ pub struct RawMode {
 }
 
 impl RawMode {
-    /// Switches to raw mode. None if standard input is no terminal.
+    /// Switches to raw mode. None if standard input is not a terminal.
     pub fn enter() -> Option<RawMode> {
         let before = tcgetattr(io::stdin()).ok()?;
         let mut raw = before.clone();

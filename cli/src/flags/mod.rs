@@ -46,7 +46,7 @@ const ADDRESSES: [(&str, &str); 3] = [
 /// Flags whose text is passed on unchanged, including quotes.
 const VERBATIM: [&str; 3] = ["command", "ip_discovery_command", "name"];
 
-/// Flags whose value is or may contain a secret. ZooKeeper URLs are recognised by their login.
+/// Flags whose value is or may contain a secret. ZooKeeper URLs are recognised by their credentials.
 const SECRETS: [&str; 4] =
     ["docker_config", "http_credentials", "http_notification_credentials", "mesos_authentication_secret"];
 
@@ -453,7 +453,7 @@ fn arg(flag: &Flag) -> Arg {
 /// The help shows flags of all commands after those of the command.
 fn heading(flag: &str) -> Option<&'static str> {
     let of_all = ["config_dir", "log_format", "credential", "token_file"];
-    (of_all.contains(&flag) || flag.starts_with("ssl_")).then_some("Connection, login and log")
+    (of_all.contains(&flag) || flag.starts_with("ssl_")).then_some("Connection, authentication and logging")
 }
 
 /// A former name is an argument of its own, because `/flags` shows the name that was given. Mesos: both at once are an

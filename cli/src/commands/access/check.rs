@@ -8,7 +8,7 @@ use security::access::Who;
 use wire::query::encode;
 
 use super::{parsed, path_argument, path_of, send, who_argument};
-use crate::api;
+use crate::api::{self, Permissions, view};
 use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
@@ -45,10 +45,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let object = own.object.non_empty().map(|object| format!("&object={}", encode(object)));
     let query = format!("name={name}&action={action}&path={path}{}", object.unwrap_or_default());
     let answer = send(flags, &HttpRequest::get(format!("/access/may?{query}")))?;
-    let is_allowed = answer["allowed"] == true;
-    let text =
-        format!("{}: {}", if is_allowed { "yes" } else { "no" }, visible(api::text(&answer, "reason")));
-    let json = serde_json::json!({ "allowed": is_allowed, "reason": answer["reason"] });
+    let Permissions { allowed: is_allowed, reason, .. } = view(&answer);
+    let verdict = if is_allowed { "yes" } else { "no" };
+    let text = format!("{verdict}: {}", visible(reason.as_deref().unwrap_or_default()));
+    let json = serde_json::json!({ "allowed": is_allowed, "reason": reason });
     print::result(as_json, &json, &text).map_err(failed)?;
     Ok(if is_allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

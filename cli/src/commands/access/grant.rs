@@ -6,7 +6,7 @@ use clap::{ArgMatches, Command};
 use security::access::{Change, Grant, Who};
 use serde_json::json;
 
-use super::{ForceFlag, apply, parsed, path_argument, path_of, post, role_argument, send, who_argument};
+use super::{ForceFlag, apply, parsed, path_argument, path_of, role_argument, send, who_argument};
 use crate::api;
 use crate::context::{CommandResult, usage};
 use crate::flags::{FlagSet, Flags};
@@ -43,7 +43,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         };
         let add =
             members.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
-        send(flags, &post("/access", &json!(Change::Team { name, add, remove: BTreeSet::new() })))?;
+        send(
+            flags,
+            &api::json_request("/access", &json!(Change::Team { name, add, remove: BTreeSet::new() })),
+        )?;
     }
     let done = format!("granted: {grant}");
     apply(flags, &Change::Grant(grant), &done)

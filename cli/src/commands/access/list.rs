@@ -24,7 +24,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let grants = serde_json::from_value(answer.clone()).map_err(failed)?;
     let printed = if as_json { print::json(&answer) } else { table(&grants).print() };
     printed.map_err(failed)?;
-    note_if_open(&answer);
+    note_if_open(&grants);
     Ok(ExitCode::SUCCESS)
 }
 

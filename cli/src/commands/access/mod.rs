@@ -14,12 +14,11 @@ use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command};
 use http::StatusCode;
 use sdk::http::HttpRequest;
-use security::access::{Change, Path};
+use security::access::{AccessRecord, Change, Path};
 use serde_json::{Value, json};
 
 use super::group::{self, Member, members};
-use super::task::with_cluster;
-use crate::api::{self, master_error};
+use crate::api::{json_request, view, with_master};
 use crate::context::{CommandError, CommandResult, Invocation, failed, usage};
 use crate::flags::Flags;
 use crate::print::{self, visible};
@@ -39,7 +38,7 @@ pub fn describe(command: Command) -> Command {
         .after_help(
             "A role holds at a path of apps, jobs and Mesos roles, and below it; / is the whole cluster.\n  \
          view   see apps, jobs, tasks, files and logs\n  \
-         edit   also change and end them, and open shells\n  \
+         edit   also change and stop them, and open shells\n  \
          admin  also grant roles; at / also manage agents, quotas and servers\n\n\
          A cluster begins with the grant 'everyone admin /'. Roles have no effect until it is revoked.",
         )
@@ -50,7 +49,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 fn who_argument() -> Arg {
-    Arg::new("who").required(true).value_name("WHO").help("Name of a login or token, team:NAME, or everyone")
+    Arg::new("who").required(true).value_name("WHO").help("Name of a user or token, team:NAME, or everyone")
 }
 
 fn role_argument() -> Arg {
@@ -76,9 +75,8 @@ pub(super) fn path_of(matches: &ArgMatches) -> Result<Path, CommandError> {
 
 /// Sends a request to the master. If it refuses, the error is its own message.
 fn send(flags: &Flags, request: &HttpRequest) -> Result<Value, CommandError> {
-    with_cluster(flags, async |cluster| {
-        let answer = cluster.http.send_request(&cluster.master, request).await;
-        let answer = answer.map_err(|error| master_error(&cluster.master, &error))?;
+    with_master(flags, async |master| {
+        let answer = master.request(request).await?;
         let (from, message) = (&answer.from, visible(&answer.message()));
         match answer.status {
             StatusCode::OK => {
@@ -94,24 +92,18 @@ fn send(flags: &Flags, request: &HttpRequest) -> Result<Value, CommandError> {
     })
 }
 
-fn post(path: &str, body: &Value) -> HttpRequest {
-    HttpRequest::post(path, wire::media::JSON, body.to_string().into())
-}
-
-/// Makes a change, and prints `done`.
 fn apply(flags: &Flags, change: &Change, done: &str) -> CommandResult {
     let own: ForceFlag = flags.typed();
     let (force, as_json) = (own.force.get()?, flags.json()?);
-    let grants = send(flags, &post(&format!("/access?force={force}"), &json!(change)))?;
+    let grants = send(flags, &json_request(&format!("/access?force={force}"), &json!(change)))?;
     print::result(as_json, &grants, &visible(done)).map_err(failed)?;
-    note_if_open(&grants);
+    note_if_open(&view(&grants));
     Ok(ExitCode::SUCCESS)
 }
 
 /// Notes that the grants restrict nothing yet, if there are others besides the first.
-fn note_if_open(grants: &Value) {
-    let rows = api::list(grants, "grants");
-    if rows.len() > 1 && rows.contains(&json!({"who": "everyone", "role": "admin", "path": "/"})) {
+fn note_if_open(grants: &AccessRecord) {
+    if grants.rows.len() > 1 && grants.is_open() {
         print::note(
             "everyone is still admin of the whole cluster; end that with: tepui access revoke everyone",
         );

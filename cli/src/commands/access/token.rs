@@ -1,15 +1,14 @@
 //! `tepui access token`: makes a token for a program, with a role at a path.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
 use security::access::{Role, Who};
 use serde_json::json;
 
-use super::{parsed, path_argument, path_of, post, role_argument, send};
-use crate::api;
-use crate::context::{CommandResult, failed};
+use super::{parsed, path_argument, path_of, role_argument, send};
+use crate::api::{self, NewToken, view};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 
@@ -28,14 +27,13 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<TokenFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    let name =
-        Arg::new("who").required(true).value_name("NAME").help("Name of the token, which no login has");
+    let name = Arg::new("who").required(true).value_name("NAME").help("Name of the token, which no user has");
     command
         .about("Grant a role to a new name, and print a token for it")
         .args([name, role_argument(), path_argument()])
         .after_help(
             "The master needs --jwt_secret_key. Commands take the token by --token_file, other clients in the header \
-             'Authorization: Bearer TOKEN'. `tepui access revoke NAME PATH` ends its rights.\n\n\
+             'Authorization: Bearer TOKEN'. `tepui access revoke NAME PATH` revokes its permissions.\n\n\
              Example: tepui access token ci edit /shop --valid=30days >ci.token",
         )
 }
@@ -46,7 +44,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (valid, as_json) = (own.valid.get()?.unwrap_or(DEFAULT_VALID), flags.json()?);
     let request =
         json!({ "name": name, "role": role, "path": path_of(matches)?, "valid_seconds": valid.as_secs() });
-    let answer = send(flags, &post("/access/tokens", &request))?;
-    print::result(as_json, &answer, api::text(&answer, "token")).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    let answer = send(flags, &api::json_request("/access/tokens", &request))?;
+    finish(print::result(as_json, &answer, &view::<NewToken>(&answer).token))
 }

@@ -6,21 +6,21 @@ use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::{agent_argument, agent_of, call, check, find, print_state};
-use crate::commands::task::with_cluster;
+use crate::api::with_master;
 use crate::context::CommandResult;
 use crate::flags::Flags;
 
 pub(super) use super::list::FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Start no new tasks on an agent; those that run there go on").arg(agent_argument())
+    command.about("Start no new tasks on an agent; running tasks continue").arg(agent_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (name, as_json) = (agent_of(matches)?, flags.json()?);
-    with_cluster(flags, async |cluster| {
-        let agent = find(&cluster, name).await?;
-        check(&call(&cluster, "DEACTIVATE_AGENT", "", &agent, json!({})).await?)?;
+    with_master(flags, async |master| {
+        let agent = find(&master, name).await?;
+        check(&call(&master, "DEACTIVATE_AGENT", "", &agent, json!({})).await?)?;
         print_state(as_json, &agent, agent.maintenance.as_deref().unwrap_or("deactivated"), "")
     })?;
     Ok(ExitCode::SUCCESS)

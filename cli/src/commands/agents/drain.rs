@@ -9,9 +9,7 @@ use serde_json::json;
 
 use super::progress::Progress;
 use super::{agent_argument, agent_of, call, check, find, print_state};
-use crate::api;
-use crate::commands::app::client::{Marathon, MarathonFlag};
-use crate::commands::task::with_cluster;
+use crate::api::{self, Connection, MarathonFlag, with_master};
 use crate::context::{CommandResult, usage};
 use crate::flags::{FlagSet, Flags};
 
@@ -21,7 +19,7 @@ model::flags! {
         marathon: MarathonFlag,
         /// Wait until the agent is drained, and show the progress. Exits with 1 if instances can never move.
         wait: bool,
-        /// Stop waiting after this time, with exit code 1. The drain goes on.
+        /// Stop waiting after this time, with exit code 1. The drain continues.
         timeout: Option<Duration>,
         /// Kill all tasks at once, also instances of apps that have not moved or can't.
         force: bool,
@@ -56,12 +54,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if let Some(grace) = own.max_grace_period.get()? {
         fields["max_grace_period"] = json!({"seconds": grace.as_secs(), "nanos": grace.subsec_nanos()});
     }
-    let (masters, marathon) = (api::master(flags)?, Marathon::from_flags(flags)?);
-    with_cluster(flags, async |cluster| {
-        let agent = find(&cluster, name).await?;
+    let (masters, marathon) = (Connection::new(flags).masters()?, Connection::new(flags).marathon()?);
+    with_master(flags, async |master| {
+        let agent = find(&master, name).await?;
         let query = if is_forced { "" } else { "?move_tasks=true" };
-        check(&call(&cluster, "DRAIN_AGENT", query, &agent, fields).await?)?;
-        let mut progress = Progress::new(cluster, masters, marathon, &agent, marks_gone);
+        check(&call(&master, "DRAIN_AGENT", query, &agent, fields).await?)?;
+        let mut progress = Progress::new(master, masters, marathon, &agent, marks_gone);
         let state = if waits { progress.wait(timeout).await? } else { progress.report_once().await? };
         let is_over = ["drained", "gone"].contains(&state.as_str());
         let remark = if is_over { "" } else { "; `tepui agents list` shows when it is drained" };

@@ -6,18 +6,15 @@ mod list;
 mod progress;
 mod reactivate;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use clap::{Arg, ArgMatches, Command};
 use http::StatusCode;
 use model::overview::{Agent, Agents};
-use sdk::http::{HttpRequest, HttpResponse};
+use sdk::http::HttpResponse;
 use serde_json::{Value, json};
-use wire::media;
 
 use super::group::{self, Member, members};
-use super::scheduler::client::needs_login;
-use super::task::Cluster;
-use crate::api::{self, escape, master_error};
+use crate::api::{Master, escape, json_request, needs_credentials};
 use crate::context::{CommandError, CommandResult, Invocation, usage};
 use crate::print::{self, visible};
 
@@ -43,17 +40,15 @@ fn agent_of(matches: &ArgMatches) -> Result<&str, CommandError> {
 }
 
 /// Fetches the agents that match a query of `/overview/agents`.
-async fn fetch(cluster: &Cluster, query: &str) -> anyhow::Result<Vec<Agent>> {
-    let answer = api::get(&cluster.http, &cluster.master, &format!("/overview/agents?{query}")).await?;
-    Ok(serde_json::from_value::<Agents>(answer).context("the master's list of agents")?.agents)
+async fn fetch(master: &Master, query: &str) -> anyhow::Result<Vec<Agent>> {
+    Ok(master.get::<Agents>(&format!("/overview/agents?{query}")).await?.agents)
 }
 
-/// Finds the one agent with this name.
-async fn find(cluster: &Cluster, name: &str) -> anyhow::Result<Agent> {
-    let mut all = Vec::new();
+async fn find(master: &Master, name: &str) -> anyhow::Result<Agent> {
+    let mut all: Vec<Agent> = Vec::new();
     loop {
-        let page = fetch(cluster, &format!("q={}&offset={}&limit={PAGE}", escape(name), all.len())).await?;
-        let is_last = page.len() < PAGE || all.first().map(id_of) == page.first().map(id_of);
+        let page = fetch(master, &format!("q={}&offset={}&limit={PAGE}", escape(name), all.len())).await?;
+        let is_last = page.len() < PAGE || all.first().map(|one| &one.id) == page.first().map(|one| &one.id);
         all.extend(page);
         if is_last {
             return choose(all, name);
@@ -61,12 +56,8 @@ async fn find(cluster: &Cluster, name: &str) -> anyhow::Result<Agent> {
     }
 }
 
-/// Number of agents in one answer of the master.
+/// Number of agents per page.
 const PAGE: usize = 1000;
-
-fn id_of(agent: &Agent) -> &str {
-    &agent.id
-}
 
 fn choose(mut agents: Vec<Agent>, name: &str) -> anyhow::Result<Agent> {
     agents.retain(|agent| {
@@ -94,20 +85,17 @@ fn choose(mut agents: Vec<Agent>, name: &str) -> anyhow::Result<Agent> {
 
 /// Sends an operator call about an agent to the master. `fields` are those beside the agent's id.
 async fn call(
-    cluster: &Cluster,
+    master: &Master,
     kind: &str,
     query: &str,
     agent: &Agent,
     mut fields: Value,
 ) -> anyhow::Result<HttpResponse> {
     fields["agent_id"] = json!({"value": agent.id});
-    let body = json!({"type": kind, kind.to_ascii_lowercase(): fields}).to_string();
-    let request = HttpRequest::post(format!("/api/v1{query}"), media::JSON, body.into());
-    let master = &cluster.master;
-    cluster.http.send_request(master, &request).await.map_err(|error| master_error(master, &error))
+    let body = json!({"type": kind, kind.to_ascii_lowercase(): fields});
+    master.request(&json_request(&format!("/api/v1{query}"), &body)).await
 }
 
-/// Turns a refusal of the master into an error.
 fn check(answer: &HttpResponse) -> anyhow::Result<()> {
     let (from, message) = (&answer.from, visible(&answer.message()));
     match answer.status {
@@ -115,12 +103,11 @@ fn check(answer: &HttpResponse) -> anyhow::Result<()> {
         StatusCode::NOT_IMPLEMENTED => {
             bail!("the master at {from} is older than this command and can't drain agents; upgrade it")
         }
-        StatusCode::UNAUTHORIZED => bail!("{}", needs_login("the master")),
+        StatusCode::UNAUTHORIZED => bail!("{}", needs_credentials("the master")),
         status => bail!("the master at {from} refuses: {status} {message}"),
     }
 }
 
-/// Prints the state of an agent, with a remark for people.
 fn print_state(as_json: bool, agent: &Agent, state: &str, remark: &str) -> anyhow::Result<()> {
     let json = json!({"id": agent.id, "hostname": agent.hostname, "state": state});
     Ok(print::result(as_json, &json, &format!("{}: {state}{remark}", visible(&agent.hostname)))?)

@@ -4,15 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::bail;
-use coordination::MasterLocator;
 use model::overview::{Agent, AgentMoves, InstanceMove, Tasks};
 use model::time::format_duration;
 use tokio::time::Instant;
 
 use super::fetch;
-use crate::api::{self, escape};
-use crate::commands::app::client::Marathon;
-use crate::commands::task::Cluster;
+use crate::api::{Marathon, Master, Masters, escape};
 use crate::print::{self, visible};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -20,13 +17,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const REPORT_DELAY: Duration = Duration::from_secs(5);
 /// The masters may be unreachable for this long.
 const MAX_OUTAGE: Duration = Duration::from_secs(60);
-/// Most tasks that one line names.
+/// Maximum number of tasks in one line.
 const MAX_NAMED: usize = 5;
 
 /// A drain that the master has accepted.
 pub struct Progress {
-    cluster: Cluster,
-    masters: MasterLocator,
+    master: Master,
+    masters: Masters,
     marathon: Marathon,
     id: String,
     hostname: String,
@@ -38,14 +35,14 @@ pub struct Progress {
 
 impl Progress {
     pub fn new(
-        cluster: Cluster,
-        masters: MasterLocator,
+        master: Master,
+        masters: Masters,
         marathon: Marathon,
         agent: &Agent,
         marks_gone: bool,
     ) -> Progress {
         Progress {
-            cluster,
+            master,
             masters,
             marathon,
             id: agent.id.clone(),
@@ -82,8 +79,8 @@ impl Progress {
                 Err(why) if last_answer.elapsed() > MAX_OUTAGE => bail!("{why:#}. The drain goes on"),
                 Err(why) => {
                     self.print(vec![format!("waiting for the master: {why:#}")]);
-                    if let Ok(leader) = api::find_leader(&self.masters).await {
-                        self.cluster.master = leader;
+                    if let Ok(leader) = self.masters.leader().await {
+                        self.master = leader;
                     }
                 }
             }
@@ -98,10 +95,10 @@ impl Progress {
     }
 
     async fn agent(&self) -> anyhow::Result<Option<Agent>> {
-        Ok(fetch(&self.cluster, &format!("agent_id={}", escape(&self.id))).await?.pop())
+        Ok(fetch(&self.master, &format!("agent_id={}", escape(&self.id))).await?.pop())
     }
 
-    /// The phase of the drain, or `gone`. Fails if the drain has ended in another way.
+    /// The phase of the drain, or `gone`. Fails if the drain stopped for another reason.
     fn state_of(&self, agent: Option<&Agent>) -> anyhow::Result<String> {
         let name = &self.hostname;
         match agent.map(|agent| agent.maintenance.as_deref()) {
@@ -113,8 +110,11 @@ impl Progress {
     }
 
     async fn moves(&self) -> anyhow::Result<Vec<InstanceMove>> {
-        let answer = self.marathon.get(&format!("/v2/agents/{}/moves", escape(&self.id))).await?;
-        Ok(serde_json::from_value::<AgentMoves>(answer)?.instances)
+        Ok(self
+            .marathon
+            .get::<AgentMoves>(&format!("/v2/agents/{}/moves", escape(&self.id)))
+            .await?
+            .instances)
     }
 
     /// Prints what is new. Fails if only instances are left that can never move.
@@ -148,13 +148,9 @@ impl Progress {
         Ok(())
     }
 
-    /// Prints the tasks that are left.
     async fn report_tasks(&mut self) {
         let path = format!("/overview/tasks?agent_id={}&limit={MAX_NAMED}", escape(&self.id));
-        let answer = api::get(&self.cluster.http, &self.cluster.master, &path).await.ok();
-        let Some(left) = answer.and_then(|answer| serde_json::from_value::<Tasks>(answer).ok()) else {
-            return;
-        };
+        let Ok(left) = self.master.get::<Tasks>(&path).await else { return };
         let named = left.tasks.iter().map(|task| {
             format!("{} of {}", task.name, task.framework.as_deref().unwrap_or(&task.framework_id))
         });
@@ -170,7 +166,7 @@ impl Progress {
         }
     }
 
-    /// Prints those of the current lines that are new.
+    /// Prints the current lines that were not printed before.
     fn print(&mut self, lines: Vec<String>) {
         let new: Vec<&String> = lines.iter().filter(|line| !self.printed.contains(*line)).collect();
         if !new.is_empty() {

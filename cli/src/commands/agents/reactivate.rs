@@ -8,7 +8,7 @@ use http::StatusCode;
 use serde_json::json;
 
 use super::{agent_argument, agent_of, call, check, find, print_state};
-use crate::commands::task::with_cluster;
+use crate::api::with_master;
 use crate::context::CommandResult;
 use crate::flags::Flags;
 use crate::print::visible;
@@ -25,8 +25,8 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (name, as_json) = (agent_of(matches)?, flags.json()?);
-    with_cluster(flags, async |cluster| {
-        let agent = find(&cluster, name).await?;
+    with_master(flags, async |master| {
+        let agent = find(&master, name).await?;
         if agent.maintenance.as_deref() == Some("draining") {
             bail!(
                 "the tasks of {} are being killed; try again when `tepui agents list` shows it as drained",
@@ -34,7 +34,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             );
         }
         if agent.maintenance.is_some() {
-            let answer = call(&cluster, "REACTIVATE_AGENT", "", &agent, json!({})).await?;
+            let answer = call(&master, "REACTIVATE_AGENT", "", &agent, json!({})).await?;
             // Mesos: 409 for an agent that is away, although it is reactivated.
             if answer.status != StatusCode::CONFLICT || agent.registration.is_some() {
                 check(&answer)?;

@@ -6,12 +6,11 @@ use marathon::api::schema::{APP, GROUP, POD};
 use marathon::logic::PathId;
 use serde_json::{Map, Value, json};
 
-use super::client::{Marathon, MarathonFlag};
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::pods::defines_pod;
 use super::ports::ImpliedNetwork;
-use crate::api::{self, escape, text};
+use crate::api::{self, Connection, IdOnly, MarathonFlag, group_path, view};
 use crate::commands::scheduler::definition::{file_argument, read_file, refuse_unknown};
 use crate::context::{CommandError, CommandResult, run_async, usage};
 use crate::flags::{FlagSet, Flags};
@@ -37,13 +36,12 @@ pub(super) fn describe(command: Command) -> Command {
     definition::describe(command.arg(file_argument(file)))
         .about("Create an app, and wait until its instances run")
         .after_help(
-            "Without FILE an app has one instance with 0.1 CPUs and 128 MB unless flags say otherwise. Ctrl-C ends only \
+            "Without FILE an app has one instance with 0.1 CPUs and 128 MB unless flags say otherwise. Ctrl-C stops only \
              the waiting.\n\nExample: tepui app create --id=web --image=busybox --command='exec httpd -f -p $PORT' \
              --expose=web.example",
         )
 }
 
-/// The definition to create.
 enum New {
     App { app: Value, implied: Option<ImpliedNetwork> },
     Pod(Value),
@@ -51,34 +49,31 @@ enum New {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let marathon = Marathon::from_flags(flags)?;
+    let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
     let new = read(flags, matches)?;
     run_async(async {
         let query = options.query();
-        let (answer, apps) = match new {
+        let (apps, answer) = match new {
             New::App { mut app, implied } => {
-                let id = text(&app, "id").to_owned();
+                let IdOnly { id } = view(&app);
                 if let (Some(implied), Some(fields)) = (implied, app.as_object_mut()) {
                     implied.defer_to_policy(&marathon, fields, &id).await;
                 }
                 let answer = marathon.send(Method::POST, &format!("/v2/apps{query}"), Some(&app)).await?;
-                let id = PathId::new(text(&answer, "id"));
-                (answer, vec![id])
+                (vec![PathId::new(&answer.id)], answer)
             }
             New::Pod(pod) => {
-                let answer = marathon.send_pod(Method::POST, &format!("/v2/pods{query}"), &pod).await?;
-                let id = PathId::new(text(&answer, "id"));
-                (answer, vec![id])
+                let answer = marathon.send(Method::POST, &format!("/v2/pods{query}"), Some(&pod)).await?;
+                (vec![PathId::new(&answer.id)], answer)
             }
             New::Group(group, id) => {
                 let answer = marathon.send(Method::POST, &format!("/v2/groups{query}"), Some(&group)).await?;
-                let apps = marathon.get(&format!("/v2/groups{}/apps", escape(id.as_str()))).await?;
-                let apps = apps.as_array().into_iter().flatten().map(|app| PathId::new(text(app, "id")));
-                (answer, apps.collect())
+                let apps: Vec<IdOnly> = marathon.get(&format!("{}/apps", group_path(&id))).await?;
+                (apps.iter().map(|app| PathId::new(&app.id)).collect(), answer)
             }
         };
-        Change::of(&answer).finish_apps(&marathon, options, &apps).await
+        Change::of(answer).finish_apps(&marathon, options, &apps).await
     })
 }
 
@@ -109,7 +104,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
         if id.is_some() || !changes.is_empty() {
             return Err(usage("FILE defines a group of apps, to which flags such as --id don't apply"));
         }
-        let id = PathId::new(text(&given, "id"));
+        let id = PathId::new(&view::<IdOnly>(&given).id);
         // Without an id this would replace the root group, and delete all apps that FILE doesn't have.
         if id.is_root() {
             return Err(usage("FILE defines a group of apps without an 'id', such as \"/shop\""));

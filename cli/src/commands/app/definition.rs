@@ -22,7 +22,7 @@ model::flags! {
         image: ImageFlag,
         command: CommandFlag,
         arguments: ArgumentsFlag,
-        /// How many instances are to run; 'all' means one on each agent.
+        /// Number of instances; 'all' means one on each agent.
         instances: Option<String>,
         /// CPUs to request for each instance.
         cpus: Option<String>,
@@ -103,12 +103,10 @@ impl Changes {
         })
     }
 
-    /// Whether no flag was given.
     pub fn is_empty(&self) -> bool {
         *self == Changes::default()
     }
 
-    /// Whether the flags name an image or a program.
     pub fn has_program(&self) -> bool {
         self.image.is_some() || self.program.is_some()
     }

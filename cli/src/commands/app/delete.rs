@@ -2,13 +2,12 @@
 
 use clap::{ArgMatches, Command};
 use http::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::client::{Marathon, MarathonFlag, path};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::update::DryRunFlag;
 use super::{app_argument, app_of};
-use crate::api::{self, escape};
+use crate::api::{self, Connection, MarathonFlag, app_path, group_path};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
@@ -27,23 +26,26 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<DeleteFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Delete an app, end its instances and destroy their persistent volumes").arg(app_argument())
+    command
+        .about("Delete an app, stop its instances and destroy their persistent volumes")
+        .arg(app_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: DeleteFlags = flags.typed();
-    let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
     let options = ChangeOptions::read(flags)?;
     let is_group = own.group.get()?;
     let is_dry_run = own.dry_run.get()?;
-    let to = if is_group { format!("/v2/groups{}", escape(id.as_str())) } else { path(&id) };
+    let to = if is_group { group_path(&id) } else { app_path(&id) };
     run_async(async {
-        let volumes = if is_group { marathon.volumes_below(&id).await } else { marathon.volumes(&id).await };
+        let volumes =
+            if is_group { marathon.volumes_below(&id).await } else { marathon.details(&id).await.volumes };
         let names =
             volumes.iter().map(|one| visible(&format!("the volume {} on {}", one.persistence_id, one.host)));
         if is_dry_run {
             // No DELETE is sent: a Marathon that ignores `dryRun` would carry it out.
-            marathon.get(&to).await?;
+            marathon.get::<Value>(&to).await?;
             let text = names.fold(format!("{id} would be deleted"), |text, name| {
                 format!("{text}\n{name} would be destroyed")
             });
@@ -55,7 +57,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 "{id}: destroying {name}; `tepui volume restore` gets it back from the trash"
             ));
         }
-        if Change::of(&answer).finish(&marathon, options).await? {
+        if Change::of(answer).finish(&marathon, options).await? {
             print::result(options.json, &json!({"deleted": id.as_str()}), &format!("{id}: deleted"))?;
         }
         Ok(())

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use anyhow::bail;
 use marathon::logic::PathId;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
-use super::client::Marathon;
 use super::pulls::Pulls;
 use super::stuck::StuckApps;
 use super::{expose, offers, status};
-use crate::api::{list, text};
+use crate::api::{Accepted, App, Deployment, Marathon, Outage, Queue};
 use crate::context::CommandError;
 use crate::flags::Flags;
 use crate::print::{self, visible};
@@ -20,9 +19,9 @@ use crate::print::{self, visible};
 model::flags! {
     /// Flags of the commands that start a deployment.
     pub struct ChangeFlags {
-        /// Wait until the change is carried out, and show its progress. --no-wait returns at once.
+        /// Wait for the deployment to finish, and show its progress. --no-wait returns at once.
         wait: bool = "true",
-        /// Stop waiting after this time, with exit code 1. The change goes on.
+        /// Stop waiting after this time, with exit code 1. The deployment continues.
         timeout: Option<Duration>,
         /// Replace a change of the app that is under way, instead of being refused.
         force: bool,
@@ -39,10 +38,8 @@ const UNCHECKED_APP_DELAY: Duration = Duration::from_millis(500);
 const CHECK_REPORT_DELAY: Duration = Duration::from_secs(5);
 /// Offers arrive within this time, and Marathon has read the quotas.
 const OFFER_DELAY: Duration = Duration::from_secs(3);
-/// Marathon may be unreachable for this long.
-const MAX_OUTAGE: Duration = Duration::from_secs(60);
 
-/// Options of a change: force it, wait for its end, print JSON.
+/// Options of a change: force it, wait for it, print JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeOptions {
     wait: bool,
@@ -52,7 +49,6 @@ pub struct ChangeOptions {
 }
 
 impl ChangeOptions {
-    /// Reads the flags of [`CHANGE`].
     pub fn read(flags: &Flags) -> Result<ChangeOptions, CommandError> {
         let own: ChangeFlags = flags.typed();
         Ok(ChangeOptions {
@@ -77,14 +73,11 @@ pub struct Change {
 }
 
 impl Change {
-    /// Reads the answer to a change, which is either the deployment or the new app with its deployment.
-    pub fn of(answer: &Value) -> Change {
-        let of_app = list(answer, "deployments").first().map_or("", |deployment| text(deployment, "id"));
-        let deployment = Some(text(answer, "deploymentId")).filter(|id| !id.is_empty()).unwrap_or(of_app);
-        Change { deployment: deployment.to_owned(), version: text(answer, "version").to_owned() }
+    pub fn of(accepted: Accepted) -> Change {
+        Change { deployment: accepted.deployment_id, version: accepted.version }
     }
 
-    /// Waits for the end of the deployment. Returns false at once if the user doesn't want to wait.
+    /// Waits for the deployment to finish. Returns false at once if the user doesn't want to wait.
     pub async fn finish(&self, marathon: &Marathon, options: ChangeOptions) -> anyhow::Result<bool> {
         if !options.wait {
             let json = json!({"deploymentId": self.deployment, "version": self.version});
@@ -105,7 +98,7 @@ impl Change {
         }
     }
 
-    /// Waits for the end of the deployment, and prints the state of the apps.
+    /// Waits for the deployment to finish, and prints the state of the apps.
     pub async fn finish_apps(
         &self,
         marathon: &Marathon,
@@ -126,16 +119,16 @@ impl Change {
         let (mut wrong, mut found, mut has_waited) = (Vec::new(), Vec::new(), false);
         for id in apps {
             let mut app = marathon.find_app(id).await?;
-            if !has_waited && app.as_ref().is_some_and(status::runs_unchecked) {
+            if !has_waited && app.as_deref().is_some_and(status::runs_unchecked) {
                 has_waited = true;
                 tokio::time::sleep(UNCHECKED_APP_DELAY).await;
                 app = marathon.find_app(id).await?;
             }
-            match status::outcome(app.as_ref(), &self.version) {
+            match status::outcome(app.as_deref(), &self.version) {
                 Ok(_) if options.json => {}
                 Ok(outcome) => {
                     print::line(&format!("{id}: {}", visible(&outcome)))?;
-                    let runs = app.as_ref().is_some_and(|app| status::number(app, "instances") > 0);
+                    let runs = app.as_ref().is_some_and(|app| app.instances > 0);
                     let addresses =
                         if runs { expose::addresses(marathon, id.as_str()).await } else { Vec::new() };
                     for address in addresses {
@@ -144,7 +137,7 @@ impl Change {
                 }
                 Err(why) => wrong.push(format!("{id}: {why}")),
             }
-            found.extend(app);
+            found.extend(app.map(|app| app.json));
         }
         if options.json {
             print::json(&json!({ "apps": found }))?;
@@ -156,20 +149,14 @@ impl Change {
     }
 
     async fn wait_for_end(&self, marathon: &Marathon, notes: &mut PrintedNotes) -> anyhow::Result<()> {
-        let (pulls, mut stuck, mut unreachable_since) = (Pulls::default(), StuckApps::new(), None);
+        let pulls = Pulls::default();
+        let mut stuck = StuckApps::new();
+        let mut outage = Outage::default();
         loop {
-            match self.print_progress(marathon, &pulls, notes).await {
-                Ok(None) => return Ok(()),
-                Ok(Some(apps)) => {
-                    unreachable_since = None;
-                    for (id, app) in apps {
-                        stuck.check(marathon, &id, &app, &self.version).await?;
-                    }
-                }
-                Err(error) => {
-                    if unreachable_since.get_or_insert_with(Instant::now).elapsed() > MAX_OUTAGE {
-                        return Err(error);
-                    }
+            if let Some(progress) = outage.tolerate(self.print_progress(marathon, &pulls, notes).await)? {
+                let Some(apps) = progress else { return Ok(()) };
+                for (id, app) in apps {
+                    stuck.check(marathon, &id, &app, &self.version).await?;
                 }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -183,16 +170,14 @@ impl Change {
         marathon: &Marathon,
         pulls: &Pulls,
         notes: &mut PrintedNotes,
-    ) -> anyhow::Result<Option<Vec<(PathId, Value)>>> {
-        let all = marathon.get("/v2/deployments").await?;
-        let mut all = all.as_array().into_iter().flatten();
-        let Some(ours) = all.find(|deployment| text(deployment, "id") == self.deployment) else {
+    ) -> anyhow::Result<Option<Vec<(PathId, App)>>> {
+        let all: Vec<Deployment> = marathon.get("/v2/deployments").await?;
+        let Some(ours) = all.iter().find(|deployment| deployment.id == self.deployment) else {
             return Ok(None);
         };
-        let (problem, mut apps, mut waits) = (marathon.0.problem().await, Vec::new(), Vec::new());
-        for action in list(ours, "currentActions") {
-            let changed = action.get("app").or_else(|| action.get("pod"));
-            let Some(id) = changed.and_then(Value::as_str).map(PathId::new) else { continue };
+        let (problem, mut apps, mut waits) = (marathon.problem().await, Vec::new(), Vec::new());
+        for action in &ours.current_actions {
+            let Some(id) = action.app.as_deref().or(action.pod.as_deref()).map(PathId::new) else { continue };
             let Some(app) = marathon.find_app(&id).await? else {
                 notes.print_new(NoteKind::Progress, &id, "its instances end".to_owned());
                 continue;
@@ -205,7 +190,7 @@ impl Change {
             if let Some(pull) = pulls.of(marathon, &app).await {
                 notes.print_new(NoteKind::Pull, &id, pull);
             }
-            if let Some(failure) = status::failure_since(&app, &self.version) {
+            if let Some(failure) = app.failure_since(&self.version) {
                 notes.print_new(NoteKind::Failure, &id, format!("an instance failed: {failure}"));
             }
             if let Some(cause) =
@@ -213,28 +198,25 @@ impl Change {
             {
                 notes.print_new(NoteKind::Check, &id, format!("a health check fails: {cause}"));
             }
-            waits.extend(status::lacks_instances(&app).then(|| id.clone()));
-            apps.push((id, app));
+            waits.extend(app.lacks_instances().then(|| id.clone()));
+            apps.push((id, app.typed));
         }
         if !waits.is_empty() {
             // Without the offers, of which a large cluster has many.
-            let queue = marathon.get("/v2/queue").await?;
+            let queue: Queue = marathon.get("/v2/queue").await?;
             for id in waits {
-                let queued = offers::queued(&queue, &id);
+                let queued = offers::queued(&queue, &id).map(|entry| &entry.typed);
                 // Offers don't show that an instance waits for its quota, or for the agent with its volumes.
                 let explained = match queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
-                    true => marathon.explanation(&id).await,
+                    true => marathon.details(&id).await.explanation,
                     false => None,
                 };
                 let is_hidden =
                     |why: &String| ["for quota", "volumes"].iter().any(|cause| why.contains(cause));
                 let why = explained.map(|explained| explained.headline).filter(is_hidden);
                 if let Some(why) = why.or_else(|| queued.and_then(offers::summary)) {
-                    notes.print_new(
-                        NoteKind::Reason,
-                        &id,
-                        format!("{why}; `tepui app explain {id}` says more"),
-                    );
+                    let text = format!("{why}; `tepui app explain {id}` says more");
+                    notes.print_new(NoteKind::Reason, &id, text);
                 }
             }
         }
@@ -242,7 +224,6 @@ impl Change {
     }
 }
 
-/// The subject of a progress message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum NoteKind {
     Progress,
@@ -260,7 +241,6 @@ struct PrintedNotes {
 }
 
 impl PrintedNotes {
-    /// The problems of the change that were printed.
     fn problems(&self) -> String {
         let problems = self.last.iter().filter(|((kind, _), _)| *kind >= NoteKind::Failure);
         problems.map(|((_, app), text)| format!("; {app}: {}", visible(text))).collect()
@@ -272,18 +252,5 @@ impl PrintedNotes {
             print::note(format_args!("{app}: {}", visible(&text)));
             *last = text;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_deployment_is_found_in_both_answers() {
-        let change = Change::of(&json!({"version": "v", "deploymentId": "d"}));
-        assert_eq!((change.deployment.as_str(), change.version.as_str()), ("d", "v"));
-        let change = Change::of(&json!({"id": "/web", "version": "v", "deployments": [{"id": "d"}]}));
-        assert_eq!((change.deployment.as_str(), change.version.as_str()), ("d", "v"));
     }
 }

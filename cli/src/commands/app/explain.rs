@@ -5,8 +5,8 @@ use marathon::logic::PathId;
 use sdk::explanation::Explanation;
 use serde_json::{Value, json};
 
-use super::client::{Marathon, MarathonClientFlags};
 use super::{app_argument, app_of, offers, status};
+use crate::api::{App, Connection, MarathonClientFlags, Queue, Queued};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable, visible};
@@ -21,25 +21,26 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
     let as_json = flags.json()?;
     run_async(async {
         let app = marathon.app(&id).await?;
         // Marathons other than tepui's ignore `id` and return all apps.
         let path = format!("/v2/queue?embed=lastUnusedOffers&embed=explanation&id={id}");
-        let queue = marathon.get(&path).await?;
+        let queue: Queue = marathon.get(&path).await?;
         let queued = offers::queued(&queue, &id);
         if as_json {
-            let queue: Vec<&Value> = queued.into_iter().collect();
+            let queue: Vec<&Value> = queued.iter().map(|entry| &entry.json).collect();
             return Ok(print::json(&json!({"queue": queue}))?);
         }
-        let explained = marathon.explanation(&id).await;
-        Ok(print_explanation(&id, &explained.unwrap_or_else(|| summary(&app, queued)))?)
+        let explained = marathon.details(&id).await.explanation;
+        let explained = explained.unwrap_or_else(|| summary(&app, queued.map(|entry| &entry.typed)));
+        Ok(print_explanation(&id, &explained)?)
     })
 }
 
 /// An explanation for an app of a Marathon other than tepui's, made from its state and the queue.
-fn summary(app: &Value, queued: Option<&Value>) -> Explanation {
+fn summary(app: &App, queued: Option<&Queued>) -> Explanation {
     let reason = queued.and_then(offers::summary);
     reason.into_iter().fold(Explanation::new(status::progress(app)), Explanation::with_remedy)
 }
@@ -58,13 +59,15 @@ fn print_explanation(id: &PathId, explained: &Explanation) -> std::io::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::view;
 
     #[test]
     fn apps_of_other_marathons_are_explained_in_short() {
         let reasons = json!([{"reason": "InsufficientCpus", "declined": 2}]);
         let offers =
             json!({"processedOffersCount": 2, "unusedOffersCount": 2, "rejectSummaryLastOffers": reasons});
-        let explained = summary(&json!({"instances": 2}), Some(&json!({"processedOffersSummary": offers})));
+        let explained =
+            summary(&view(&json!({"instances": 2})), Some(&view(&json!({"processedOffersSummary": offers}))));
         assert_eq!(explained.headline, "0 of 2 instances run");
         assert_eq!(explained.remedies, ["no agent fits (too few cpus are free)"]);
     }

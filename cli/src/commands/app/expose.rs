@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::flags::{BadFlag, invalid_flag};
 use serde_json::{Map, Value, json};
 
-use super::client::Marathon;
 use super::definition::object;
 use super::ports::Ports;
-use crate::api::{escape, list, text};
+use crate::api::{Address, AddressList, Marathon, escape};
 
 pub const HELP: &str = "Host name under which clients reach the app through the gateway: HOST[/PATH][:INDEX], such \
                         as shop.example or shop.example/cart. INDEX is that of the app's port, 0 unless given. \
@@ -137,7 +136,6 @@ fn parse(text: &str) -> Option<(String, String, usize)> {
     is_valid.then(|| (host.to_ascii_lowercase(), path.trim_end_matches('/').to_owned(), index))
 }
 
-/// Whether a label has the host names or paths of a port.
 fn is_host_label(key: &str) -> bool {
     let name = key.strip_prefix("HAPROXY_").and_then(|rest| rest.split_once('_'));
     name.is_some_and(|(port, name)| port.parse::<usize>().is_ok() && ["VHOST", "PATH"].contains(&name))
@@ -145,18 +143,19 @@ fn is_host_label(key: &str) -> bool {
 
 /// Whether these are the ports of an app whose definition mentions none: one with this name.
 fn is_default(ports: &[Value]) -> bool {
-    matches!(ports, [port] if text(port, "name") == "default")
+    matches!(ports, [port] if port["name"] == "default")
 }
 
 /// Where clients reach an app, in sentences. Empty if Marathon doesn't know, or is another one.
 pub async fn addresses(marathon: &Marathon, app: &str) -> Vec<String> {
-    let found = marathon.get(&format!("/overview/addresses?id={}", escape(app))).await.unwrap_or_default();
-    list(&found, "addresses").iter().map(describe).collect()
+    let found: AddressList =
+        marathon.get(&format!("/overview/addresses?id={}", escape(app))).await.unwrap_or_default();
+    found.addresses.iter().map(describe).collect()
 }
 
-fn describe(address: &Value) -> String {
-    let [name, url, command, ip] = ["address", "url", "command", "ip"].map(|key| text(address, key));
-    match (url, command) {
+fn describe(address: &Address) -> String {
+    let Address { address: name, url, command, ip } = address;
+    match (url.as_str(), command.as_str()) {
         ("", "") if ip.is_empty() => format!("{name} within the cluster"),
         ("", "") => format!("{name} ({ip}) within the cluster"),
         ("", command) => format!("{name} through the gateway: {command}"),
@@ -167,6 +166,7 @@ fn describe(address: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::view;
 
     fn read(values: &[&str]) -> Result<HostNames, String> {
         let values: Vec<String> = values.iter().map(|value| (*value).to_owned()).collect();
@@ -208,7 +208,7 @@ mod tests {
     fn an_exposed_app_has_a_port() {
         let check = |values: &[&str], app: Value, expected: Result<usize, &str>| {
             let found = applied(values, app.clone(), &Value::Null);
-            let found = found.map(|app| list(&app, "portDefinitions").len());
+            let found = found.map(|app| app["portDefinitions"].as_array().map_or(0, Vec::len));
             match expected {
                 Ok(ports) => assert_eq!(found, Ok(ports), "{app}"),
                 Err(part) => assert!(found.clone().is_err_and(|why| why.contains(part)), "{app}: {found:?}"),
@@ -245,7 +245,7 @@ mod tests {
             (json!({"address": "a", "url": "http://a/"}), "http://a/ through the gateway"),
             (json!({"address": "a", "command": "curl x"}), "a through the gateway: curl x"),
         ] {
-            assert_eq!(describe(&address), expected);
+            assert_eq!(describe(&view(&address)), expected);
         }
     }
 }

@@ -1,17 +1,14 @@
 //! `tepui app list`: lists all apps and pods with their states.
 
 use clap::{ArgMatches, Command};
-use serde_json::Value;
 
-use super::client::{Marathon, MarathonClientFlags};
 use super::status;
-use crate::api::{list, text};
+use crate::api::{AppList, Connection, MarathonClientFlags, WithJson};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
-/// Longer commands are truncated.
 const MAX_COMMAND: usize = 60;
 
 pub(super) fn describe(command: Command) -> Command {
@@ -19,35 +16,34 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let marathon = Marathon::from_flags(flags)?;
+    let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
     run_async(async {
-        let answer = marathon.get("/v2/apps").await?;
+        let answer: WithJson<AppList> = marathon.get("/v2/apps").await?;
         if as_json {
-            return Ok(print::json(&answer)?);
+            return Ok(print::json(&answer.json)?);
         }
         table(&answer).print()?;
         // While Marathon has no master, these are the last known states. Scripts expect only apps in the table.
-        if let Some(problem) = marathon.0.problem().await {
+        if let Some(problem) = marathon.problem().await {
             print::note(problem);
         }
         Ok(())
     })
 }
 
-fn table(answer: &Value) -> TextTable {
+fn table(answer: &AppList) -> TextTable {
     let mut table = TextTable::new(&["ID", "STATE", "INSTANCES", "RESOURCES", "IMAGE", "COMMAND"]);
-    for app in list(answer, "apps") {
-        let [running, wanted] = ["tasksRunning", "instances"].map(|name| status::number(app, name));
+    for app in &answer.apps {
         let command = status::command(app);
         let mut shown: String = command.chars().take(MAX_COMMAND).collect();
         if shown.len() < command.len() {
             shown.push_str("...");
         }
         table.row([
-            text(app, "id").to_owned(),
+            app.id.clone(),
             status::state(app).to_owned(),
-            format!("{running}/{wanted}"),
+            format!("{}/{}", app.tasks_running, app.instances),
             status::resources(app),
             Some(status::image(app)).filter(|image| !image.is_empty()).unwrap_or_else(|| "-".to_owned()),
             shown,

@@ -6,15 +6,13 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::{ArgMatches, Command};
 use marathon::logic::PathId;
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::client::{Marathon, MarathonFlag};
-use super::{app_argument, app_of, pods, status};
-use crate::api::{self, list, text};
+use super::{app_argument, app_of, pods};
+use crate::api::{self, App, Connection, Instance, InstanceList, Marathon, MarathonFlag, Outage};
 use crate::commands::logs::{self, LogOptions, label, report};
-use crate::commands::scheduler::logs::{MasterFlag, TaskLocation, TaskLogs, named_master};
+use crate::commands::scheduler::logs::{TaskLocation, TaskLogs};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
@@ -22,7 +20,7 @@ use crate::print::{self, visible};
 model::flags! {
     pub struct LogsFlags {
         marathon: MarathonFlag,
-        master: MasterFlag,
+        master: api::OptionalMasterFlag,
         logs: logs::LogFlags,
         connection: api::ConnectionFlags,
     }
@@ -31,8 +29,6 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
 /// Interval for finding new instances.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Limit of failed requests in a row.
-const MAX_FAILURES: u32 = 60;
 
 pub(super) fn describe(command: Command) -> Command {
     logs::describe(command)
@@ -45,14 +41,12 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
-    let (master, options) = (named_master(flags)?, LogOptions::read(flags)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let (master, options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
     let follows = options.follows;
     run_async(async {
         let app = marathon.app(&id).await?;
-        let info = marathon.get("/v2/info").await?;
-        let own_master = info.pointer("/marathon_config/master");
-        let logs = TaskLogs::find(&marathon.0.http, master, options, &info, own_master).await?;
+        let logs = TaskLogs::new(marathon.registration(master).await?, options);
         if follows { follow(&logs, &marathon, &id, &app).await } else { print_all(&logs, &id, &app).await }
     })
 }
@@ -62,26 +56,25 @@ fn location(task: &str, agent: &str) -> TaskLocation {
 }
 
 /// The tasks of an instance that have started: a pod's instance has several.
-fn started(instance: &Value) -> impl Iterator<Item = TaskLocation> {
-    let has_started = !text(instance, "startedAt").is_empty();
-    let started = pods::tasks(instance).iter().filter(move |task| has_started || status::runs(task));
-    started.map(move |task| location(text(task, "id"), text(instance, "slaveId")))
+fn started(instance: &Instance) -> impl Iterator<Item = TaskLocation> {
+    let has_started = !instance.started_at.is_empty();
+    let started = instance.tasks().iter().filter(move |task| has_started || task.is_running());
+    started.map(move |task| location(&task.id, &instance.slave_id))
 }
 
-/// The task that failed last.
-fn last_failed(app: &Value) -> Option<TaskLocation> {
-    let failure = app.get("lastTaskFailure")?;
-    Some(location(text(failure, "taskId"), text(failure, "slaveId")))
+fn last_failed(app: &App) -> Option<TaskLocation> {
+    let failure = app.last_task_failure.as_ref()?;
+    Some(location(&failure.task_id, &failure.slave_id))
 }
 
 /// Prints the existing output of each instance, one after another.
-async fn print_all(logs: &TaskLogs, id: &PathId, app: &Value) -> anyhow::Result<()> {
-    let mut instances: Vec<TaskLocation> = list(app, "tasks").iter().flat_map(started).collect();
+async fn print_all(logs: &TaskLogs, id: &PathId, app: &App) -> anyhow::Result<()> {
+    let mut instances: Vec<TaskLocation> = app.tasks.iter().flat_map(started).collect();
     if instances.is_empty() {
         let Some(failed) = last_failed(app) else {
             bail!("no instance of {id} has run yet; `tepui app explain {id}` says why");
         };
-        let why = status::failure_since(app, "").unwrap_or_default();
+        let why = app.failure_since("").map(ToString::to_string).unwrap_or_default();
         print::note(format_args!("no instance runs; the last one ended: {}", visible(&why)));
         instances.push(failed);
     }
@@ -102,16 +95,17 @@ async fn print_all(logs: &TaskLogs, id: &PathId, app: &Value) -> anyhow::Result<
     Ok(())
 }
 
-/// Prints the output of all present and future instances, until the app is deleted and its last instance has ended.
-async fn follow(logs: &TaskLogs, marathon: &Marathon, id: &PathId, app: &Value) -> anyhow::Result<()> {
-    // Instances seen so far, each with a channel that reports its end.
+/// Prints the output of all present and future instances, until the app is deleted and its last instance has stopped.
+async fn follow(logs: &TaskLogs, marathon: &Marathon, id: &PathId, app: &App) -> anyhow::Result<()> {
+    // Instances seen so far, each with a channel that reports when it stops.
     let mut seen: BTreeMap<String, watch::Sender<bool>> = BTreeMap::new();
     if let Some(failed) = last_failed(app) {
         // Output of instances that failed earlier isn't wanted.
         seen.insert(failed.task, watch::Sender::new(true));
     }
     let (mut copies, mut logs) = (JoinSet::new(), logs.clone());
-    let (mut tick, mut failures) = (tokio::time::interval(POLL_INTERVAL), 0);
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
+    let mut outage = Outage::default();
     loop {
         tokio::select! {
             _ = tick.tick() => {}
@@ -120,16 +114,8 @@ async fn follow(logs: &TaskLogs, marathon: &Marathon, id: &PathId, app: &Value) 
                 continue;
             }
         }
-        let instances = match instances(marathon, id).await {
-            Ok(Some(instances)) => instances,
-            Ok(None) => break,
-            Err(_) if failures < MAX_FAILURES => {
-                failures += 1;
-                continue;
-            }
-            Err(error) => return Err(error),
-        };
-        failures = 0;
+        let Some(found) = outage.tolerate(instances(marathon, id).await)? else { continue };
+        let Some(instances) = found else { break };
         for (task, ended) in &seen {
             let is_there = instances.iter().any(|(instance, runs)| instance.task == *task && *runs);
             ended.send_if_modified(|ended| !std::mem::replace(ended, !is_there) && !is_there);
@@ -155,32 +141,33 @@ async fn follow(logs: &TaskLogs, marathon: &Marathon, id: &PathId, app: &Value) 
 }
 
 /// All instances that have started, and whether each still runs. None once the app is deleted and its instances have
-/// ended.
+/// stopped.
 async fn instances(marathon: &Marathon, id: &PathId) -> anyhow::Result<Option<Vec<(TaskLocation, bool)>>> {
     let running = |task: TaskLocation| (task, true);
     if let Some(app) = marathon.find_app(id).await? {
-        let mut all: Vec<_> = list(&app, "tasks").iter().flat_map(started).map(running).collect();
+        let mut all: Vec<_> = app.tasks.iter().flat_map(started).map(running).collect();
         // An instance may start and fail between two requests.
         all.extend(last_failed(&app).map(|instance| (instance, false)));
         return Ok(Some(all));
     }
-    // Tasks of a deleted app are still listed while they end.
-    let tasks = marathon.get("/v2/tasks").await?;
-    let own = list(&tasks, "tasks").iter().filter(|task| PathId::new(text(task, "appId")) == *id);
+    // Tasks of a deleted app are still listed while they stop.
+    let InstanceList { tasks } = marathon.get("/v2/tasks").await?;
+    let own = tasks.iter().filter(|task| PathId::new(&task.app_id) == *id);
     let all: Vec<_> = own.flat_map(started).map(running).collect();
     Ok(Some(all).filter(|all| !all.is_empty()))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::api::view;
 
     #[test]
     fn only_instances_that_have_started_have_output() {
         let task = |id: &str, state: &str| json!({"id": id, "slaveId": "S0", "state": state});
-        let found = |instance: Value| started(&instance).collect::<Vec<_>>();
+        let found = |instance: Value| started(&view(&instance)).collect::<Vec<_>>();
         assert_eq!(found(task("web.1", "TASK_RUNNING")), [location("web.1", "S0")]);
         assert_eq!(found(task("web.1", "TASK_STAGING")), []);
         let mut pod = task("i", "TASK_STAGING");

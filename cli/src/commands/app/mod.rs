@@ -1,6 +1,5 @@
 //! `tepui app …`: manages the apps of a Marathon, one file for each command.
 
-pub mod client;
 mod create;
 mod definition;
 mod delete;
@@ -37,7 +36,7 @@ const COMMANDS: &[Member] =
 pub fn describe(command: Command) -> Command {
     group::describe(
         command,
-        "Create, change and look at apps and pods, which Marathon keeps running",
+        "Create, update and inspect apps and pods, which Marathon keeps running",
         COMMANDS,
     )
 }
@@ -50,7 +49,6 @@ fn app_argument() -> Arg {
     Arg::new("app").required(true).value_name("APP").help("Id of the app, such as web or /shop/web")
 }
 
-/// Reads the app's id from the arguments.
 pub(super) fn app_of(matches: &ArgMatches) -> Result<PathId, CommandError> {
     let text = matches.get_one::<String>("app").map_or("", String::as_str);
     let id = PathId::new(text.trim());

@@ -3,35 +3,30 @@
 use marathon::logic::PathId;
 use marathon::logic::view::NO_RESERVATION;
 use sdk::explanation::Mismatch;
-use serde_json::Value;
 
-use super::status::number;
-use crate::api::{list, text};
+use crate::api::{Queue, Queued, WithJson};
 
 /// The queue's entry for an app; none if no instance waits for its launch.
-pub fn queued<'a>(queue: &'a Value, id: &PathId) -> Option<&'a Value> {
-    let is_of_app = |item: &&Value| {
-        let app = item.pointer("/app/id").or_else(|| item.pointer("/pod/id")).and_then(Value::as_str);
-        app.is_some_and(|app| PathId::new(app) == *id)
-    };
-    list(queue, "queue").iter().find(is_of_app)
+pub fn queued<'a>(queue: &'a Queue, id: &PathId) -> Option<&'a WithJson<Queued>> {
+    queue.queue.iter().find(|entry| {
+        entry.app.as_ref().or(entry.pod.as_ref()).is_some_and(|app| PathId::new(&app.id) == *id)
+    })
 }
 
 /// A short reason why no offer fits; none if one does.
-pub fn summary(queued: &Value) -> Option<String> {
-    let summary = &queued["processedOffersSummary"];
-    let offers = number(summary, "processedOffersCount");
-    if offers == 0 || number(summary, "unusedOffersCount") < offers {
+pub fn summary(queued: &Queued) -> Option<String> {
+    let summary = &queued.processed_offers_summary;
+    let offers = summary.processed_offers_count;
+    if offers == 0 || summary.unused_offers_count < offers {
         return None;
     }
-    let reasons =
-        list(summary, "rejectSummaryLastOffers").iter().filter(|reason| number(reason, "declined") > 0);
+    let reasons = summary.reject_summary_last_offers.iter().filter(|reason| reason.declined > 0);
     // Only Marathon's explanation tells new volumes from those on a missing agent.
-    if reasons.clone().any(|reason| text(reason, "reason") == NO_RESERVATION) {
+    if reasons.clone().any(|reason| reason.reason == NO_RESERVATION) {
         return None;
     }
     let words = reasons.map(|one| {
-        let name = text(one, "reason");
+        let name = one.reason.as_str();
         Mismatch::from_name(name).map_or(name, |mismatch| mismatch.text())
     });
     Some(format!("no agent fits ({})", words.collect::<Vec<_>>().join("; ")))
@@ -42,6 +37,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::view;
 
     #[test]
     fn a_reason_is_given_only_if_no_agent_fits() {
@@ -55,7 +51,7 @@ mod tests {
                 "unusedOffersCount": unused,
                 "rejectSummaryLastOffers": reasons,
             });
-            summary(&json!({"processedOffersSummary": summary_of_offers}))
+            summary(&view(&json!({"processedOffersSummary": summary_of_offers})))
         };
         assert_eq!(with(0, 0), None);
         assert_eq!(with(2, 1), None);
@@ -64,9 +60,10 @@ mod tests {
 
     #[test]
     fn apps_are_found_in_the_queue() {
-        let queue = json!({"queue": [{"app": {"id": "/a"}, "count": 1}, {"pod": {"id": "/b"}, "count": 2}]});
-        assert_eq!(queued(&queue, &PathId::new("a")).map(|item| number(item, "count")), Some(1));
-        assert_eq!(queued(&queue, &PathId::new("b")).map(|item| number(item, "count")), Some(2));
-        assert_eq!(queued(&queue, &PathId::new("c")), None);
+        let queue: Queue =
+            view(&json!({"queue": [{"app": {"id": "/a"}, "count": 1}, {"pod": {"id": "/b"}, "count": 2}]}));
+        assert_eq!(queued(&queue, &PathId::new("a")).and_then(|item| item.json["count"].as_u64()), Some(1));
+        assert_eq!(queued(&queue, &PathId::new("b")).and_then(|item| item.json["count"].as_u64()), Some(2));
+        assert!(queued(&queue, &PathId::new("c")).is_none());
     }
 }

@@ -4,9 +4,8 @@
 use model::flags::{BadFlag, invalid_flag};
 use serde_json::{Map, Value, json};
 
-use super::client::Marathon;
 use super::definition::object;
-use crate::api::{escape, list};
+use crate::api::Marathon;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Ports {
@@ -31,7 +30,7 @@ impl Ports {
         read.ok_or_else(|| invalid_flag("ports", text, expected))
     }
 
-    /// Writes the ports into a definition, and removes ports and networks in older and newer formats. An app in named
+    /// Writes the ports into a definition, and removes ports and networks in older and newer formats. An app in overlay
     /// networks stays there if its ports are mapped. `current` is the app as it is.
     pub fn apply(&self, definition: &mut Map<String, Value>, current: &Value) {
         let named = named_networks(definition, current);
@@ -90,15 +89,13 @@ impl ImpliedNetwork {
     /// Takes the network out again if the app's workload policy has one, which Marathon then gives it.
     pub async fn defer_to_policy(self, marathon: &Marathon, definition: &mut Map<String, Value>, id: &str) {
         // The request that follows reports a failure.
-        let info = marathon.get(&format!("/v2/info?policyOf={}", escape(id))).await.unwrap_or_default();
-        if !list(&info["policy"], "networks").is_empty() {
+        if marathon.has_policy_network(id).await {
             definition.remove("networks");
             definition.extend(self.named.map(|named| ("networks".to_owned(), named)));
         }
     }
 }
 
-/// Reads `--network` into the networks of a definition.
 pub fn networks(text: &str) -> Value {
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
     let network = |name: &str| match name {
@@ -124,7 +121,7 @@ pub fn join(definition: &mut Map<String, Value>, networks: &Value) {
     definition.insert("networks".to_owned(), networks.clone());
 }
 
-/// Names of an app's networks. Those of the host and `container/bridge` have none.
+/// Names of an app's networks. The host and bridge networks have none.
 fn named_networks(definition: &Map<String, Value>, current: &Value) -> Vec<String> {
     let networks = definition.get("networks").or_else(|| current.get("networks"));
     let networks = networks.and_then(Value::as_array).into_iter().flatten();

@@ -2,49 +2,36 @@
 
 use std::time::Duration;
 
-use coordination::{HostPort, MasterLocator};
-use serde_json::Value;
 use tokio::sync::OnceCell;
 
-use super::client::Marathon;
-use super::{pods, status};
-use crate::api::{self, escape, list, text};
-use crate::image_pull::ImagePull;
+use super::status;
+use crate::api::{App, Marathon, Registration};
 use crate::print::bytes;
 
-/// Time limit for an agent's answer, so that other progress messages aren't delayed.
+/// Timeout for an agent's response, so that other progress messages aren't delayed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Requests the progress from agents, through the master that Marathon uses.
 #[derive(Default, Debug)]
-pub struct Pulls(OnceCell<HostPort>);
+pub struct Pulls(OnceCell<Registration>);
 
 impl Pulls {
     /// Progress of the pull that the first starting instance waits for, such as `pulling busybox: 40 % of 2.1 MB`. None
-    /// if the agent doesn't answer.
-    pub async fn of(&self, marathon: &Marathon, app: &Value) -> Option<String> {
-        let task = list(app, "tasks").iter().find(|task| status::starts(task))?;
+    /// if the agent doesn't respond.
+    pub async fn of(&self, marathon: &Marathon, app: &App) -> Option<String> {
+        let instance =
+            app.tasks.iter().find(|task| ["TASK_STAGING", "TASK_STARTING"].contains(&task.state.as_str()))?;
         if status::image(app).is_empty() {
             return None;
         }
-        let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.fetch(marathon, text(task, "slaveId"))).await;
-        let answer = answer.ok()?.ok()?;
-        let pull = pods::tasks(task).iter().find_map(|task| ImagePull::find(&answer, text(task, "id")))?;
+        let fetch = async {
+            let Registration { master, .. } = self.0.get_or_try_init(|| marathon.registration(None)).await?;
+            master.pending_operations(&instance.slave_id).await
+        };
+        let pending = tokio::time::timeout(REQUEST_TIMEOUT, fetch).await.ok()?.ok()?;
+        let pull = instance.tasks().iter().find_map(|task| pending.pull_of(&task.id))?;
         // Rounded down to tens, so that there are at most ten messages.
         let percent = pull.done.saturating_mul(10) / pull.total * 10;
         Some(format!("pulling {}: {percent} % of {}", pull.image, bytes(pull.total)))
     }
-
-    async fn fetch(&self, marathon: &Marathon, agent: &str) -> anyhow::Result<Value> {
-        let master = self.0.get_or_try_init(|| find_master(marathon)).await?;
-        let path = format!("/agent/{}/containerizer/debug", escape(agent));
-        api::get(&marathon.0.http, master, &path).await
-    }
-}
-
-/// The address of the leading master that a Marathon uses.
-pub async fn find_master(marathon: &Marathon) -> anyhow::Result<HostPort> {
-    let info = marathon.get("/v2/info").await?;
-    let master = info.pointer("/marathon_config/master").and_then(Value::as_str).unwrap_or_default();
-    api::find_leader(&master.parse::<MasterLocator>()?).await
 }

@@ -3,10 +3,9 @@
 use clap::{ArgMatches, Command};
 use http::Method;
 
-use super::client::{Marathon, MarathonFlag, path};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::{app_argument, app_of};
-use crate::api;
+use crate::api::{self, Connection, MarathonFlag, app_path};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 
@@ -25,11 +24,11 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
     let options = ChangeOptions::read(flags)?;
     run_async(async {
-        let to = format!("{}/restart{}", path(&id), options.query());
+        let to = format!("{}/restart{}", app_path(&id), options.query());
         let answer = marathon.send(Method::POST, &to, None).await?;
-        Change::of(&answer).finish_apps(&marathon, options, &[id]).await
+        Change::of(answer).finish_apps(&marathon, options, &[id]).await
     })
 }

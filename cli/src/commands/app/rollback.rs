@@ -2,12 +2,11 @@
 
 use clap::{ArgMatches, Command};
 
-use super::client::MarathonFlag;
 use super::definition::Changes;
 use super::deployment::ChangeFlags;
 use super::update::{DryRunFlag, Update, execute};
 use super::{app_argument, app_of};
-use crate::api;
+use crate::api::{self, MarathonFlag};
 use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags};
 

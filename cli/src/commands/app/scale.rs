@@ -4,41 +4,32 @@ use clap::{Arg, ArgMatches, Command};
 use http::Method;
 use serde_json::json;
 
-use super::client::{Marathon, MarathonFlag, path};
-use super::deployment::{Change, ChangeFlags, ChangeOptions};
+use super::deployment::{Change, ChangeOptions};
 use super::{app_argument, app_of, definition};
-use crate::api;
+use crate::api::{Connection, app_path};
 use crate::context::{CommandResult, run_async};
-use crate::flags::{FlagSet, Flags};
+use crate::flags::Flags;
 
-model::flags! {
-    pub struct ScaleFlags {
-        marathon: MarathonFlag,
-        change: ChangeFlags,
-        connection: api::ConnectionFlags,
-    }
-}
-
-pub(super) const FLAGS: FlagSet = FlagSet::of::<ScaleFlags>();
+pub(super) use super::restart::FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
     let count = Arg::new("count").required(true).value_name("N");
     command
         .about("Change the number of an app's instances")
         .arg(app_argument())
-        .arg(count.help("How many instances are to run; 0 suspends the app, 'all' means one on each agent"))
+        .arg(count.help("Number of instances; 0 suspends the app, 'all' means one on each agent"))
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
     let options = ChangeOptions::read(flags)?;
     let count = matches.get_one::<String>("count").map_or("", String::as_str);
     let count = definition::count("instances", count)?;
     run_async(async {
         // PUT would create a missing app.
         marathon.app(&id).await?;
-        let to = format!("{}{}", path(&id), options.query());
+        let to = format!("{}{}", app_path(&id), options.query());
         let answer = marathon.send(Method::PUT, &to, Some(&json!({"instances": count}))).await?;
-        Change::of(&answer).finish_apps(&marathon, options, &[id]).await
+        Change::of(answer).finish_apps(&marathon, options, &[id]).await
     })
 }

@@ -1,11 +1,9 @@
 //! `tepui app show`: shows one app with its instances and earlier versions.
 
 use clap::{ArgMatches, Command};
-use serde_json::Value;
 
-use super::client::{Marathon, MarathonClientFlags, path};
 use super::{app_argument, app_of, expose, status, volumes};
-use crate::api::{list, text};
+use crate::api::{App, Connection, MarathonClientFlags, Versions};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
@@ -22,22 +20,21 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
     let as_json = flags.json()?;
     run_async(async {
         let app = marathon.app(&id).await?;
         if as_json {
-            return Ok(print::json(&app)?);
+            return Ok(print::json(&app.json)?);
         }
-        let versions = marathon.get(&format!("{}/versions?embed=changes", path(&id))).await?;
+        let versions = marathon.versions(&id).await?;
         let addresses = expose::addresses(&marathon, id.as_str()).await;
-        about(&app, marathon.0.problem().await, &addresses).print()?;
-        let tasks = list(&app, "tasks");
-        if !tasks.is_empty() {
+        about(&app, marathon.problem().await, &addresses).print()?;
+        if !app.tasks.is_empty() {
             print::line("")?;
-            instances(&app, tasks).print()?;
+            instances(&app).print()?;
         }
-        let volumes = marathon.volumes(&id).await;
+        let volumes = marathon.details(&id).await.volumes;
         if !volumes.is_empty() {
             print::line("")?;
             volumes::table(&volumes).print()?;
@@ -47,62 +44,56 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })
 }
 
-fn about(app: &Value, problem: Option<String>, addresses: &[String]) -> TextTable {
-    let [running, wanted] = ["tasksRunning", "instances"].map(|name| status::number(app, name));
+fn about(app: &App, problem: Option<String>, addresses: &[String]) -> TextTable {
     let rows = [
         ("state", status::state(app).to_owned()),
         ("problem", problem.unwrap_or_default()),
-        ("instances", format!("{running} of {wanted} run")),
+        ("instances", format!("{} of {} run", app.tasks_running, app.instances)),
         ("addresses", addresses.join(", ")),
         ("image", status::image(app)),
         ("command", status::command(app)),
         ("resources", status::resources(app)),
-        ("role", text(app, "role").to_owned()),
+        ("role", app.role.clone()),
         ("constraints", status::constraints(app).join(", ")),
-        ("deployment", list(app, "deployments").first().map_or("", |one| text(one, "id")).to_owned()),
-        ("last failure", status::failure_since(app, "").unwrap_or_default()),
-        (
-            "failed instance",
-            app.pointer("/lastTaskFailure/taskId").and_then(Value::as_str).unwrap_or("").to_owned(),
-        ),
+        ("deployment", app.deployments.first().map(|one| one.id.clone()).unwrap_or_default()),
+        ("last failure", app.failure_since("").map(ToString::to_string).unwrap_or_default()),
+        ("failed instance", app.last_task_failure.clone().unwrap_or_default().task_id),
     ];
-    TextTable::of_properties(["APP", text(app, "id")], rows)
+    TextTable::of_properties(["APP", app.id.as_str()], rows)
 }
 
 /// The last versions, newest first, each with the fields that it changed.
-fn changes(versions: &Value) -> TextTable {
+fn changes(versions: &Versions) -> TextTable {
     let mut table = TextTable::new(&["VERSION", "CHANGE"]);
-    for (i, version) in
-        list(versions, "versions").iter().filter_map(Value::as_str).take(MAX_VERSIONS).enumerate()
-    {
-        let change = list(versions, "changes").get(i).unwrap_or(&Value::Null);
-        let mut fields: Vec<String> = list(change, "changes").iter().map(status::change).collect();
-        if fields.is_empty() && change["replacesInstances"] == Value::Bool(true) {
+    for (i, version) in versions.versions.iter().take(MAX_VERSIONS).enumerate() {
+        let change = versions.changes.get(i).cloned().unwrap_or_default();
+        let mut fields: Vec<String> = change.changes.iter().flatten().map(status::change).collect();
+        if fields.is_empty() && change.replaces_instances {
             fields.push("restarted".to_owned());
         }
-        if change["finished"] == Value::Bool(false) {
+        if change.finished == Some(false) {
             fields.push("(undone before it was finished)".to_owned());
         }
-        table.row([version.to_owned(), fields.join(", ")]);
+        table.row([version.clone(), fields.join(", ")]);
     }
     table
 }
 
-fn instances(app: &Value, tasks: &[Value]) -> TextTable {
+fn instances(app: &App) -> TextTable {
     let mut table = TextTable::new(&["INSTANCE", "STATE", "HEALTH", "ADDRESS", "STARTED"]);
-    for task in tasks {
-        let old = if status::is_current(app, task) { "" } else { " (old)" };
-        let health = match status::is_healthy(task) {
+    for task in &app.tasks {
+        let old = if app.is_current(&task.version) { "" } else { " (old)" };
+        let health = match task.is_healthy() {
             None => "-",
             Some(true) => "healthy",
             Some(false) => "unhealthy",
         };
         table.row([
-            text(task, "id").to_owned(),
-            format!("{}{old}", text(task, "state")),
+            task.id.clone(),
+            format!("{}{old}", task.state),
             health.to_owned(),
             status::address(app, task),
-            text(task, "startedAt").to_owned(),
+            task.started_at.clone(),
         ]);
     }
     table

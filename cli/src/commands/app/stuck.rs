@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use anyhow::bail;
 use marathon::logic::PathId;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
-use super::client::{Marathon, path};
 use super::failed_output::last_line;
 use super::status;
-use crate::api::{list, text};
+use crate::api::{App, Marathon, app_path};
 use crate::print::visible;
 
 /// Number of failed launches without progress that makes a change count as stuck.
@@ -29,7 +28,6 @@ pub struct StuckApps {
     last_dry_run: Instant,
 }
 
-/// How far the change of an app is.
 #[derive(Debug)]
 struct AppProgress {
     /// Number of old instances, and the most new ones that have served at the same time.
@@ -37,7 +35,7 @@ struct AppProgress {
     serving: usize,
     /// Time of the last progress.
     since: Instant,
-    /// Times of failures since an old instance ended.
+    /// Times of failures since an old instance stopped.
     failures: BTreeSet<String>,
 }
 
@@ -69,51 +67,47 @@ impl StuckApps {
         &mut self,
         marathon: &Marathon,
         id: &PathId,
-        app: &Value,
+        app: &App,
         version: &str,
     ) -> anyhow::Result<()> {
         // Marathon itself rolls back a change with these limits.
         let limits = ["TEPUI_DEPLOYMENT_FAILURES", "TEPUI_DEPLOYMENT_TIMEOUT"];
-        if limits.iter().any(|label| app["labels"].get(label).is_some()) {
+        if limits.iter().any(|label| app.labels.contains_key(*label)) {
             return Ok(());
         }
-        let (new, old): (Vec<&Value>, Vec<&Value>) =
-            list(app, "tasks").iter().partition(|task| status::is_current(app, task));
-        let serves = |task: &&&Value| status::runs(task) && status::is_healthy(task) != Some(false);
-        let (serving, now) = (new.iter().filter(serves).count(), Instant::now());
-        let start = || AppProgress::new(old.len(), serving, now);
+        let old = app.old_count();
+        let serving =
+            app.new_instances().filter(|task| task.is_running() && task.is_healthy() != Some(false)).count();
+        let now = Instant::now();
+        let start = || AppProgress::new(old, serving, now);
         let progress = self.apps.entry(id.clone()).or_insert_with(start);
-        progress.update(old.len(), serving, now);
-        if let Some(failure) = status::failure_since(app, version) {
-            let last = &app["lastTaskFailure"];
-            if status::is_current(app, last) {
-                progress.failures.insert(text(last, "timestamp").to_owned());
+        progress.update(old, serving, now);
+        if let Some(failure) = app.failure_since(version) {
+            if app.is_current(&failure.version) {
+                progress.failures.insert(failure.timestamp.clone());
             }
-            let half_fails = 2 * serving as u64 <= status::number(app, "instances");
+            let half_fails = 2 * serving as u64 <= app.instances;
             let limit = if progress.is_slow(now) { 1 } else { MAX_FAILURES };
             if half_fails && progress.failures.len() >= limit {
                 // The output of an instance that was killed for its health check doesn't explain the failure.
-                let has_ended = text(last, "state") != "TASK_KILLED";
-                let line = if has_ended { last_line(marathon, app).await } else { None };
+                let has_ended = failure.state != "TASK_KILLED";
+                let line = if has_ended { last_line(marathon, failure).await } else { None };
                 let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
-                let task = text(last, "taskId");
+                let task = &failure.task_id;
                 let why = format!(
                     "{id}: its new instances fail: {failure}{printed}; `tepui task logs {task}` shows what the last one printed"
                 );
-                bail!("{}. {}", visible(&why), describe_rollback(id, old.len()));
+                bail!("{}. {}", visible(&why), describe_rollback(id, old));
             }
         }
         // A new app may wait for agents that have yet to register.
-        if !old.is_empty() && status::lacks_instances(app) && self.last_dry_run.elapsed() > DRY_RUN_INTERVAL {
+        if old > 0 && app.lacks_instances() && self.last_dry_run.elapsed() > DRY_RUN_INTERVAL {
             self.last_dry_run = Instant::now();
-            // The caller handles a Marathon that doesn't answer.
-            let now = marathon.dry_run(&path(id), &json!({}), "").await.ok().flatten().unwrap_or_default();
-            if let Some(why) = now["obstacle"].as_str() {
-                bail!(
-                    "{id}: the change can't be finished: {}. {}",
-                    visible(why),
-                    describe_rollback(id, old.len())
-                );
+            // The caller handles a Marathon that doesn't respond.
+            let now =
+                marathon.dry_run(&app_path(id), &json!({}), "").await.ok().flatten().unwrap_or_default();
+            if let Some(why) = &now.obstacle {
+                bail!("{id}: the change can't be finished: {}. {}", visible(why), describe_rollback(id, old));
             }
         }
         Ok(())
@@ -140,7 +134,7 @@ mod tests {
         let mut progress = AppProgress::new(2, 0, begin);
         progress.update(2, 1, at(50));
         assert!(!progress.is_slow(at(100)));
-        // An instance that ends and starts again is no progress.
+        // An instance that restarts does not count as progress.
         progress.update(2, 0, at(101));
         progress.update(2, 1, at(102));
         assert!(progress.is_slow(at(111)));

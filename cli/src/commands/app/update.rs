@@ -7,12 +7,14 @@ use marathon::api::schema::{APP, POD};
 use marathon::logic::PathId;
 use serde_json::{Map, Value, json};
 
-use super::client::{Marathon, MarathonFlag, path};
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::rollback::ToVersionFlag;
 use super::{app_argument, app_of, pods, status};
-use crate::api::{self, list, text};
+use crate::api::{
+    self, Accepted, App, Connection, Diff, Marathon, MarathonFlag, Versions, WithJson, app_path, escape,
+    pod_path, view,
+};
 use crate::commands::scheduler::definition::{file_argument, read_file, refuse_unknown};
 use crate::context::{CommandError, CommandResult, run_async, usage};
 use crate::flags::{FlagSet, Flags};
@@ -44,11 +46,10 @@ pub(super) fn describe(command: Command) -> Command {
     let file = "Fields to change, in Marathon's JSON, or the definition of a pod; `-` is standard input. Flags are put \
                 over the fields.";
     definition::describe(command.arg(app_argument()).arg(file_argument(file)))
-        .about("Change an app, and replace its instances as its upgradeStrategy says")
+        .about("Change an app, and replace its instances in a rolling update, by its upgradeStrategy")
         .after_help("Example: tepui app update web --image=web:2")
 }
 
-/// The requested change of an app.
 pub(super) enum Update {
     /// Fields of a file, overridden by flags.
     Fields { given: Map<String, Value>, changes: Changes, replace: bool },
@@ -69,7 +70,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 /// Prints the changes of an update, and applies them unless this is a dry run.
 pub(super) fn execute(flags: &Flags, id: &PathId, update: Update) -> CommandResult {
     let own: UpdateFlags = flags.typed();
-    let marathon = Marathon::from_flags(flags)?;
+    let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
     let is_dry_run = own.dry_run.get()?;
     run_async(async {
@@ -80,9 +81,10 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update) -> CommandResu
         if is_dry_run {
             return print_preview(preview, options);
         }
-        changes(&preview.unwrap_or_default()).for_each(|change| print::note(format_args!("{id}: {change}")));
+        changes(&preview.unwrap_or_default().typed)
+            .for_each(|change| print::note(format_args!("{id}: {change}")));
         let deletes = matches!(request, ChangeRequest::Undo(_));
-        let change = Change::of(&request.send(&marathon, id).await?);
+        let change = Change::of(request.send(&marathon, id).await?);
         if !change.finish(&marathon, options).await? {
             return Ok(());
         }
@@ -90,7 +92,7 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update) -> CommandResu
             let text = format!("{id}: deleted, because it was new");
             return Ok(print::result(options.json, &json!({ "apps": [] }), &text)?);
         }
-        if deletes && !marathon.volumes(id).await.is_empty() {
+        if deletes && !marathon.details(id).await.volumes.is_empty() {
             print::note(format_args!(
                 "{id}: its persistent volumes are kept; `tepui app delete {id}` destroys them"
             ));
@@ -99,26 +101,25 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update) -> CommandResu
     })
 }
 
-fn changes(preview: &Value) -> impl Iterator<Item = String> {
-    list(preview, "changes").iter().map(|change| visible(&status::change(change)))
+fn changes(preview: &Diff) -> impl Iterator<Item = String> {
+    preview.changes.iter().flatten().map(|change| visible(&status::change(change)))
 }
 
-fn print_preview(preview: Option<Value>, options: ChangeOptions) -> anyhow::Result<()> {
+fn print_preview(preview: Option<WithJson<Diff>>, options: ChangeOptions) -> anyhow::Result<()> {
     let preview = preview.context("this Marathon has no dry runs; nothing was changed")?;
     if options.json {
-        return print::json(&preview).map_err(Into::into);
+        return print::json(&preview.json).map_err(Into::into);
     }
-    if preview.get("changes").is_some_and(|changes| *changes == json!([])) {
+    if preview.changes.as_ref().is_some_and(Vec::is_empty) {
         print::line("no field would change")?;
     }
     for change in changes(&preview) {
         print::line(&change)?;
     }
-    if preview["replacesInstances"] == json!(true) {
+    if preview.replaces_instances {
         print::line("all instances would be replaced")?;
     }
-    let warnings = list(&preview, "warnings").iter().chain(preview.get("obstacle"));
-    for warning in warnings.filter_map(Value::as_str) {
+    for warning in preview.warnings.iter().chain(&preview.obstacle) {
         print::line(&format!("warning: {}", visible(warning)))?;
     }
     Ok(())
@@ -161,7 +162,6 @@ fn read(id: &PathId, flags: &Flags, matches: &ArgMatches) -> Result<Update, Comm
     }
 }
 
-/// The request to Marathon that makes an update.
 enum ChangeRequest {
     /// PUT of an app's fields, with further query parameters.
     Put(Value, String),
@@ -176,24 +176,24 @@ impl Update {
         self,
         marathon: &Marathon,
         id: &PathId,
-        current: &Value,
+        current: &WithJson<App>,
         options: ChangeOptions,
     ) -> anyhow::Result<ChangeRequest> {
         let force = if options.query().is_empty() { "" } else { "&force=true" };
         let (app, replace) = match self {
             Update::Fields { given: mut app, changes, replace } => {
                 if let Some(implied) =
-                    changes.apply(&mut app, if replace { &Value::Null } else { current })?
+                    changes.apply(&mut app, if replace { &Value::Null } else { &current.json })?
                 {
                     implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
                 }
                 (app, replace)
             }
             Update::Pod(pod) => return Ok(ChangeRequest::PutPod(pod, force.to_owned())),
-            Update::ToVersion { changes, .. } if pods::is_pod(current) && !changes.is_empty() => {
+            Update::ToVersion { changes, .. } if current.pod.is_some() && !changes.is_empty() => {
                 bail!("{id} is a pod, to which flags such as --image don't apply")
             }
-            Update::ToVersion { version, .. } if pods::is_pod(current) => {
+            Update::ToVersion { version, .. } if current.pod.is_some() => {
                 return Ok(ChangeRequest::Put(pod_in_version(current, &version), force.to_owned()));
             }
             Update::ToVersion { version, changes } => {
@@ -201,15 +201,15 @@ impl Update {
                 if let Some(implied) = changes.apply(&mut app, &Value::Null)? {
                     implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
                 }
-                app.entry("instances").or_insert_with(|| current["instances"].clone());
+                app.entry("instances").or_insert_with(|| current.json["instances"].clone());
                 (app, true)
             }
             Update::Rollback => {
-                let versions = marathon.get(&format!("{}/versions?embed=changes", path(id))).await?;
-                let version = text(&versions, "rollbackVersion");
-                match list(current, "deployments").first() {
+                let versions = marathon.versions(id).await?;
+                let version = versions.rollback_version.as_deref().unwrap_or_default();
+                match current.deployments.first() {
                     Some(deployment) if version.is_empty() => {
-                        return Ok(ChangeRequest::Undo(text(deployment, "id").to_owned()));
+                        return Ok(ChangeRequest::Undo(deployment.id.clone()));
                     }
                     // Marathon restores the number of instances, too.
                     Some(_) => {
@@ -218,18 +218,18 @@ impl Update {
                             "&force=true".to_owned(),
                         ));
                     }
-                    None if pods::is_pod(current) && !version.is_empty() => {
+                    None if current.pod.is_some() && !version.is_empty() => {
                         return Ok(ChangeRequest::Put(pod_in_version(current, version), force.to_owned()));
                     }
                     None => {}
                 }
-                let mut app = match versions.get("rollbackVersion") {
+                let mut app = match &versions.rollback_version {
                     // Other Marathons, and those of older versions, leave the choice to the client.
-                    None => definition_before(marathon, id, text(current, "version"), &versions).await?,
+                    None => definition_before(marathon, id, &current.version, &versions).await?,
                     Some(_) if version.is_empty() => bail!("{id} has no earlier definition to return to"),
                     Some(_) => definition_of(marathon, id, version).await?,
                 };
-                app.insert("instances".to_owned(), current["instances"].clone());
+                app.insert("instances".to_owned(), current.json["instances"].clone());
                 (app, true)
             }
         };
@@ -239,30 +239,32 @@ impl Update {
 }
 
 impl ChangeRequest {
-    async fn preview(&self, marathon: &Marathon, id: &PathId) -> anyhow::Result<Option<Value>> {
+    async fn preview(&self, marathon: &Marathon, id: &PathId) -> anyhow::Result<Option<WithJson<Diff>>> {
         match self {
-            ChangeRequest::Put(app, query) => marathon.dry_run(&path(id), app, query).await,
-            ChangeRequest::PutPod(pod, query) => marathon.dry_run(&pods::path(id), pod, query).await,
+            ChangeRequest::Put(app, query) => marathon.dry_run(&app_path(id), app, query).await,
+            ChangeRequest::PutPod(pod, query) => marathon.dry_run(&pod_path(id), pod, query).await,
             ChangeRequest::Undo(_) => {
-                let warning = match marathon.volumes(id).await.iter().any(|one| one.state != "being created")
-                {
-                    true => format!("{id} would be suspended, because it is new and has persistent volumes"),
+                let volumes = marathon.details(id).await.volumes;
+                let warning = match volumes.iter().any(|one| one.state != "being created") {
+                    true => {
+                        format!("{id} would be suspended, because it is new and has persistent volumes")
+                    }
                     false => format!("{id} would be deleted, because it is new"),
                 };
-                Ok(Some(json!({ "warnings": [warning] })))
+                Ok(Some(view(&json!({ "warnings": [warning] }))))
             }
         }
     }
 
-    async fn send(&self, marathon: &Marathon, id: &PathId) -> anyhow::Result<Value> {
+    async fn send(&self, marathon: &Marathon, id: &PathId) -> anyhow::Result<Accepted> {
         match self {
             ChangeRequest::Put(app, query) => {
-                let to = format!("{}?{}", path(id), query.trim_start_matches('&'));
+                let to = format!("{}?{}", app_path(id), query.trim_start_matches('&'));
                 marathon.send(Method::PUT, &to, Some(app)).await
             }
             ChangeRequest::PutPod(pod, query) => {
-                let to = format!("{}?{}", pods::path(id), query.trim_start_matches('&'));
-                marathon.send_pod(Method::PUT, &to, pod).await
+                let to = format!("{}?{}", pod_path(id), query.trim_start_matches('&'));
+                marathon.send(Method::PUT, &to, Some(pod)).await
             }
             ChangeRequest::Undo(deployment) => {
                 marathon.send(Method::DELETE, &format!("/v2/deployments/{deployment}"), None).await
@@ -272,8 +274,8 @@ impl ChangeRequest {
 }
 
 /// The change that returns a pod to a version and keeps its number of instances.
-fn pod_in_version(current: &Value, version: &str) -> Value {
-    let instances = current.pointer("/labels/TEPUI_INSTANCES").unwrap_or(&current["instances"]);
+fn pod_in_version(current: &WithJson<App>, version: &str) -> Value {
+    let instances = current.labels.get("TEPUI_INSTANCES").unwrap_or(&current.json["instances"]);
     json!({ "version": version, "instances": instances })
 }
 
@@ -283,8 +285,8 @@ async fn definition_of(
     id: &PathId,
     version: &str,
 ) -> anyhow::Result<Map<String, Value>> {
-    let from = format!("{}/versions/{}", path(id), crate::api::escape(version));
-    let found = marathon.get(&from).await;
+    let from = format!("{}/versions/{}", app_path(id), escape(version));
+    let found = marathon.get::<Value>(&from).await;
     let found = found
         .with_context(|| format!("can't return to '{version}'; `tepui app show {id}` lists versions"))?;
     let Value::Object(mut app) = found else {
@@ -301,11 +303,10 @@ async fn definition_before(
     marathon: &Marathon,
     id: &PathId,
     current: &str,
-    versions: &Value,
+    versions: &Versions,
 ) -> anyhow::Result<Map<String, Value>> {
     let now = definition_of(marathon, id, current).await?;
-    let earlier = list(versions, "versions").iter().filter_map(Value::as_str);
-    for version in earlier.filter(|version| *version < current) {
+    for version in versions.versions.iter().filter(|version| version.as_str() < current) {
         let then = definition_of(marathon, id, version).await?;
         if then != now {
             return Ok(then);

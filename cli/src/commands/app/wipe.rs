@@ -5,9 +5,8 @@ use clap::{Arg, ArgMatches, Command};
 use http::Method;
 use serde_json::json;
 
-use super::client::{Marathon, MarathonClientFlags, path};
 use super::{app_argument, app_of};
-use crate::api::escape;
+use crate::api::{Connection, MarathonClientFlags, app_path, escape};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
@@ -17,18 +16,18 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 pub(super) fn describe(command: Command) -> Command {
     let help = "Id of the instance, as `tepui app show` lists it with its volumes";
     command
-        .about("End an instance and destroy its persistent volumes; its replacement starts with empty ones")
+        .about("Kill an instance and destroy its persistent volumes; its replacement starts with empty ones")
         .arg(app_argument())
         .arg(Arg::new("instance").required(true).value_name("INSTANCE").help(help))
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
     let instance = matches.get_one::<String>("instance").map_or("", |text| text.trim());
     let as_json = flags.json()?;
     run_async(async {
         marathon.app(&id).await?;
-        let mut volumes = marathon.volumes(&id).await;
+        let mut volumes = marathon.details(&id).await.volumes;
         volumes.retain(|volume| volume.instance == instance);
         let Some(first) = volumes.first() else {
             bail!(
@@ -36,9 +35,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 visible(instance)
             );
         };
-        marathon
-            .send(Method::DELETE, &format!("{}/tasks/{}?wipe=true", path(&id), escape(instance)), None)
-            .await?;
+        let path = format!("{}/tasks/{}?wipe=true", app_path(&id), escape(instance));
+        marathon.send(Method::DELETE, &path, None).await?;
         let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
         let text = format!("{id}: wiped {} on {}", names.join(", "), first.host);
         Ok(print::result(as_json, &json!({"wiped": volumes}), &visible(&text))?)

@@ -44,7 +44,7 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
     }
     let mut places = command.get_positionals();
     let place = places.nth(positions).or_else(|| command.get_positionals().last());
-    // Arguments of a command that is to be run.
+    // Arguments of a command to run.
     if place.is_some_and(Arg::is_trailing_var_arg_set) && positions > 0 {
         return Candidates::Files;
     }

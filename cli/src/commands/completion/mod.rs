@@ -2,16 +2,13 @@
 
 pub mod candidates;
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
-use serde_json::Value;
+use model::overview::Networks;
 
-use super::app::client::{Marathon, MarathonFlag};
-use super::job::client::{Chronos, ChronosFlag};
-use crate::api::{self, list, text};
-use crate::context::{CommandResult, Invocation, block_on, failed, usage};
+use crate::api::{self, AppList, ChronosFlag, Connection, JobList, MarathonFlag, TaskList};
+use crate::context::{CommandResult, Invocation, block_on, finish, usage};
 use crate::flags::{FlagSet, Flags, all_values};
 use crate::logging::Level;
 use crate::print;
@@ -33,7 +30,7 @@ model::flags! {
 }
 
 const TABLE: FlagSet = FlagSet::of::<CompletionFlags>();
-/// Time limit for the cluster's answer, since the user waits at the prompt.
+/// Timeout for the cluster's answer, since the user waits at the prompt.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub fn describe(command: Command) -> Command {
@@ -51,8 +48,7 @@ pub fn run(_: &Invocation, matches: &ArgMatches) -> CommandResult {
     let Some((_, script)) = SHELLS.iter().find(|(name, _)| *name == shell) else {
         return Err(usage(format!("there is no completion for '{shell}'; expected bash, zsh or fish")));
     };
-    print::text(script).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::text(script))
 }
 
 pub fn describe_complete(command: Command) -> Command {
@@ -66,32 +62,40 @@ pub fn run_complete(invocation: &Invocation, matches: &ArgMatches) -> CommandRes
     let words = all_values(matches, "words");
     let all = match candidates(&super::tepui(), &words) {
         Candidates::Words(words) => words,
-        Candidates::Tasks => fetch_names(from_master(&flags, "/tasks?limit=-1"), "tasks", "id"),
-        Candidates::Apps => {
-            let apps = async { Marathon::from_flags(&flags).ok()?.get("/v2/apps").await.ok() };
-            fetch_names(apps, "apps", "id")
-        }
-        Candidates::Jobs => {
-            let jobs = async { Chronos::from_flags(&flags).ok()?.get("/jobs/summary").await.ok() };
-            fetch_names(jobs, "jobs", "name")
-        }
-        Candidates::Networks => fetch_names(from_master(&flags, "/networks"), "networks", "name"),
         Candidates::Files => Vec::new(),
+        kind => {
+            let names = block_on(async {
+                Ok(tokio::time::timeout(REQUEST_TIMEOUT, fetch_names(&flags, kind)).await)
+            });
+            names.ok().and_then(Result::ok).flatten().unwrap_or_default()
+        }
     };
     let typed = words.last().map_or("", String::as_str);
     let lines = all.iter().filter(|one| one.starts_with(typed)).map(|one| print::visible(one) + "\n");
-    print::text(&lines.collect::<String>()).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::text(&lines.collect::<String>()))
 }
 
-async fn from_master(flags: &Flags, path: &str) -> Option<Value> {
-    let master = api::find_leader(&api::master(flags).ok()?).await.ok()?;
-    api::get(&api::http(flags).ok()?, &master, path).await.ok()
-}
-
-/// The names in the list `all` of an answer; none if the cluster doesn't answer in time.
-fn fetch_names(answer: impl Future<Output = Option<Value>>, all: &str, name: &str) -> Vec<String> {
-    let answer = block_on(async { Ok(tokio::time::timeout(REQUEST_TIMEOUT, answer).await.ok().flatten()) });
-    let answer = answer.ok().flatten().unwrap_or_default();
-    list(&answer, all).iter().map(|one| text(one, name).to_owned()).collect()
+/// The names of one kind in the cluster. None after any error.
+async fn fetch_names(flags: &Flags, kind: Candidates) -> Option<Vec<String>> {
+    let connection = Connection::new(flags);
+    let leader = async || connection.masters().ok()?.leader().await.ok();
+    Some(match kind {
+        Candidates::Tasks => {
+            let TaskList { tasks } = leader().await?.get("/tasks?limit=-1").await.ok()?;
+            tasks.into_iter().map(|task| task.id).collect()
+        }
+        Candidates::Apps => {
+            let AppList { apps } = connection.marathon().ok()?.get("/v2/apps").await.ok()?;
+            apps.into_iter().map(|app| app.id).collect()
+        }
+        Candidates::Jobs => {
+            let JobList { jobs } = connection.chronos().ok()?.get("/jobs/summary").await.ok()?;
+            jobs.into_iter().map(|job| job.name).collect()
+        }
+        Candidates::Networks => {
+            let Networks { networks, .. } = leader().await?.get("/networks").await.ok()?;
+            networks.into_iter().map(|network| network.name).collect()
+        }
+        Candidates::Words(_) | Candidates::Files => return None,
+    })
 }

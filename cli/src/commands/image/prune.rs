@@ -50,7 +50,7 @@ pub async fn run(store: &ImageStore, flags: &Flags) -> Result<(), CommandError> 
     let mut out = print::Stdout;
     report_lines(&report, dry_run).iter().try_for_each(|line| writeln!(out, "{line}")).map_err(failed)?;
     if unused_for.is_none() {
-        print::note("images stay; --all removes those that no container uses, too");
+        print::note("images stay; --all also removes images that no container uses");
     }
     Ok(())
 }

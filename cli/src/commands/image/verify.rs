@@ -17,7 +17,7 @@ model::flags! {
     pub struct VerifyFlags {
         store: StoreFlags,
         docker_registry: shared::DockerRegistry,
-        /// Remove what is damaged and not in use. It is pulled again when needed.
+        /// Remove damaged images and layers that are not in use. They are pulled again when needed.
         repair: bool,
         json: api::JsonFlag,
     }

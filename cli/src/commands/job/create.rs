@@ -12,8 +12,7 @@ use model::secrets::{SecretTarget, SecretUse};
 use model::time::parse_duration;
 use serde_json::{Map, Value, json};
 
-use super::client::{Chronos, ChronosFlag};
-use crate::api::{self, list, text};
+use crate::api::{self, ChronosFlag, Connection, Job, view};
 use crate::commands::run::options::{CommandFlag, ImageFlag};
 use crate::commands::scheduler::definition::{
     amount, file_argument, program_arguments, read_file, refuse_unknown, variables,
@@ -41,7 +40,7 @@ model::flags! {
         /// How late a run may start, such as 10mins or PT10M; later it is reported as missed. Default: until the next
         /// run is due.
         epsilon: Option<String>,
-        /// How often a run that fails is tried again. Default: 2.
+        /// Number of retries of a failed run. Default: 2.
         retries: Option<u32>,
         image: ImageFlag,
         command: CommandFlag,
@@ -68,25 +67,26 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let chronos = Chronos::from_flags(flags)?;
+    let chronos = Connection::new(flags).chronos()?;
     let as_json = flags.json()?;
     let jobs = read(flags, matches)?;
     let mut created = Vec::new();
     let work = async {
         for job in &jobs {
-            let is_dependent = !list(job, "parents").is_empty();
+            let Job { name, parents, .. } = view(job);
+            let is_dependent = !parents.is_empty();
             let path = if is_dependent { "/dependency" } else { "/iso8601" };
-            chronos.change(Method::POST, path, Some(job)).await.map_err(|error| match &jobs[..] {
+            chronos.send(Method::POST, path, Some(job)).await.map_err(|error| match &jobs[..] {
                 [_] => error,
-                _ => error.context(format!("job '{}'", text(job, "name"))),
+                _ => error.context(format!("job '{name}'")),
             })?;
-            let Ok(name) = JobName::new(text(job, "name")) else { continue };
+            let Ok(name) = JobName::new(&name) else { continue };
             let history = chronos.history(&name).await?;
             if as_json {
-                created.push(history);
+                created.push(history.json);
                 continue;
             }
-            let outlook = match text(&history, "next") {
+            let outlook = match history.next.as_str() {
                 "" if is_dependent => "runs after its parents".to_owned(),
                 _ if job.get("schedule").is_none() => "runs once, now".to_owned(),
                 "" => "has no next run".to_owned(),
@@ -198,13 +198,11 @@ fn period(text: &str) -> Result<String, CommandError> {
 
 /// Sorts jobs so that each comes after its parents.
 fn in_order(jobs: Vec<Value>) -> Vec<Value> {
-    let name = |job: &Value| text(job, "name").to_owned();
+    let name = |job: &Value| view::<Job>(job).name;
     let mut missing: BTreeSet<String> = jobs.iter().map(name).collect();
     let (mut ordered, mut left) = (Vec::new(), jobs);
     while !left.is_empty() {
-        let is_free = |job: &Value| {
-            !list(job, "parents").iter().filter_map(Value::as_str).any(|parent| missing.contains(parent))
-        };
+        let is_free = |job: &Value| !view::<Job>(job).parents.iter().any(|parent| missing.contains(parent));
         let (free, bound): (Vec<Value>, Vec<Value>) = left.into_iter().partition(is_free);
         if free.is_empty() {
             // These jobs depend on each other. Chronos refuses them with a reason.
@@ -230,7 +228,7 @@ mod tests {
             {"name": "c", "parents": ["b", "elsewhere"]}, {"name": "b", "parents": ["a"]}, {"name": "a"},
         ]);
         let Value::Array(jobs) = jobs else { panic!("{jobs}") };
-        let names = |jobs: &[Value]| jobs.iter().map(|job| text(job, "name").to_owned()).collect::<Vec<_>>();
+        let names = |jobs: &[Value]| jobs.iter().map(|job| view::<Job>(job).name).collect::<Vec<_>>();
         assert_eq!(names(&in_order(jobs.clone())), ["a", "b", "c"]);
         assert_eq!(names(&in_order(jobs[..2].to_vec())), ["b", "c"]);
         let ring = json!([{"name": "a", "parents": ["b"]}, {"name": "b", "parents": ["a"]}]);

@@ -4,9 +4,8 @@ use clap::{ArgMatches, Command};
 use http::Method;
 use serde_json::json;
 
-use super::client::{Chronos, ChronosClientFlags};
 use super::{job_argument, job_of};
-use crate::api::escape;
+use crate::api::{ChronosClientFlags, Connection, escape};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
@@ -15,17 +14,17 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Delete a job and end its tasks")
+        .about("Delete a job and kill its tasks")
         .after_help("Jobs that run after it then run after its parents, or by its schedule.")
         .arg(job_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (chronos, job) = (Chronos::from_flags(flags)?, job_of(matches)?);
+    let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
     let as_json = flags.json()?;
     let path = format!("/job/{}", escape(job.as_str()));
     run_async(async {
-        chronos.change(Method::DELETE, &path, None).await?;
+        chronos.send(Method::DELETE, &path, None).await?;
         Ok(print::result(as_json, &json!({"deleted": job.as_str()}), &format!("{job}: deleted"))?)
     })
 }

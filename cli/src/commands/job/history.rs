@@ -1,11 +1,9 @@
 //! `tepui job history`: lists the runs of a job and their results.
 
 use clap::{ArgMatches, Command};
-use serde_json::Value;
 
-use super::client::{Chronos, ChronosClientFlags};
 use super::{job_argument, job_of};
-use crate::api::{list, text};
+use crate::api::{ChronosClientFlags, Connection, History, JobRun, JobTask, Waiting};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable, visible};
@@ -23,12 +21,12 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (chronos, job) = (Chronos::from_flags(flags)?, job_of(matches)?);
+    let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
     let as_json = flags.json()?;
     run_async(async {
         let history = chronos.history(&job).await?;
         if as_json {
-            return Ok(print::json(&history)?);
+            return Ok(print::json(&history.json)?);
         }
         if let Some(why) = wait_reason(&history) {
             print::line(&visible(&why))?;
@@ -38,41 +36,33 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// The reason why a due run of the job waits; none if no run is due.
-pub(super) fn wait_reason(history: &Value) -> Option<String> {
-    let waiting = history.get("waiting").filter(|waiting| waiting.is_object())?;
-    let why = Some(text(waiting, "why")).filter(|why| !why.is_empty());
-    let why = why.unwrap_or("no agent has offered room yet");
-    Some(format!("waits since {}: {why}", text(waiting, "since")))
+pub(super) fn wait_reason(history: &History) -> Option<String> {
+    let Waiting { since, why } = history.waiting.as_ref()?;
+    let why = if why.is_empty() { "no agent has offered room yet" } else { why.as_str() };
+    Some(format!("waits since {since}: {why}"))
 }
 
-fn table(history: &Value) -> TextTable {
+fn table(history: &History) -> TextTable {
     let mut table = TextTable::new(&["DUE", "ENDED", "OUTCOME", "HOST", "TASK"]);
-    for run in list(history, "runs") {
-        let task = run.get("task").unwrap_or(&Value::Null);
+    for run in &history.runs {
         let or_none = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
-        table.row([
-            text(run, "due").to_owned(),
-            or_none(text(run, "ended")),
-            outcome(run),
-            or_none(text(task, "host")),
-            or_none(text(task, "id")),
-        ]);
+        let JobTask { host, id, .. } = run.task.clone().unwrap_or_default();
+        table.row([run.due.clone(), or_none(&run.ended), outcome(run), or_none(&host), or_none(&id)]);
     }
     table
 }
 
 /// The result of a run with its reason, such as `missed: no agent had room for it`.
-pub(super) fn outcome(run: &Value) -> String {
-    let number = |name: &str| run.get(name).and_then(Value::as_u64).unwrap_or_default();
-    let mut words = text(run, "outcome").to_owned();
-    if number("runs") > 1 {
-        words.push_str(&format!(" {} runs", number("runs")));
+pub(super) fn outcome(run: &JobRun) -> String {
+    let mut words = run.outcome.clone();
+    if run.runs > 1 {
+        words.push_str(&format!(" {} runs", run.runs));
     }
-    if number("attempts") > 1 {
-        words.push_str(&format!(" after {} tries", number("attempts")));
+    if run.attempts > 1 {
+        words.push_str(&format!(" after {} tries", run.attempts));
     }
-    let has_failed = !["succeeded", "running"].contains(&text(run, "outcome"));
-    let why = [text(run, "reason"), text(run, "message")].into_iter().find(|why| !why.is_empty());
+    let has_failed = !["succeeded", "running"].contains(&run.outcome.as_str());
+    let why = [&run.reason, &run.message].into_iter().find(|why| !why.is_empty());
     if let Some(why) = why.filter(|_| has_failed) {
         words.push_str(&format!(": {why}"));
     }
@@ -84,13 +74,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::view;
 
     #[test]
     fn outcomes_have_their_reasons() {
         let run = |outcome: &str, reason: &str, message: &str, runs: u64, attempts: u64| {
-            super::outcome(&json!({
+            super::outcome(&view(&json!({
                 "outcome": outcome, "reason": reason, "message": message, "runs": runs, "attempts": attempts
-            }))
+            })))
         };
         assert_eq!(run("succeeded", "", "Command exited with status 0", 1, 1), "succeeded");
         let missed = run("missed", "no scheduler was running", "", 3, 0);
@@ -98,7 +89,10 @@ mod tests {
         let failed = run("failed", "", "Command exited with status 7", 1, 3);
         assert_eq!(failed, "failed after 3 tries: Command exited with status 7");
         let history = json!({"waiting": {"since": "now", "why": null}});
-        assert_eq!(wait_reason(&history).as_deref(), Some("waits since now: no agent has offered room yet"));
-        assert_eq!(wait_reason(&json!({"waiting": null})), None);
+        assert_eq!(
+            wait_reason(&view(&history)).as_deref(),
+            Some("waits since now: no agent has offered room yet")
+        );
+        assert_eq!(wait_reason(&view(&json!({"waiting": null}))), None);
     }
 }

@@ -1,10 +1,8 @@
 //! `tepui job list`: lists all jobs with their last and next runs.
 
 use clap::{ArgMatches, Command};
-use serde_json::Value;
 
-use super::client::{Chronos, ChronosClientFlags};
-use crate::api::{list, text};
+use crate::api::{ChronosClientFlags, Connection, Job, JobList};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
@@ -18,32 +16,29 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let chronos = Chronos::from_flags(flags)?;
+    let chronos = Connection::new(flags).chronos()?;
     let as_json = flags.json()?;
-    let path = if as_json { "/jobs" } else { "/jobs/summary" };
     run_async(async {
-        let answer = chronos.get(path).await?;
         if as_json {
-            return Ok(print::json(&answer)?);
+            return Ok(print::json(&chronos.get("/jobs").await?)?);
         }
-        table(&answer).print()?;
-        if let Some(problem) = chronos.0.problem().await {
+        table(&chronos.get("/jobs/summary").await?).print()?;
+        if let Some(problem) = chronos.problem().await {
             print::note(problem);
         }
         Ok(())
     })
 }
 
-fn table(answer: &Value) -> TextTable {
+fn table(answer: &JobList) -> TextTable {
     let mut table = TextTable::new(&["JOB", "STATE", "LAST RUN", "NEXT RUN", "RUNS"]);
-    for job in list(answer, "jobs") {
-        let is_disabled = job.get("disabled") == Some(&Value::Bool(true));
-        let or_none = |name| Some(text(job, name)).filter(|text| !text.is_empty()).unwrap_or("-").to_owned();
+    for job in &answer.jobs {
+        let or_none = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
         table.row([
-            text(job, "name").to_owned(),
-            if is_disabled { "disabled" } else { text(job, "state") }.to_owned(),
-            or_none("last"),
-            or_none("next"),
+            job.name.clone(),
+            if job.disabled { "disabled" } else { job.state.as_str() }.to_owned(),
+            or_none(&job.last),
+            or_none(&job.next),
             schedule(job),
         ]);
     }
@@ -51,11 +46,6 @@ fn table(answer: &Value) -> TextTable {
 }
 
 /// The schedule of a job, or its parents.
-pub(super) fn schedule(job: &Value) -> String {
-    let parents: Vec<&str> = list(job, "parents").iter().filter_map(Value::as_str).collect();
-    if parents.is_empty() {
-        text(job, "schedule").to_owned()
-    } else {
-        format!("after {}", parents.join(", "))
-    }
+pub(super) fn schedule(job: &Job) -> String {
+    if job.parents.is_empty() { job.schedule.clone() } else { format!("after {}", job.parents.join(", ")) }
 }

@@ -3,21 +3,19 @@
 use anyhow::bail;
 use chronos::logic::JobName;
 use clap::{ArgMatches, Command};
-use serde_json::Value;
 use tokio::sync::watch;
 
-use super::client::{Chronos, ChronosFlag};
 use super::{job_argument, job_of};
-use crate::api::{self, list, text};
+use crate::api::{self, Chronos, ChronosFlag, Connection, History, JobTask};
 use crate::commands::logs::{self, LogOptions};
-use crate::commands::scheduler::logs::{MasterFlag, TaskLocation, TaskLogs, named_master};
+use crate::commands::scheduler::logs::{TaskLocation, TaskLogs};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 
 model::flags! {
     pub struct LogsFlags {
         chronos: ChronosFlag,
-        master: MasterFlag,
+        master: api::OptionalMasterFlag,
         /// Task of an earlier run, as `tepui job history` lists them. Default: that of the last run.
         task: Option<String>,
         logs: logs::LogFlags,
@@ -33,8 +31,8 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: LogsFlags = flags.typed();
-    let (chronos, job) = (Chronos::from_flags(flags)?, job_of(matches)?);
-    let (master, options) = (named_master(flags)?, LogOptions::read(flags)?);
+    let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
+    let (master, options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
     let follows = options.follows;
     let wanted = own.task.text().map(str::trim);
     run_async(async {
@@ -47,8 +45,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 None => bail!("no run of {job} has started yet; `tepui job history {job}` says why"),
             }
         };
-        let info = chronos.get("/info").await?;
-        let logs = TaskLogs::find(&chronos.0.http, master, options, &info, info.get("master")).await?;
+        let logs = TaskLogs::new(chronos.registration(master).await?, options);
         let is_over = !follows || !runs;
         let (end, ended) = watch::channel(is_over);
         let copy = logs.print(location.clone(), None, ended);
@@ -63,25 +60,23 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// The task `wanted`, or else the last one, and whether it runs.
-fn find(history: &Value, wanted: Option<&str>) -> Option<(TaskLocation, bool)> {
-    let mut tasks = list(history, "runs").iter().filter_map(|run| {
-        let task = run.get("task").filter(|task| task.is_object())?;
-        Some((task, text(run, "outcome") == "running"))
-    });
-    let (task, runs) = tasks.find(|(task, _)| wanted.is_none_or(|wanted| text(task, "id") == wanted))?;
-    let [id, agent] = ["id", "agent"].map(|name| text(task, name).to_owned());
+fn find(history: &History, wanted: Option<&str>) -> Option<(TaskLocation, bool)> {
+    let mut tasks =
+        history.runs.iter().filter_map(|run| Some((run.task.as_ref()?, run.outcome == "running")));
+    let (task, runs) = tasks.find(|(task, _)| wanted.is_none_or(|wanted| task.id == wanted))?;
+    let JobTask { id, agent, .. } = task.clone();
     // Mesos: a command task's executor has the task's id.
     Some((TaskLocation { executor: id.clone(), task: id, agent }, runs))
 }
 
-/// Sets `end` once the task has ended. Returns only if Chronos stops answering.
+/// Sets `end` once the task has terminated. Returns only if Chronos stops responding.
 async fn wait_for_end(
     chronos: &Chronos,
     job: &JobName,
     location: &TaskLocation,
     end: &watch::Sender<bool>,
 ) -> anyhow::Result<()> {
-    let has_ended = |history: &Value| {
+    let has_ended = |history: &History| {
         let runs = find(history, Some(&location.task)).is_some_and(|(_, runs)| runs);
         (!runs).then_some(())
     };
@@ -95,13 +90,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::view;
 
     #[test]
     fn the_last_task_is_found_or_the_one_that_is_named() {
         let run = |outcome: &str, id: &str| json!({"outcome": outcome, "task": {"id": id, "agent": "S0"}});
         let missed = json!({"outcome": "missed", "task": null});
         let history = json!({"runs": [missed, run("running", "b"), run("failed", "a")]});
-        let found = |wanted| find(&history, wanted).map(|(location, runs)| (location.task, runs));
+        let found = |wanted| find(&view(&history), wanted).map(|(location, runs)| (location.task, runs));
         assert_eq!(found(None), Some(("b".to_owned(), true)));
         assert_eq!(found(Some("a")), Some(("a".to_owned(), false)));
         assert_eq!(found(Some("c")), None);

@@ -1,6 +1,5 @@
 //! `tepui job …`: manages the jobs of a Chronos, one file for each command.
 
-pub mod client;
 mod create;
 mod delete;
 mod history;
@@ -18,7 +17,7 @@ use crate::context::{CommandError, CommandResult, Invocation, usage};
 const COMMANDS: &[Member] = members![list, create, show, run, logs, history, delete];
 
 pub fn describe(command: Command) -> Command {
-    group::describe(command, "Create, run and look at jobs, which Chronos runs when they are due", COMMANDS)
+    group::describe(command, "Create, run and inspect jobs, which Chronos runs when they are due", COMMANDS)
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
@@ -29,7 +28,6 @@ fn job_argument() -> Arg {
     Arg::new("job").required(true).value_name("JOB").help("Name of the job")
 }
 
-/// Reads the job's name from the arguments.
 fn job_of(matches: &ArgMatches) -> Result<JobName, CommandError> {
     let text = matches.get_one::<String>("job").map_or("", String::as_str);
     JobName::new(text).map_err(|why| usage(format!("'{text}' is not a valid job name: {why}")))

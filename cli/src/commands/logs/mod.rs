@@ -7,13 +7,14 @@ mod since;
 
 use clap::{Arg, Command};
 use marathon::logic::InstanceId;
+use printer::LogPrinter;
 use tokio::sync::watch;
 
-use super::run::output::{Sandbox, copy_to_end};
+use super::run::output::copy_to_end;
+use crate::api::Sandbox;
 use crate::context::CommandError;
 use crate::flags::Flags;
 use crate::print;
-use printer::LogPrinter;
 
 model::flags! {
     /// Flags that select the output to print.
@@ -22,14 +23,14 @@ model::flags! {
         stdout: Option<bool>,
         /// Print only the standard error, to the standard output.
         stderr: Option<bool>,
-        /// Keep printing what is written, until the end.
+        /// Follow the output until the task exits.
         follow: bool,
         /// Print only the last N lines; 'all' prints all.
         tail: Option<String>,
-        /// Print only what was written since then: 10m for the last ten minutes, or a time such as
+        /// Print only output since this time: 10m for the last ten minutes, or a time such as
         /// 2026-01-31T08:00:00Z.
         since | since_time: Option<String>,
-        /// Print before each line when it was written.
+        /// Prefix each line with its timestamp.
         timestamps: bool,
     }
 }
@@ -47,7 +48,7 @@ pub fn describe(command: Command) -> Command {
 pub struct LogOptions {
     /// Whether to show standard output and standard error.
     shown: [bool; 2],
-    /// Continue until the task has ended.
+    /// Continue until the task has exited.
     pub follows: bool,
     /// Limit of lines of the existing output.
     tail: Option<u64>,
@@ -88,7 +89,7 @@ impl LogOptions {
         LogOptions { tail: None, since: None, ..self }
     }
 
-    /// Prints the output of a task until the task has ended. `label` is written before each line.
+    /// Prints the output of a task until the task has exited. `label` is written before each line.
     pub async fn print(
         &self,
         sandbox: Sandbox,

@@ -6,7 +6,8 @@ use scheduling::time::format_millis;
 use super::LogOptions;
 use super::lines::LabelledLines;
 use super::merge::{FILES, Mark, Merge, Part};
-use crate::commands::run::output::{self, CHUNK, OutputCopy, Sandbox, WRITE_ERROR};
+use crate::api::{CHUNK, Sandbox};
+use crate::commands::run::output::{OutputCopy, WRITE_ERROR};
 use crate::print;
 
 /// Precision of a mark in milliseconds.
@@ -42,7 +43,7 @@ impl LogPrinter {
     ) -> anyhow::Result<LogPrinter> {
         let mut sizes = [None; 2];
         for ((size, file), _) in sizes.iter_mut().zip(FILES).zip(options.shown).filter(|(_, shown)| *shown) {
-            *size = output::size(&sandbox, file).await?;
+            *size = sandbox.size(file).await?;
         }
         if has_ended && sizes == [None; 2] {
             bail!(
@@ -52,7 +53,7 @@ impl LogPrinter {
         }
         let (has_output, needs_times) = (sizes != [None; 2], options.since.is_some() || options.has_times);
         let times_size = match needs_times || options.shown == [true; 2] {
-            true => output::size(&sandbox, runtime::OUTPUT_TIMES).await?,
+            true => sandbox.size(runtime::OUTPUT_TIMES).await?,
             false => None,
         };
         if needs_times && has_output && times_size.is_none() && sizes.iter().flatten().any(|size| *size > 0) {
@@ -146,8 +147,10 @@ impl LogPrinter {
     async fn read_times(&mut self) -> anyhow::Result<()> {
         let Some(times) = &mut self.times else { return Ok(()) };
         loop {
-            let chunk = output::read(&self.sandbox, runtime::OUTPUT_TIMES, times.offset).await?;
-            let Some(chunk) = chunk.filter(|chunk| !chunk.data.is_empty()) else { return Ok(()) };
+            let chunk = self.sandbox.read(runtime::OUTPUT_TIMES, times.offset).await?;
+            if chunk.data.is_empty() {
+                return Ok(());
+            }
             times.offset += chunk.data.len() as u64;
             times.rest.extend(&chunk.data);
             let end = times.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
@@ -167,7 +170,7 @@ fn parse(lines: &[u8]) -> Vec<Mark> {
 async fn read_range(sandbox: &Sandbox, file: &str, range: std::ops::Range<u64>) -> anyhow::Result<Vec<u8>> {
     let (mut offset, mut data) = (range.start, Vec::new());
     while offset < range.end {
-        let chunk = output::read(sandbox, file, offset).await?.unwrap_or_default();
+        let chunk = sandbox.read(file, offset).await?;
         if chunk.data.is_empty() {
             break;
         }
@@ -216,7 +219,7 @@ impl OutputCopy for LogPrinter {
             if !buffer.is_shown || !buffer.data.is_empty() {
                 continue;
             }
-            let chunk = output::read(&self.sandbox, FILES[file], buffer.offset).await?.unwrap_or_default();
+            let chunk = self.sandbox.read(FILES[file], buffer.offset).await?;
             let is_shorter = chunk.size.is_some_and(|size| size < buffer.offset);
             if is_shorter {
                 // The file was truncated or replaced.
@@ -300,7 +303,7 @@ impl Writer {
         self.put(file, data).await
     }
 
-    /// Removes the lines that are to be skipped.
+    /// Removes the skipped lines.
     fn without_skipped(&mut self, file: usize, mut data: Vec<u8>) -> Vec<u8> {
         let mut begin = 0;
         while begin < data.len() && (self.skips[file] || self.skip > 0) {

@@ -38,7 +38,7 @@ impl Exported {
     /// Reads a file in any common encoding. The error names the place and the likely cause.
     pub fn read(bytes: &[u8]) -> Result<Exported, String> {
         let why = |refusal: marathon::api::Refusal| {
-            refusal.body["details"].as_str().unwrap_or("it is no JSON").to_owned()
+            refusal.body["details"].as_str().unwrap_or("it is not valid JSON").to_owned()
         };
         let mut found = Exported::default();
         for value in read_values(bytes).map_err(why)? {

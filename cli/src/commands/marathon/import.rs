@@ -11,11 +11,10 @@ use http::{Method, Uri};
 use sdk::http::{HttpClient, HttpRequest};
 use security::ClientTls;
 use security::credentials::parse_login;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::exported::Exported;
-use crate::api::{self, list, text};
-use crate::commands::app::client::{Marathon, MarathonFlag};
+use crate::api::{self, Connection, Group, Marathon, MarathonFlag};
 use crate::commands::scheduler::definition::read_up_to;
 use crate::context::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls, usage};
 use crate::flags::FlagSet;
@@ -40,6 +39,7 @@ const MAX_FILE: usize = 256 << 20;
 const REFUSED: &str = "refused";
 
 /// Result for an app, a group or another entry of the file.
+#[derive(serde::Serialize)]
 struct Outcome {
     id: String,
     /// `created`, `exists` if it was left unchanged, `accepted` in a dry run, or `refused`.
@@ -47,10 +47,9 @@ struct Outcome {
     reason: String,
 }
 
-/// The command with its arguments.
 pub fn describe() -> Command {
     let source = Arg::new("source").value_name("FILE|URL").help(
-        "What another Marathon answers to GET /v2/groups or /v2/apps: a file, or the URL of that Marathon, such as \
+        "Another Marathon's response to GET /v2/groups or /v2/apps: a file, or the URL of that Marathon, such as \
          http://user:password@host:8080. Standard input when left out",
     );
     let about = "Create the apps, pods and groups of another Marathon in a running one";
@@ -64,7 +63,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
     let own: ImportFlags = flags.typed();
     provide_tls();
-    let (marathon, tls) = (Marathon::from_flags(&flags)?, api::tls(&flags)?);
+    let (marathon, tls) = (Connection::new(&flags).marathon()?, Connection::new(&flags).tls()?);
     let (as_json, is_dry) = (flags.json()?, own.dry_run.get()?);
     let source = matches.get_one::<String>("source").map_or("-", String::as_str);
     let outcomes = block_on(async {
@@ -81,9 +80,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         }
     })?;
     if as_json {
-        let row =
-            |Outcome { id, result, reason }: &Outcome| json!({"id": id, "result": result, "reason": reason});
-        print::json(&outcomes.iter().map(row).collect()).map_err(failed)?;
+        print::json(&json!(outcomes)).map_err(failed)?;
     } else {
         let mut table = TextTable::new(&["ID", "RESULT", "REASON"]);
         for Outcome { id, result, reason } in &outcomes {
@@ -111,9 +108,9 @@ fn read(path: &str) -> Result<(String, Vec<u8>), CommandError> {
     Ok((name.to_owned(), bytes))
 }
 
-/// Downloads an answer of another Marathon. Returns its URL for messages and the content.
+/// Downloads a response of another Marathon. Returns its URL for messages and the content.
 async fn download(url: &str, tls: Option<ClientTls>) -> anyhow::Result<(String, Vec<u8>)> {
-    // Messages don't repeat a login.
+    // Messages don't repeat credentials.
     let (_, shown) = url.rsplit_once('@').unwrap_or(("", url));
     let url: Uri = url.parse().with_context(|| format!("{shown}: not a URL"))?;
     let is_tls = url.scheme_str() == Some("https");
@@ -141,8 +138,9 @@ async fn download(url: &str, tls: Option<ClientTls>) -> anyhow::Result<(String, 
 }
 
 async fn import(marathon: &Marathon, exported: Exported, is_dry: bool) -> anyhow::Result<Vec<Outcome>> {
-    // Also checks that Marathon answers and accepts the login.
-    let there = marathon.get("/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods").await?;
+    // Also checks that Marathon responds and accepts the credentials.
+    let there: Group =
+        marathon.get("/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods").await?;
     let mut known = BTreeSet::new();
     add_ids(&there, &mut known);
     let groups = exported.groups.into_iter().map(|(id, group)| (id, "/v2/groups", group));
@@ -176,11 +174,10 @@ async fn import(marathon: &Marathon, exported: Exported, is_dry: bool) -> anyhow
     Ok(outcomes)
 }
 
-/// The ids of all groups, apps and pods of a group.
-fn add_ids<'a>(group: &'a Value, ids: &mut BTreeSet<&'a str>) {
-    let members = list(group, "apps").iter().chain(list(group, "pods"));
-    ids.extend(members.chain([group]).map(|one| text(one, "id")));
-    list(group, "groups").iter().for_each(|group| add_ids(group, ids));
+fn add_ids<'a>(group: &'a Group, ids: &mut BTreeSet<&'a str>) {
+    let members = group.apps.iter().chain(&group.pods);
+    ids.extend(members.map(|one| one.id.as_str()).chain([group.id.as_str()]));
+    group.groups.iter().for_each(|group| add_ids(group, ids));
 }
 
 impl Outcome {

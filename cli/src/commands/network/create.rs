@@ -1,20 +1,17 @@
 //! `tepui network create`: creates a network that containers on all agents can join.
 
 use std::net::Ipv4Addr;
-use std::process::ExitCode;
 use std::str::FromStr;
 
 use clap::{Arg, ArgMatches, Command};
 use model::flags::{BadFlag, Setting};
 use model::networks::{AddressRange, Subnet};
-use sdk::http::HttpRequest;
+use model::overview::NamedNetwork;
 use serde_json::{Value, json};
-use wire::media;
 
-use super::{PATH, network_of, read, send};
-use crate::api::{self, text};
-use crate::commands::task::with_cluster;
-use crate::context::{CommandError, CommandResult, failed, usage};
+use super::network_of;
+use crate::api::{self, with_master};
+use crate::context::{CommandError, CommandResult, finish, usage};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
@@ -48,10 +45,8 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let definition = definition(&flags.typed(), network_of(matches))?;
     let as_json = flags.json()?;
-    let request = HttpRequest::post(PATH, media::JSON, definition.to_string().into());
-    let network = with_cluster(flags, async |cluster| read(&send(&cluster, &request).await?))?;
-    print::result(as_json, &network, &summary(&network)).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    let network = with_master(flags, async |master| master.create_network(&definition).await)?;
+    finish(print::result(as_json, &network.json, &summary(&network)))
 }
 
 /// The body of the request. The master checks how its parts fit together.
@@ -76,7 +71,7 @@ fn definition(own: &CreateFlags, name: &str) -> Result<Value, CommandError> {
     Ok(network)
 }
 
-/// The text of a flag, if it is given. Fails if it is no `T`.
+/// The text of a flag, if it is given. Fails if it is not a valid `T`.
 fn parsed<T: FromStr>(flag: &Setting<Option<String>>, expected: &str) -> Result<Option<String>, BadFlag> {
     let Some(text) = flag.non_empty().map(str::trim) else { return Ok(None) };
     match text.parse::<T>() {
@@ -85,9 +80,9 @@ fn parsed<T: FromStr>(flag: &Setting<Option<String>>, expected: &str) -> Result<
     }
 }
 
-fn summary(network: &Value) -> String {
+fn summary(network: &NamedNetwork) -> String {
     let [name, subnet, gateway, range] =
-        ["name", "subnet", "gateway", "range"].map(|field| visible(text(network, field)));
+        [&network.name, &network.subnet, &network.gateway, &network.range].map(|text| visible(text));
     format!(
         "{name}: subnet {subnet}, gateway {gateway}, range {range}\n\
          join it with --network={name} of `tepui run` and `tepui app create`, or in an app's definition with \
@@ -100,6 +95,7 @@ mod tests {
     use model::flags::FlagValues;
 
     use super::*;
+    use crate::api::view;
 
     fn defined(flags: &[(&str, &str)]) -> Result<Value, String> {
         let mut values = FlagValues::default();
@@ -139,7 +135,7 @@ mod tests {
     #[test]
     fn the_summary_says_how_to_join() {
         let network = json!({"name": "a", "subnet": "10.0.0.0/24", "gateway": "10.0.0.1", "range": "10.0.0.2-10.0.0.254"});
-        let text = summary(&network);
+        let text = summary(&view(&network));
         assert!(text.starts_with("a: subnet 10.0.0.0/24, gateway 10.0.0.1, range 10.0.0.2-"), "{text}");
         assert!(text.ends_with(r#""networks": [{"mode": "container", "name": "a"}]"#), "{text}");
     }

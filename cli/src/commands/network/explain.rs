@@ -13,8 +13,8 @@ use sdk::http::HttpRequest;
 use serde_json::Value;
 use wire::media;
 
-use crate::api::{self, escape};
-use crate::commands::task::{Cluster, task_argument, task_of, with_cluster};
+use crate::api::{self, Master, escape, with_master};
+use crate::commands::task::{task_argument, task_of};
 use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable, visible};
@@ -23,21 +23,21 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Show the network of a task, and test its ways to the gateway, the host, the master and an app")
+        .about("Show the network of a task, and test its connectivity to the gateway, the host, the master and an app")
         .after_help(
             "The tests run in the network of the task. The exit code is 1 if one of them fails.\n\n\
              Example: tepui network explain web db.marathon.mesos:5432",
         )
         .arg(task_argument())
         .arg(Arg::new("server").value_name("NAME[:PORT]").help(
-            "Name of an app to which the task should have a way, such as db.marathon.mesos, and the port to connect to",
+            "Name of an app that the task should reach, such as db.marathon.mesos, and the port to connect to",
         ))
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (wanted, as_json) = (task_of(matches), flags.json()?);
     let server = matches.get_one::<String>("server").map(String::as_str);
-    let (task, answer) = with_cluster(flags, async |cluster| fetch(&cluster, wanted, server).await)?;
+    let (task, answer) = with_master(flags, async |master| fetch(&master, wanted, server).await)?;
     let network: ContainerNetwork = serde_json::from_value(answer.clone()).map_err(failed)?;
     let printed = if as_json { print::json(&answer) } else { print_network(&task, &network) };
     printed.map_err(failed)?;
@@ -45,9 +45,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Lets the agent of a task test the network. Returns the id of the task and the agent's answer.
-async fn fetch(cluster: &Cluster, wanted: &str, server: Option<&str>) -> anyhow::Result<(String, Value)> {
-    let task = cluster.find_running(wanted).await?;
+/// Lets the agent of a task test the network. Returns the id of the task and the agent's response.
+async fn fetch(master: &Master, wanted: &str, server: Option<&str>) -> anyhow::Result<(String, Value)> {
+    let task = master.find_running(wanted).await?;
     let (agent, container) = (&task.agent, escape(&task.container.value));
     let request = match server {
         Some(server) => {

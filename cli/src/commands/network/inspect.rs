@@ -1,15 +1,12 @@
 //! `tepui network inspect`: shows one network with the addresses that agents have in it.
 
-use std::process::ExitCode;
-
 use anyhow::anyhow;
 use clap::{ArgMatches, Command};
-use serde_json::Value;
+use model::overview::NamedNetwork;
 
-use super::{fetch, network_argument, network_of};
-use crate::api::{self, list, text};
-use crate::commands::task::with_cluster;
-use crate::context::{CommandResult, failed};
+use super::{network_argument, network_of};
+use crate::api::{self, NetworkList, with_master};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
@@ -27,42 +24,34 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (wanted, as_json) = (network_of(matches), flags.json()?);
-    let network = with_cluster(flags, async |cluster| {
-        let networks = fetch(&cluster).await?;
-        let found = list(&networks, "networks").iter().find(|network| text(network, "name") == wanted);
-        found
-            .cloned()
-            .ok_or_else(|| anyhow!("there is no network '{wanted}'; `tepui network list` shows all"))
+    let network = with_master(flags, async |master| {
+        let NetworkList { networks } = master.networks().await?;
+        let found = networks.into_iter().find(|network| network.name == wanted);
+        found.ok_or_else(|| anyhow!("there is no network '{wanted}'; `tepui network list` shows all"))
     })?;
-    let printed = if as_json { print::json(&network) } else { show(&network) };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(if as_json { print::json(&network.json) } else { show(&network) })
 }
 
-fn show(network: &Value) -> std::io::Result<()> {
-    let property = |name: &str| text(network, name).to_owned();
+fn show(network: &NamedNetwork) -> std::io::Result<()> {
     let rows = [
-        ("subnet", property("subnet")),
-        ("gateway", property("gateway")),
-        ("range", property("range")),
-        ("vni", network["vni"].to_string()),
+        ("subnet", network.subnet.clone()),
+        ("gateway", network.gateway.clone()),
+        ("range", network.range.clone()),
+        ("vni", network.vni.to_string()),
     ];
-    TextTable::of_properties(["NETWORK", text(network, "name")], rows).print()?;
-    if list(network, "agents").is_empty() {
+    TextTable::of_properties(["NETWORK", network.name.as_str()], rows).print()?;
+    if network.agents.is_empty() {
         return Ok(());
     }
     print::line("")?;
     agents(network).print()
 }
 
-fn agents(network: &Value) -> TextTable {
+fn agents(network: &NamedNetwork) -> TextTable {
     let mut table = TextTable::new(&["AGENT", "BLOCKS", "CHOSEN"]);
-    for agent in list(network, "agents") {
-        let addresses = |name: &str| {
-            let all: Vec<&str> = list(agent, name).iter().filter_map(Value::as_str).collect();
-            if all.is_empty() { "-".to_owned() } else { all.join(", ") }
-        };
-        table.row([text(agent, "hostname").to_owned(), addresses("blocks"), addresses("chosen")]);
+    for agent in &network.agents {
+        let addresses = |all: &[String]| if all.is_empty() { "-".to_owned() } else { all.join(", ") };
+        table.row([agent.hostname.clone(), addresses(&agent.blocks), addresses(&agent.chosen)]);
     }
     table
 }
@@ -72,12 +61,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::view;
 
     #[test]
     fn agents_are_listed_with_their_addresses() {
         let first = json!({"hostname": "a1", "blocks": ["10.0.0.2-10.0.0.9", "10.0.0.18-10.0.0.25"]});
         let second = json!({"hostname": "a2", "chosen": ["10.0.0.100"]});
-        let text = agents(&json!({"agents": [first, second]})).text(usize::MAX);
+        let text = agents(&view(&json!({"agents": [first, second]}))).text(usize::MAX);
         assert_eq!(
             text,
             "AGENT  BLOCKS                                  CHOSEN\n\

@@ -1,14 +1,10 @@
 //! `tepui network list`: lists the networks that containers can join.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
-use serde_json::Value;
+use model::overview::{NamedNetwork, Networks};
 
-use super::fetch;
-use crate::api::{self, list, text};
-use crate::commands::task::with_cluster;
-use crate::context::{CommandResult, failed};
+use crate::api::{self, WithJson, with_master};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
@@ -23,23 +19,18 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let networks = with_cluster(flags, async |cluster| fetch(&cluster).await)?;
-    let printed = if as_json { print::json(&networks) } else { table(&networks).print() };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    let networks: WithJson<Networks> = with_master(flags, async |master| master.networks().await)?;
+    finish(if as_json { print::json(&networks.json) } else { table(&networks).print() })
 }
 
-fn table(networks: &Value) -> TextTable {
+fn table(networks: &Networks) -> TextTable {
     let mut table = TextTable::new(&["NAME", "SUBNET", "GATEWAY", "RANGE", "VNI", "AGENTS"]);
-    for network in list(networks, "networks") {
-        let [name, subnet, gateway, range] =
-            ["name", "subnet", "gateway", "range"].map(|field| text(network, field).to_owned());
-        let agents = list(network, "agents").len().to_string();
-        table.row([name, subnet, gateway, range, network["vni"].to_string(), agents]);
+    for NamedNetwork { name, subnet, gateway, range, vni, agents } in networks.networks.iter().cloned() {
+        table.row([name, subnet, gateway, range, vni.to_string(), agents.len().to_string()]);
     }
-    for name in list(networks, "cni").iter().filter_map(Value::as_str) {
+    for name in &networks.cni {
         let [gateway, range, vni, agents] = [(); 4].map(|()| "-".to_owned());
-        table.row([name.to_owned(), "by CNI".to_owned(), gateway, range, vni, agents]);
+        table.row([name.clone(), "by CNI".to_owned(), gateway, range, vni, agents]);
     }
     table
 }
@@ -49,6 +40,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::view;
 
     #[test]
     fn networks_of_operators_and_plugins_are_listed() {
@@ -56,7 +48,7 @@ mod tests {
             "name": "vnet1", "subnet": "10.0.0.0/24", "gateway": "10.0.0.1", "range": "10.0.0.2-10.0.0.254", "vni": 7,
             "agents": [{"id": "S0"}, {"id": "S1"}],
         });
-        let text = table(&json!({"networks": [vnet1], "cni": ["blue"]})).text(usize::MAX);
+        let text = table(&view(&json!({"networks": [vnet1], "cni": ["blue"]}))).text(usize::MAX);
         let rows: Vec<String> =
             text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(

@@ -1,16 +1,11 @@
 //! `tepui network remove`: removes a network that no task uses.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
-use http::Method;
-use sdk::http::HttpRequest;
 use serde_json::json;
 
-use super::{PATH, network_argument, network_of, send};
-use crate::api::{self, escape};
-use crate::commands::task::with_cluster;
-use crate::context::{CommandResult, failed, usage};
+use super::{network_argument, network_of};
+use crate::api::{self, with_master};
+use crate::context::{CommandResult, finish, usage};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 
@@ -25,9 +20,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if name.is_empty() {
         return Err(usage("the name of the network is empty"));
     }
-    let path = format!("{PATH}/{}", escape(name));
-    let request = HttpRequest { method: Method::DELETE, ..HttpRequest::get(path) };
-    with_cluster(flags, async |cluster| send(&cluster, &request).await)?;
-    print::result(as_json, &json!({"removed": name}), &format!("{name}: removed")).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    with_master(flags, async |master| master.remove_network(name).await)?;
+    finish(print::result(as_json, &json!({"removed": name}), &format!("{name}: removed")))
 }

@@ -1,15 +1,12 @@
 //! `tepui policy list`: lists workload policies.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
 use security::access::PathPolicy;
 use serde_json::json;
 
 use super::{cell, fetch_grants};
-use crate::api;
-use crate::commands::task::with_cluster;
-use crate::context::{CommandResult, failed};
+use crate::api::{self, with_master};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
@@ -21,14 +18,12 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let grants = with_cluster(flags, async |cluster| fetch_grants(&cluster).await)?;
+    let grants = with_master(flags, async |master| fetch_grants(&master).await)?;
     let all: Vec<PathPolicy> =
         grants.policies.into_iter().map(|(path, policy)| PathPolicy { path, policy }).collect();
     let mut table = TextTable::new(&["PATH", "ROLE", "NETWORKS", "ALLOWED"]).with_whole_last_column();
     for PathPolicy { path, policy } in &all {
         table.row([path.to_string(), cell(&policy.role), cell(&policy.networks), cell(&policy.allow)]);
     }
-    let printed = if as_json { print::json(&json!({"policies": all})) } else { table.print() };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(if as_json { print::json(&json!({"policies": all})) } else { table.print() })
 }

@@ -13,8 +13,7 @@ use security::access::{AccessChange, AccessRecord};
 use serde_json::json;
 
 use super::group::{self, Member, members};
-use super::task::Cluster;
-use crate::api;
+use crate::api::{Master, json_request};
 use crate::context::{CommandResult, Invocation};
 
 const COMMANDS: &[Member] = members![list, set, remove];
@@ -33,19 +32,17 @@ fn path_argument() -> Arg {
 }
 
 /// Fetches the grants, teams and policies that the client may view.
-pub(super) async fn fetch_grants(cluster: &Cluster) -> anyhow::Result<AccessRecord> {
-    send(cluster, &HttpRequest::get("/access")).await
+pub(super) async fn fetch_grants(master: &Master) -> anyhow::Result<AccessRecord> {
+    send(master, &HttpRequest::get("/access")).await
 }
 
 /// Makes a change, and returns the new grants. With `force` subscribed frameworks may lose their rights.
 pub(super) async fn change(
-    cluster: &Cluster,
+    master: &Master,
     change: &AccessChange,
     force: bool,
 ) -> anyhow::Result<AccessRecord> {
-    let body = json!(change).to_string().into();
-    let sent =
-        send(cluster, &HttpRequest::post(format!("/access?force={force}"), wire::media::JSON, body)).await;
+    let sent = send(master, &json_request(&format!("/access?force={force}"), &json!(change))).await;
     sent.map_err(|error| match error.to_string().contains("unknown variant `policy`") {
         true => {
             anyhow::anyhow!("the master is older than this command and has no workload policies; upgrade it")
@@ -54,8 +51,8 @@ pub(super) async fn change(
     })
 }
 
-async fn send(cluster: &Cluster, request: &HttpRequest) -> anyhow::Result<AccessRecord> {
-    let answer = api::send(&cluster.http, &cluster.master, request, "grants").await?;
+async fn send(master: &Master, request: &HttpRequest) -> anyhow::Result<AccessRecord> {
+    let answer = master.send(request, "grants").await?;
     AccessRecord::from_json(&answer.body)
         .with_context(|| format!("/access at {}: invalid answer", answer.from))
 }

@@ -63,7 +63,6 @@ impl RuleChanges {
     }
 }
 
-/// The rules of a policy in a few words.
 pub fn summary(policy: &WorkloadPolicy) -> String {
     match policy.allow.is_empty() {
         true => "restricted".to_owned(),

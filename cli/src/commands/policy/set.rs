@@ -1,20 +1,17 @@
 //! `tepui policy set`: creates or changes the workload policy of a path.
 
-use std::process::ExitCode;
-
 use anyhow::bail;
 use clap::{Arg, ArgMatches, Command};
+use model::overview::Networks;
 use security::access::{AccessChange, PathPolicy};
 use serde_json::json;
 
 use super::rules::{self, RuleChanges};
 use super::workloads::Workloads;
 use super::{cell, change, fetch_grants, items, path_argument};
-use crate::api;
+use crate::api::{self, Master, with_master};
 use crate::commands::access::path_of;
-use crate::commands::network;
-use crate::commands::task::{Cluster, with_cluster};
-use crate::context::{CommandResult, failed};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags, repeatable};
 use crate::print::{self, visible};
 
@@ -39,20 +36,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = path_of(matches)?;
     let changes = RuleChanges::parse(matches)?;
     let as_json = flags.json()?;
-    let policy = with_cluster(flags, async |cluster| {
-        let before = fetch_grants(&cluster).await?;
+    let policy = with_master(flags, async |master| {
+        let before = fetch_grants(&master).await?;
         let mut policy = before.restrictions_at(&path).map(|it| it.policy.clone()).unwrap_or_default();
         changes.apply(&mut policy);
         if let Some(networks) = items(matches, "networks") {
-            check_networks(&cluster, &networks).await?;
+            check_networks(&master, &networks).await?;
             policy.networks = networks;
         }
         if let Some(role) = matches.get_one::<String>("role").map(|role| role.trim()) {
             policy.role = (!role.is_empty()).then(|| role.to_owned());
         }
         let set = AccessChange::Policy { path: path.clone(), policy: Some(policy.clone()) };
-        let grants = change(&cluster, &set, false).await?;
-        Workloads::fetch(&cluster).await?.warn_about_violations(&grants, &path);
+        let grants = change(&master, &set, false).await?;
+        Workloads::fetch(&master).await?.warn_about_violations(&grants, &path);
         Ok(policy)
     })?;
     let text = format!(
@@ -61,13 +58,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         cell(&policy.networks),
         cell(&policy.role)
     );
-    print::result(as_json, &json!(PathPolicy { path, policy }), &visible(&text)).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::result(as_json, &json!(PathPolicy { path, policy }), &visible(&text)))
 }
 
 /// Refuses unknown networks, with which no task of the path would start.
-async fn check_networks(cluster: &Cluster, names: &[String]) -> anyhow::Result<()> {
-    let known = network::fetch_all(cluster).await?;
+async fn check_networks(master: &Master, names: &[String]) -> anyhow::Result<()> {
+    let known: Networks = master.networks().await?;
     for name in names {
         model::networks::check_name(name).map_err(anyhow::Error::msg)?;
         if !known.cni.contains(name) && known.networks.iter().all(|network| network.name != *name) {

@@ -1,22 +1,19 @@
-//! What runs in the cluster, by path: for warnings about new policies, and before a team is deleted.
+//! The workloads of the cluster, by path: for warnings about new policies, and before a team is deleted.
 
 use std::collections::BTreeMap;
 
 use model::TaskState;
 use model::networks::wanted;
-use sdk::operator::OperatorClient;
 use security::access::{AccessRecord, Path};
 use wire::v1;
-use wire::v1::master::call::Type;
 use wire::v1::master::response::{GetState, get_agents, get_frameworks};
 
-use crate::commands::task::Cluster;
+use crate::api::Master;
 use crate::print::{self, visible};
 
 /// Maximum number of things that a message names.
 const MAX_NAMED: usize = 10;
 
-/// The master's state.
 pub struct Workloads(GetState);
 
 /// A task that hasn't finished.
@@ -27,10 +24,8 @@ pub struct PlacedTask<'a> {
 }
 
 impl Workloads {
-    pub async fn fetch(cluster: &Cluster) -> anyhow::Result<Workloads> {
-        let response =
-            OperatorClient::new(cluster.http.clone()).call(&cluster.master, Type::GetState).await?;
-        Ok(Workloads(response.get_state.unwrap_or_default()))
+    pub async fn fetch(master: &Master) -> anyhow::Result<Workloads> {
+        master.state().await.map(Workloads)
     }
 
     pub fn frameworks(&self) -> impl Iterator<Item = &get_frameworks::Framework> {

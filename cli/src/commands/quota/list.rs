@@ -1,15 +1,12 @@
 //! `tepui quota list`: lists the roles that have quota or a weight.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
 use model::overview::RoleRow;
 use serde_json::json;
 
-use crate::api;
+use crate::api::{self, with_master};
 use crate::commands::role::{cell, fetch_all};
-use crate::commands::task::with_cluster;
-use crate::context::{CommandResult, failed};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
@@ -23,11 +20,9 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let mut roles = with_cluster(flags, async |cluster| fetch_all(&cluster).await)?.roles;
+    let mut roles = with_master(flags, async |master| fetch_all(&master).await)?.roles;
     roles.retain(|role| role.has_quota || role.weight != 1.0);
-    let printed = if as_json { print::json(&json!({"roles": roles})) } else { table(&roles).print() };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(if as_json { print::json(&json!({"roles": roles})) } else { table(&roles).print() })
 }
 
 fn table(roles: &[RoleRow]) -> TextTable {

@@ -9,13 +9,10 @@ use clap::{Arg, ArgMatches, Command};
 use http::StatusCode;
 use model::Role;
 use model::overview::{NamedAmounts, RoleRow, amounts_text};
-use sdk::http::HttpRequest;
 use serde_json::{Value, json};
-use wire::media;
 
 use super::group::{self, Member, members};
-use super::task::Cluster;
-use crate::api::master_error;
+use crate::api::{Master, json_request};
 use crate::context::{CommandError, CommandResult, Invocation, usage};
 use crate::print::visible;
 
@@ -41,10 +38,8 @@ fn role_of(matches: &ArgMatches) -> Result<Role, CommandError> {
 }
 
 /// Sends an operator call. If the master refuses it, the error is its message, with the flags that help.
-async fn call(cluster: &Cluster, call: &Value) -> anyhow::Result<()> {
-    let request = HttpRequest::post("/api/v1", media::JSON, call.to_string().into());
-    let answer = cluster.http.send_request(&cluster.master, &request).await;
-    let answer = answer.map_err(|error| master_error(&cluster.master, &error))?;
+async fn call(master: &Master, call: &Value) -> anyhow::Result<()> {
+    let answer = master.request(&json_request("/api/v1", call)).await?;
     let message = visible(&answer.message());
     match answer.status {
         status if status.is_success() => Ok(()),
@@ -62,16 +57,15 @@ async fn call(cluster: &Cluster, call: &Value) -> anyhow::Result<()> {
     }
 }
 
-pub(super) async fn remove_quota(cluster: &Cluster, role: &Role) -> anyhow::Result<()> {
-    call(cluster, &json!({"type": "REMOVE_QUOTA", "remove_quota": {"role": role.as_str()}})).await
+pub(super) async fn remove_quota(master: &Master, role: &Role) -> anyhow::Result<()> {
+    call(master, &json!({"type": "REMOVE_QUOTA", "remove_quota": {"role": role.as_str()}})).await
 }
 
-async fn set_weight(cluster: &Cluster, role: &Role, weight: f64) -> anyhow::Result<()> {
+async fn set_weight(master: &Master, role: &Role, weight: f64) -> anyhow::Result<()> {
     let infos = json!([{"role": role.as_str(), "weight": weight}]);
-    call(cluster, &json!({"type": "UPDATE_WEIGHTS", "update_weights": {"weight_infos": infos}})).await
+    call(master, &json!({"type": "UPDATE_WEIGHTS", "update_weights": {"weight_infos": infos}})).await
 }
 
-/// The settings of a role in one line.
 fn summary(row: &RoleRow) -> String {
     let part = |kind: &str, amounts: &NamedAmounts| {
         if amounts.is_empty() { format!("no {kind}") } else { format!("{kind} {}", amounts_text(amounts)) }

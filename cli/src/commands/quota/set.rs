@@ -1,7 +1,5 @@
 //! `tepui quota set`: changes the guarantee, the limit or the weight of a role.
 
-use std::process::ExitCode;
-
 use anyhow::bail;
 use clap::{ArgMatches, Command};
 use model::Role;
@@ -11,11 +9,10 @@ use model::text::nearest;
 use serde_json::{Map, Value, json};
 
 use super::{call, role_argument, role_of, set_weight, summary};
-use crate::api;
+use crate::api::{self, Master, with_master};
 use crate::commands::role::fetch_one;
 use crate::commands::scheduler::definition::parse_amount;
-use crate::commands::task::{Cluster, with_cluster};
-use crate::context::{CommandResult, failed, usage};
+use crate::context::{CommandResult, finish, usage};
 use crate::flags::{FlagSet, Flags, all_values, repeatable};
 use crate::print::{self, visible};
 
@@ -57,13 +54,13 @@ impl LimitChanges {
         self.0.is_empty()
     }
 
-    pub async fn apply(&self, cluster: &Cluster, role: &Role, force: bool) -> anyhow::Result<()> {
-        let (mut row, capacity) = fetch_one(cluster, role).await?;
+    pub async fn apply(&self, master: &Master, role: &Role, force: bool) -> anyhow::Result<()> {
+        let (mut row, capacity) = fetch_one(master, role).await?;
         if !force {
             check_names(self.0.iter(), &capacity)?;
         }
         apply(&mut row.limit, &self.0);
-        call(cluster, &update(&row, force)?).await
+        call(master, &update(&row, force)?).await
     }
 }
 
@@ -91,23 +88,22 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             "nothing to set: give --guarantee, --limit or --weight, such as --limit=cpus:4,mem:8GiB",
         ));
     }
-    let row = with_cluster(flags, async |cluster| {
-        let (mut row, capacity) = fetch_one(&cluster, &role).await?;
+    let row = with_master(flags, async |master| {
+        let (mut row, capacity) = fetch_one(&master, &role).await?;
         if has_quota {
             if !force {
                 check_names(guarantee.iter().chain(&limit), &capacity)?;
             }
             apply(&mut row.guarantee, &guarantee);
             apply(&mut row.limit, &limit);
-            call(&cluster, &update(&row, force)?).await?;
+            call(&master, &update(&row, force)?).await?;
         }
         if let Some(weight) = weight {
-            set_weight(&cluster, &role, weight).await?;
+            set_weight(&master, &role, weight).await?;
         }
-        Ok(fetch_one(&cluster, &role).await?.0)
+        Ok(fetch_one(&master, &role).await?.0)
     })?;
-    print::result(as_json, &json!(row), &summary(&row)).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::result(as_json, &json!(row), &summary(&row)))
 }
 
 fn weight(text: &str) -> Result<f64, BadFlag> {

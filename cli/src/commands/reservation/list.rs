@@ -1,15 +1,12 @@
 //! `tepui reservation list`: lists reservations and persistent volumes.
 
-use std::process::ExitCode;
-
 use clap::{Arg, ArgMatches, Command};
 use model::overview::Reservation;
 use serde_json::json;
 
 use super::fetch;
-use crate::api;
-use crate::commands::task::with_cluster;
-use crate::context::{CommandResult, failed};
+use crate::api::{self, with_master};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
@@ -29,10 +26,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let words: Vec<&str> =
         matches.get_many::<String>("words").into_iter().flatten().map(String::as_str).collect();
-    let rows = with_cluster(flags, async |cluster| fetch(&cluster, "q", &words.join(" ")).await)?;
-    let printed = if as_json { print::json(&json!({"reservations": rows})) } else { table(rows).print() };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    let rows = with_master(flags, async |master| fetch(&master, "q", &words.join(" ")).await)?;
+    finish(if as_json { print::json(&json!({"reservations": rows})) } else { table(rows).print() })
 }
 
 fn table(rows: Vec<Reservation>) -> TextTable {

@@ -6,10 +6,10 @@ pub(super) mod release;
 use anyhow::Context as _;
 use clap::{ArgMatches, Command};
 use model::overview::{Reservation, Reservations};
+use serde_json::Value;
 
 use super::group::{self, Member, members};
-use super::task::Cluster;
-use crate::api;
+use crate::api::{self, Master};
 use crate::context::{CommandResult, Invocation};
 
 const COMMANDS: &[Member] = members![list, release];
@@ -28,20 +28,16 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 /// Fetches all rows for which a parameter has this value.
-pub(super) async fn fetch(
-    cluster: &Cluster,
-    parameter: &str,
-    value: &str,
-) -> anyhow::Result<Vec<Reservation>> {
+pub(super) async fn fetch(master: &Master, parameter: &str, value: &str) -> anyhow::Result<Vec<Reservation>> {
     let mut all = Vec::new();
     loop {
         let path = format!("{PATH}?{parameter}={}&limit=1000&offset={}", api::escape(value), all.len());
-        let answer = api::get(&cluster.http, &cluster.master, &path).await?;
-        // Older masters answer with `/overview`.
+        let answer: Value = master.get(&path).await?;
+        // Older masters respond with `/overview`.
         anyhow::ensure!(
             answer.get("reservations").is_some(),
             "the master at {} is older than this command and has no reservations; upgrade it",
-            cluster.master
+            master.address
         );
         let page: Reservations =
             serde_json::from_value(answer).with_context(|| format!("{PATH}: unexpected JSON"))?;

@@ -1,16 +1,13 @@
 //! `tepui reservation release`: removes a reservation, or destroys a persistent volume.
 
-use std::process::ExitCode;
-
 use anyhow::{anyhow, bail};
 use clap::{Arg, ArgMatches, Command};
 use model::overview::Reservation;
 use serde_json::json;
 
 use super::fetch;
-use crate::api::{self, master_error};
-use crate::commands::task::{Cluster, with_cluster};
-use crate::context::{CommandResult, failed};
+use crate::api::{self, Master, with_master};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
@@ -37,17 +34,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: ReleaseFlags = flags.typed();
     let (as_json, deletes_files) = (flags.json()?, own.delete_files.get()?);
     let id = matches.get_one::<String>("id").map_or("", String::as_str).trim().to_lowercase();
-    let row = with_cluster(flags, async |cluster| release(&cluster, &id, deletes_files).await)?;
+    let row = with_master(flags, async |master| release(&master, &id, deletes_files).await)?;
     let text = match &row.volume {
         Some(volume) => format!("{id}: volume {volume} on {} destroyed", row.hostname),
         None => format!("{id}: {} of {} on {} released", row.amounts, row.role, row.hostname),
     };
-    print::result(as_json, &json!({"released": row}), &visible(&text)).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::result(as_json, &json!({"released": row}), &visible(&text)))
 }
 
-pub async fn release(cluster: &Cluster, id: &str, deletes_files: bool) -> anyhow::Result<Reservation> {
-    let Some(row) = fetch(cluster, "id", id).await?.into_iter().find(|row| row.id == id) else {
+pub async fn release(master: &Master, id: &str, deletes_files: bool) -> anyhow::Result<Reservation> {
+    let Some(row) = fetch(master, "id", id).await?.into_iter().find(|row| row.id == id) else {
         bail!(
             "there is no reservation or volume with the id '{}'; see `tepui reservation list`",
             visible(id)
@@ -60,7 +56,6 @@ pub async fn release(cluster: &Cluster, id: &str, deletes_files: bool) -> anyhow
             "it is the volume {volume}; add --delete_files to delete all its files"
         )));
     }
-    let answer = cluster.http.send_request(&cluster.master, &request).await;
-    let answer = answer.map_err(|error| master_error(&cluster.master, &error))?;
+    let answer = master.request(&request).await?;
     if answer.status.is_success() { Ok(row) } else { Err(refusal(&answer.message())) }
 }

@@ -34,7 +34,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("hdfs", "agents don't read HDFS; put the file on a web server and give --uri"),
 ];
 
-/// Marathon's name for the agents' built-in network.
+/// Marathon's name for the agents' bridge network.
 const BUILT_IN_NETWORK: &str = "mesos-bridge";
 
 fn refused() -> impl Iterator<Item = &'static (&'static str, &'static str)> {
@@ -142,7 +142,7 @@ fn choose_addresses(task: &mut TaskDescription, addresses: &[String]) -> Result<
 pub fn use_docker_type(task: &mut TaskDescription) {
     let container = task.container_mut();
     container.set_type(Type::Docker);
-    // Mesos: containers of this type join named networks only with the network USER.
+    // Mesos: containers of this type join overlay networks only with the network USER.
     if container.network_infos.iter().any(|network| network.name() != BUILT_IN_NETWORK) {
         container.docker.get_or_insert_default().network = Some(Network::User.into());
     }

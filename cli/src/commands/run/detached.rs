@@ -2,23 +2,16 @@
 //! marks task and framework; if the user detached with Ctrl-P Ctrl-Q, only the framework has it.
 
 use model::TaskState;
-use serde_json::Value;
 
-use crate::api::{list, text};
+use crate::api::Task;
 
 /// Key and value of the label. That of the framework shows that it has no scheduler on purpose.
 pub const LABEL: (&str, &str) = ("tepui.run", "detached");
 
-/// Whether a task or framework, in the master's JSON, has the label.
-pub fn is_detached(one: &Value) -> bool {
-    list(one, "labels").iter().any(|label| (text(label, "key"), text(label, "value")) == LABEL)
-}
-
 /// Other running tasks with the same name.
-pub fn namesakes<'a>(answer: &'a Value, name: &str, id: &str) -> Vec<&'a Value> {
-    let is_other = |task: &&Value| text(task, "name") == name && text(task, "id") != id;
-    let runs = |task: &&Value| text(task, "state") == TaskState::Running.name();
-    list(answer, "tasks").iter().filter(is_other).filter(runs).collect()
+pub fn namesakes<'a>(tasks: &'a [Task], name: &str, id: &str) -> Vec<&'a Task> {
+    let is_other = |task: &&Task| task.name == name && task.id != id;
+    tasks.iter().filter(is_other).filter(|task| task.state == TaskState::Running.name()).collect()
 }
 
 #[cfg(test)]
@@ -26,6 +19,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::{TaskList, has_label, view};
 
     #[test]
     fn only_running_tasks_are_namesakes() {
@@ -34,15 +28,17 @@ mod tests {
             task("a", "web", "TASK_RUNNING"), task("b", "web", "TASK_FINISHED"), task("c", "web", "TASK_RUNNING"),
             task("d", "db", "TASK_RUNNING"),
         ]});
-        assert_eq!(namesakes(&answer, "web", "c"), [&answer["tasks"][0]]);
-        assert!(namesakes(&answer, "db", "d").is_empty());
+        let TaskList { tasks } = view(&answer);
+        assert!(matches!(namesakes(&tasks, "web", "c")[..], [task] if task.id == "a"));
+        assert!(namesakes(&tasks, "db", "d").is_empty());
     }
 
     #[test]
     fn only_that_label_counts() {
         let (key, own) = LABEL;
+        let is_detached = |task| has_label(&view::<Task>(&task).labels, LABEL);
         let labels = |value: &str| json!({"labels": [{"key": "x"}, {"key": key, "value": value}]});
-        assert!(is_detached(&labels(own)));
-        assert!(!is_detached(&labels("no")) && !is_detached(&json!({})));
+        assert!(is_detached(labels(own)));
+        assert!(!is_detached(labels("no")) && !is_detached(json!({})));
     }
 }

@@ -18,9 +18,9 @@ model::flags! {
         workdir: Option<String>,
         /// Program to run in place of the image's entrypoint; what follows IMAGE are its arguments.
         entrypoint: Option<String>,
-        /// Give the task all rights, if the agent allows it.
+        /// Run the task as a privileged container, if the agent allows it.
         privileged: bool,
-        /// Only 'no': `tepui app create` starts a program that is always started again.
+        /// Only 'no': `tepui app create` starts a program that is restarted when it exits.
         restart: Option<String>,
         /// No effect, as each container has an init.
         init: bool,
@@ -65,10 +65,10 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("device", "only --privileged tasks have the devices of their host"),
     ("gpus", "agents don't give GPUs to tasks yet"),
     ("health_cmd", "only apps have health checks: `healthChecks` in the file for `tepui app create`"),
-    ("ip6", "named networks have IPv4 addresses; give --ip"),
+    ("ip6", "overlay networks have IPv4 addresses; give --ip"),
     ("log_driver", "the agent keeps the output; `tepui logs` prints it"),
     ("memory_reservation", "give this as --mem, and the limit as --limits=mem:256"),
-    ("memory_swap", "--mem limits the memory; containers have no limit for swap of their own"),
+    ("memory_swap", "--mem limits the memory; containers have no separate swap limit"),
     ("mount", "give --volume=HOST:CONTAINER[:ro], or --tmpfs=PATH"),
     ("network_alias", "tasks find each other by the names that `tepui dns` serves"),
     ("publish_all", "name the ports of the container: --publish=80"),

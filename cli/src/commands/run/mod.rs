@@ -1,4 +1,4 @@
-//! `tepui run`: runs one task to its end, prints its output and exits with its exit code.
+//! `tepui run`: runs one task to completion, prints its output and exits with its exit code.
 
 mod container;
 pub mod detached;
@@ -37,12 +37,12 @@ pub fn describe(command: Command) -> Command {
         .mut_arg("quiet", |flag| flag.short('q'))
         .about("Run one task and wait for it; prints its output and exits with its exit code")
         .after_help(
-            "Exit code: that of the command, 128 + n if signal n ended it, 1 if the task could not run, 2 for \
+            "Exit code: that of the command, 128 + n if signal n killed it, 1 if the task could not run, 2 for \
              unusable arguments. Ctrl-C kills the task; a second Ctrl-C exits at once.\n\n\
              Examples:\n  \
              tepui run alpine echo hello     the image's entrypoint, or else `echo`, as with Docker\n  \
              tepui run -it alpine sh         a shell in a container\n  \
-             tepui run -d -p 9000:80 nginx   a server that goes on; `tepui stop nginx` ends it\n  \
+             tepui run -d -p 9000:80 nginx   a server in the background; `tepui stop nginx` stops it\n  \
              tepui run -- echo hello         a program of the agent's host",
         )
         .arg(
@@ -57,7 +57,7 @@ pub fn describe(command: Command) -> Command {
             repeatable(
                 "publish",
                 "[HOST:]CONTAINER[/udp]",
-                "Lead a port of the agent's host to one of the task, which gets a network of its own; repeatable. Without \
+                "Map a port of the agent's host to a port of the task, which gets its own network; repeatable. Without \
                  HOST any port of the host; standard error says which.",
             )
             .short('p'),

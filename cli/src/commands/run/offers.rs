@@ -1,15 +1,15 @@
 //! Chooses an offer for a task, and explains why no agent is large enough.
 
+use model::Role;
 use model::random::SeededRng;
-use model::resources::{Amount, Resource, Resources, parse};
-use model::{Role, resources::Milli};
+use model::resources::{Amount, Milli, Resource, Resources, parse};
 use security::access::Path;
 use serde_json::Value;
 use wire::v1::Offer;
 use wire::v1::network_info::PortMapping;
 
 use super::publish::{self, PublishedPort};
-use crate::api;
+use crate::api::{Agent, Framework, ResourceSummary, RoleQuota, RoleQuotas};
 
 /// The first offer that is large enough, the resources to use from it, and the host ports.
 pub fn choose<'a>(
@@ -29,9 +29,9 @@ pub fn choose<'a>(
 }
 
 /// Explains why no agent in `/slaves` is large enough for a role, even if idle. None if one is.
-pub fn explain_shortage(answer: &Value, wanted: &Resources, role: &Role) -> Option<String> {
-    let agents: Vec<(&Value, Resources)> =
-        api::list(answer, "slaves").iter().map(|agent| (agent, total(agent, role.as_str()))).collect();
+pub fn explain_shortage(agents: &[Agent], wanted: &Resources, role: &Role) -> Option<String> {
+    let agents: Vec<(&Agent, Resources)> =
+        agents.iter().map(|agent| (agent, total(agent, role.as_str()))).collect();
     if agents.is_empty() {
         return Some("no agent is registered with the master".to_owned());
     }
@@ -43,13 +43,12 @@ pub fn explain_shortage(answer: &Value, wanted: &Resources, role: &Role) -> Opti
     let name = scarce.map_or("cpus", |want| &*want.name);
     let (largest, _) = agents.iter().max_by_key(|(_, total)| (!total.is_empty(), total.scalar(name)))?;
     let requested = scarce.map_or_else(|| wanted.to_string(), |want| single(want).to_string());
-    let available: Vec<String> =
-        parts(largest, role.as_str()).map(|part| api::resources(Some(part))).collect();
+    let available: Vec<String> = parts(largest, role.as_str()).map(ToString::to_string).collect();
     let available = available.join(" ");
     let available = available.trim();
     Some(format!(
         "no agent offers {requested}; the largest is {} with {}{}",
-        api::text(largest, "hostname"),
+        largest.hostname,
         if available.is_empty() { "nothing" } else { available },
         suggest_role(&agents, wanted)
     ))
@@ -63,41 +62,40 @@ pub struct QuotaShortage {
 }
 
 /// Finds a limit in `/roles`, of the role or one above it, that has no room for a task.
-pub fn explain_quota(answer: &Value, wanted: &Resources, role: &Role) -> Option<QuotaShortage> {
-    let amount = |value: &Value| value.as_f64().and_then(Milli::from_f64);
-    let shortage = |row: &Value, resource: &str| {
-        let limit = amount(&row["quota"]["limit"][resource])?;
-        let used = amount(&row["quota"]["consumed"][resource]).unwrap_or_default();
+pub fn explain_quota(answer: &RoleQuotas, wanted: &Resources, role: &Role) -> Option<QuotaShortage> {
+    let shortage = |row: &RoleQuota, resource: &str| {
+        let limit = row.quota.limit.scalar(resource).and_then(Milli::from_f64)?;
+        let used = row.quota.consumed.scalar(resource).and_then(Milli::from_f64).unwrap_or_default();
         let needed = wanted.scalar(resource);
-        let name = api::text(row, "name");
+        let name = &row.name;
         let text = format!(
             "the task needs {resource}:{needed}, and the quota of the role {name} allows {limit}, of which {used} is in use"
         );
         (used + needed > limit).then_some(QuotaShortage { text, is_permanent: needed > limit })
     };
     let path = Path::of(role.as_str());
-    let rows = api::list(answer, "roles").iter().filter(|row| Path::of(api::text(row, "name")).covers(&path));
+    let rows = answer.roles.iter().filter(|row| Path::of(&row.name).covers(&path));
     rows.flat_map(|row| wanted.iter().filter_map(move |want| shortage(row, &want.name)))
         .max_by_key(|shortage| shortage.is_permanent)
 }
 
 /// Names an agent that would be large enough with another role.
-fn suggest_role(agents: &[(&Value, Resources)], wanted: &Resources) -> String {
+fn suggest_role(agents: &[(&Agent, Resources)], wanted: &Resources) -> String {
     let found = agents.iter().find_map(|(agent, _)| {
-        let mut roles = agent.get("reserved_resources")?.as_object()?.keys();
+        let mut roles = agent.reserved_resources.keys();
         let role = roles.find(|role| wanted.iter().all(|want| has(&total(agent, role), want)))?;
-        Some(format!("; {} offers it to --role={role}", api::text(agent, "hostname")))
+        Some(format!("; {} offers it to --role={role}", agent.hostname))
     });
     found.unwrap_or_default()
 }
 
 /// Names the frameworks in `/frameworks` that hold offers without using them; empty if there are none.
-pub fn describe_holders(answer: &Value) -> String {
-    let held = |framework: &Value| {
-        let offered = api::resources(framework.get("offered_resources"));
-        (!offered.is_empty()).then(|| format!("'{}' holds offers of {offered}", api::text(framework, "name")))
+pub fn describe_holders(frameworks: &[Framework]) -> String {
+    let held = |framework: &Framework| {
+        let offered = framework.offered_resources.to_string();
+        (!offered.is_empty()).then(|| format!("'{}' holds offers of {offered}", framework.name))
     };
-    let all: Vec<String> = api::list(answer, "frameworks").iter().filter_map(held).collect();
+    let all: Vec<String> = frameworks.iter().filter_map(held).collect();
     if all.is_empty() { String::new() } else { format!("; {}", all.join(", ")) }
 }
 
@@ -115,15 +113,14 @@ fn has(total: &Resources, want: &Resource) -> bool {
 }
 
 /// The unreserved resources of an agent, and those that are reserved for a role.
-fn parts<'a>(agent: &'a Value, role: &str) -> impl Iterator<Item = &'a Value> {
-    let reserved = agent.get("reserved_resources").and_then(|reserved| reserved.get(role));
-    agent.get("unreserved_resources").into_iter().chain(reserved)
+fn parts<'a>(agent: &'a Agent, role: &str) -> impl Iterator<Item = &'a ResourceSummary> {
+    std::iter::once(&agent.unreserved_resources).chain(agent.reserved_resources.get(role))
 }
 
 /// All resources of an agent that a role can use.
-fn total(agent: &Value, role: &str) -> Resources {
+fn total(agent: &Agent, role: &str) -> Resources {
     let mut total = Resources::none();
-    for (name, value) in parts(agent, role).filter_map(Value::as_object).flatten() {
+    for (name, value) in parts(agent, role).flat_map(|part| &part.0) {
         match value {
             Value::Number(number) => {
                 if let Some(amount) = number.as_f64().and_then(Milli::from_f64) {
@@ -146,6 +143,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::{AgentList, FrameworkList, view};
 
     #[test]
     fn who_keeps_offers_is_named() {
@@ -153,8 +151,11 @@ mod tests {
             {"name": "marathon", "offered_resources": {"cpus": 2.0, "mem": 512.0, "gpus": 0}},
             {"name": "idle", "offered_resources": {"cpus": 0}},
         ]});
-        assert_eq!(describe_holders(&answer), "; 'marathon' holds offers of cpus:2 mem:512");
-        assert_eq!(describe_holders(&Value::Null), "");
+        assert_eq!(
+            describe_holders(&view::<FrameworkList>(&answer).frameworks),
+            "; 'marathon' holds offers of cpus:2 mem:512"
+        );
+        assert_eq!(describe_holders(&[]), "");
     }
 
     #[test]
@@ -165,7 +166,11 @@ mod tests {
             {"hostname": "c", "reserved_resources": {"public": {"cpus": 1.0, "ports": "[443-443]"}}},
         ]});
         let of = |wanted: &str, role: &str| {
-            explain_shortage(&answer, &parse(wanted, &Role::star()).unwrap(), &Role::new(role).unwrap())
+            explain_shortage(
+                &view::<AgentList>(&answer).slaves,
+                &parse(wanted, &Role::star()).unwrap(),
+                &Role::new(role).unwrap(),
+            )
         };
         let check = |wanted: &str, expect: Option<&str>| assert_eq!(of(wanted, "*").as_deref(), expect);
         check("cpus:2;mem:512;ports:[31000-31001]", None);
@@ -186,7 +191,7 @@ mod tests {
             ),
         );
         assert_eq!(of("cpus:1;ports:[443-443]", "public"), None);
-        let none = explain_shortage(&json!({"slaves": []}), &Resources::none(), &Role::star());
+        let none = explain_shortage(&[], &Resources::none(), &Role::star());
         assert_eq!(none.as_deref(), Some("no agent is registered with the master"));
     }
 }

@@ -18,7 +18,7 @@ use wire::v1::command_info::Uri;
 use super::positionals::Positionals;
 use super::publish::{self, PublishedPort};
 use super::{container, docker};
-use crate::api;
+use crate::api::{self, Connection};
 use crate::commands::scheduler::definition::{parse_amount, variables};
 use crate::commands::secret::uses;
 use crate::context::{CommandError, failed, usage};
@@ -65,14 +65,14 @@ model::flags! {
         principal: Option<String>,
         /// Size of /dev/shm, such as 1GB. Default: 64MB.
         shm_size: Option<String>,
-        /// host, bridge for a network of its own, none, or names of networks to join, separated by commas; `tepui
+        /// host, bridge for its own network, none, or names of networks to join, separated by commas; `tepui
         /// network list` shows them. Default: the team's network, else host, or with --publish bridge.
         networks | network | net: Option<String>,
         /// Resource limits as Mesos' RLimitInfo; --ulimit is easier to write.
         rlimits: Option<Json>,
         /// Capabilities to start with, as Mesos' CapabilityInfo: {"capabilities":["NET_RAW"]}.
         effective_capabilities: Option<Json>,
-        /// Capabilities that the task can ever have, as Mesos' CapabilityInfo.
+        /// Bounding set of capabilities, as Mesos' CapabilityInfo.
         bounding_capabilities: Option<Json>,
         /// Volumes as a list of Mesos' Volume messages; --volume is easier to write.
         volumes: Option<Json>,
@@ -84,7 +84,7 @@ model::flags! {
         kill_after: Option<Duration>,
         /// How long to wait for an agent that is large enough.
         wait: Duration = "15secs",
-        /// Print the task's id once it runs, and leave it running. `tepui stop` ends it.
+        /// Print the task's id once it runs, and leave it running. `tepui stop` stops it.
         detach: bool,
         /// If `tepui run` dies or stays disconnected, the master kills the task after this time. Default: 1mins, with
         /// --detach a year.
@@ -98,7 +98,7 @@ model::flags! {
         quiet: bool,
         /// With --detach, print where the task runs as JSON.
         json: bool,
-        /// No effect, as nothing but the sandbox is left of a task in any case. For those who are used to it.
+        /// No effect: containers are always removed, and only the sandbox is kept. For compatibility with Docker.
         rm: bool,
         docker: docker::DockerFlags,
         connection: api::ConnectionFlags,
@@ -120,7 +120,7 @@ pub const DETACHED_FAILOVER_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3
 pub struct RunOptions {
     /// The master, or the ZooKeeper URL.
     pub master: MasterLocator,
-    /// HTTP client with TLS and login.
+    /// HTTP client with TLS and credentials.
     pub http: HttpClient,
     /// Encoding of the messages to the master.
     pub media: ContentType,
@@ -203,8 +203,8 @@ impl RunOptions {
         }
         task.uris = all_values(matches, "uri").into_iter().map(uri).collect();
         let mut options = RunOptions {
-            master: api::master(flags)?,
-            http: api::http(flags)?,
+            master: Connection::new(flags).master_locator()?,
+            http: Connection::new(flags).http()?,
             media: media(own.content_type.text())?,
             task: TaskDescription {
                 base: CommandTask {
@@ -274,10 +274,10 @@ fn read_secrets(
     Ok(secrets)
 }
 
-/// Mesos: the principal of a framework is that of its scheduler's login.
+/// Mesos: the principal of a framework is that of its scheduler's credentials.
 fn principal(own: &RunFlags, flags: &Flags) -> Result<Option<String>, CommandError> {
     let given = own.principal.get()?;
-    Ok(given.or(api::credential(flags)?.map(|credential| credential.principal().to_owned())))
+    Ok(given.or(Connection::new(flags).credential()?.map(|credential| credential.principal().to_owned())))
 }
 
 fn sanitize(c: char) -> char {
@@ -417,7 +417,7 @@ fn volume(text: &str) -> Result<HostVolume, CommandError> {
 fn absolute(text: &str, path: &str) -> Result<String, CommandError> {
     let wrong = |why: &str| CommandError::from(invalid_flag("volume", text, why));
     let whole = std::fs::canonicalize(path).map_err(|error| wrong(&format!("{path}: {error}")))?;
-    whole.into_os_string().into_string().map_err(|_| wrong("the path is no UTF-8"))
+    whole.into_os_string().into_string().map_err(|_| wrong("the path is not valid UTF-8"))
 }
 
 #[cfg(test)]

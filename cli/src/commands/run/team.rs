@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use coordination::{HostPort, LeaderDetector};
+use coordination::LeaderDetector;
 use model::{Milli, Resource};
 use sdk::launch::TaskDescription;
 use security::access::{PATH_LABEL, Path, PathPolicy, Role, Rule};
@@ -14,21 +14,15 @@ use wire::v1::{AgentId, NetworkInfo};
 
 use super::options::RunOptions;
 use super::{container, publish};
-use crate::api::{self, escape};
+use crate::api::{Master, Permissions, escape};
 use crate::commands::secret::uses;
 
-/// Timeout of all requests for the policy. Without an answer the task is sent as it is, and the master checks it.
+/// Timeout of all requests for the policy. Without a response the task is sent as it is, and the master checks it.
 const POLICY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of a user's paths whose policies are requested.
 const MAX_PATHS: usize = 20;
 /// Default memory of `tepui run IMAGE` under a policy that allows no limit above the request.
 const IMAGE_MEMORY: Milli = Milli::from_millis(128_000);
-
-/// The answer to `GET /access/may`.
-struct Access {
-    roles: Vec<(Role, Path)>,
-    policy: Option<PathPolicy>,
-}
 
 /// A path at which the task could run, and the policy there.
 struct Team {
@@ -82,14 +76,15 @@ fn labeled_path(task: &TaskDescription) -> Option<Path> {
 
 /// The team of the task's path. If the user may not run tasks there, all teams of the user.
 async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Option<Vec<Team>> {
-    let master = detector.leader().wait_for(Option::is_some).await.ok()?.clone()?.address;
+    let leader = detector.leader().wait_for(Option::is_some).await.ok()?.clone()?;
+    let master = Master::new(&options.http, leader.address);
     let labeled = labeled_path(&options.task);
     // The master explains why it refuses a role.
     let is_named = labeled.is_none() && options.is_role_given;
     let path = labeled.unwrap_or_else(|| Path::of_role(options.role.as_str(), options.principal.as_deref()));
-    let Access { roles, policy } = ask(options, &master, &path).await?;
+    let Permissions { roles, policy, .. } = ask(&master, &path).await?;
     let editable: Vec<Path> =
-        roles.into_iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
+        roles?.into_iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
     if is_named || editable.iter().any(|own| own.covers(&path)) {
         return Some(policy.map(|policy| Team { path, policy }).into_iter().collect());
     }
@@ -97,7 +92,7 @@ async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Opti
     // The roles are in the order of their paths, so a path comes before those below it.
     for path in editable.into_iter().take(MAX_PATHS) {
         if teams.iter().all(|team| !team.path.covers(&path))
-            && let Some(policy) = ask(options, &master, &path).await?.policy
+            && let Some(policy) = ask(&master, &path).await?.policy
         {
             teams.push(Team { path, policy });
         }
@@ -105,12 +100,8 @@ async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Opti
     Some(teams)
 }
 
-async fn ask(options: &RunOptions, master: &HostPort, path: &Path) -> Option<Access> {
-    let answer =
-        api::get(&options.http, master, &format!("/access/may?path={}", escape(path.as_str()))).await;
-    let mut answer = answer.ok().filter(serde_json::Value::is_object)?;
-    let roles = serde_json::from_value(answer["roles"].take()).ok()?;
-    Some(Access { roles, policy: serde_json::from_value(answer["policy"].take()).ok()? })
+async fn ask(master: &Master, path: &Path) -> Option<Permissions> {
+    master.get(&format!("/access/may?path={}", escape(path.as_str()))).await.ok()
 }
 
 fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {

@@ -46,7 +46,10 @@ pub fn read_file(matches: &ArgMatches) -> Result<Option<Value>, CommandError> {
     let bytes = read_up_to(name, MAX_BYTES);
     let bytes = bytes.map_err(|error| usage(format!("{name}: can't be read: {error}")))?;
     if bytes.len() as u64 > MAX_BYTES {
-        return Err(failed(anyhow!("{name}: longer than {} MB, which is no definition", MAX_BYTES >> 20)));
+        return Err(failed(anyhow!(
+            "{name}: longer than {} MB, which is too long for a definition",
+            MAX_BYTES >> 20
+        )));
     }
     let value = read_body(&bytes).map_err(anyhow::Error::msg);
     Ok(Some(value.with_context(|| format!("{name}: not a definition in JSON")).map_err(failed)?))

@@ -1,5 +1,5 @@
-//! Logins of schedulers and the name server at the master, from the flags of Marathon and Chronos or those of tepui's
-//! other programs.
+//! Authentication of schedulers and the name server with the master, from the flags of Marathon and Chronos or those
+//! of tepui's other programs.
 
 use std::path::PathBuf;
 
@@ -7,25 +7,25 @@ use sdk::http::HttpClient;
 use security::AuthHeader;
 use security::credentials::Credential;
 
-use crate::api;
+use crate::api::{self, Connection};
 use crate::context::{CommandError, failed, usage};
 use crate::flags::Flags;
 
 model::flags! {
     /// Flags for authentication at the master that Marathon and Chronos share.
     pub struct LoginFlags {
-        /// Log in at the master. That also happens without this flag if there is a secret.
+        /// Authenticate with the master. Implied if a secret is given.
         mesos_authentication: bool,
-        /// Principal to log in with at the master.
+        /// Principal for authentication with the master.
         mesos_authentication_principal: Option<String>,
-        /// File with the principal's secret. It may change.
+        /// File with the principal's secret. It is reloaded when it changes.
         mesos_authentication_secret_file: Option<PathBuf>,
         /// The secret itself. All users of this host can see it, so a file is better.
         mesos_authentication_secret: Option<String>,
     }
 }
 
-/// The HTTP client for masters, and the principal of its login.
+/// The HTTP client for masters, and the principal of its credentials.
 pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandError> {
     let own: LoginFlags = flags.typed();
     let api::ConnectionFlags { credential, token_file, .. } = flags.typed();
@@ -34,14 +34,14 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
     let principal = own.mesos_authentication_principal.non_empty().map(str::to_owned);
     let login = match (secret_file.path(), secret_flag.non_empty()) {
         (None, None) => {
-            let login = api::credential(flags)?;
+            let login = Connection::new(flags).credential()?;
             if own.mesos_authentication.get()? && login.is_none() && token_file.non_empty().is_none() {
-                let why = "there is no secret to log in with; give --mesos_authentication_principal and \
+                let why = "there is no secret to authenticate with; give --mesos_authentication_principal and \
                            --mesos_authentication_secret_file";
                 return Err(own.mesos_authentication.invalid_value("true", why).into());
             }
             let principal = login.map(|login| login.principal().to_owned()).or(principal);
-            return Ok((api::http(flags)?, principal));
+            return Ok((Connection::new(flags).http()?, principal));
         }
         (Some(_), Some(_)) => {
             return Err(usage(
@@ -65,10 +65,11 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
         (None, secret) => {
             let refused = |why: String| secret_flag.invalid_value("…", why);
             let login = Credential::new(&principal, secret.unwrap_or_default()).map_err(refused)?;
-            AuthHeader::fixed(&login).ok_or_else(|| refused("no header can hold this login".to_owned()))?
+            AuthHeader::fixed(&login)
+                .ok_or_else(|| refused("these credentials are not valid in an HTTP header".to_owned()))?
         }
     };
-    Ok((HttpClient::secured(api::tls(flags)?, Some(header)), Some(principal)))
+    Ok((HttpClient::secured(Connection::new(flags).tls()?, Some(header)), Some(principal)))
 }
 
 #[cfg(test)]

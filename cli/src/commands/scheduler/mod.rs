@@ -1,6 +1,5 @@
 //! Starts Marathon and Chronos. The submodules are the clients and definitions that their commands share.
 
-pub mod client;
 pub mod definition;
 pub mod login;
 pub mod logs;

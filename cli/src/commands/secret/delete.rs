@@ -1,14 +1,12 @@
 //! `tepui secret delete`: deletes a secret.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
 use http::Method;
 use sdk::http::HttpRequest;
 use serde_json::json;
 
 use super::{PATH, path_argument, path_of, send};
-use crate::context::{CommandResult, failed};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::{api, print};
 
@@ -23,7 +21,5 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (path, as_json) = (path_of(matches)?, flags.json()?);
     send(flags, &HttpRequest { method: Method::DELETE, ..HttpRequest::get(format!("{PATH}{path}")) })?;
-    print::result(as_json, &json!({"deleted": path.as_str()}), &format!("{path}: deleted"))
-        .map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::result(as_json, &json!({"deleted": path.as_str()}), &format!("{path}: deleted")))
 }

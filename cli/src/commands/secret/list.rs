@@ -6,10 +6,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{ArgMatches, Command};
 use sdk::http::HttpRequest;
-use serde_json::Value;
 
 use super::{PATH, send};
-use crate::api::{self, list, text};
+use crate::api::{self, SecretList, WithJson, parse};
 use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable, visible};
@@ -23,25 +22,21 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let answer = send(flags, &HttpRequest::get(PATH))?;
-    let all: Value =
-        serde_json::from_slice(&answer.body).context("the response is not JSON").map_err(failed)?;
-    if as_json { print::json(&all) } else { table(&all).print() }.map_err(failed)?;
-    let Some(first) = list(&all, "secrets").iter().find(|secret| secret["problem"].is_string()) else {
-        return Ok(ExitCode::SUCCESS);
-    };
-    let (path, problem) = (visible(text(first, "path")), visible(text(first, "problem")));
-    print::note(format_args!("tepui: the secret {path} can't be read: {problem}"));
+    let all: WithJson<SecretList> =
+        parse(&answer.body).context("the response is not JSON").map_err(failed)?;
+    if as_json { print::json(&all.json) } else { table(&all).print() }.map_err(failed)?;
+    let unreadable = all.secrets.iter().find_map(|one| Some((&one.path, one.problem.as_ref()?)));
+    let Some((path, problem)) = unreadable else { return Ok(ExitCode::SUCCESS) };
+    print::note(format_args!("tepui: the secret {} can't be read: {}", visible(path), visible(problem)));
     Ok(ExitCode::FAILURE)
 }
 
-fn table(all: &Value) -> TextTable {
+fn table(all: &SecretList) -> TextTable {
     let mut table = TextTable::new(&["PATH", "CHANGED", "BY", "KEY"]);
-    for secret in list(all, "secrets") {
-        let changed =
-            secret["changed"].as_f64().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    for secret in &all.secrets {
+        let changed = secret.changed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let changed = changed.map(|time| print::utc(time.as_secs())).unwrap_or_default();
-        let [path, by, key] = ["path", "changed_by", "key_id"].map(|field| text(secret, field).to_owned());
-        table.row([path, changed, by, key]);
+        table.row([secret.path.clone(), changed, secret.changed_by.clone(), secret.key_id.clone()]);
     }
     table
 }

@@ -10,13 +10,11 @@ use model::secrets::SecretPath;
 use sdk::http::{HttpRequest, HttpResponse};
 
 use super::group::{self, Member, members};
-use super::task::with_cluster;
-use crate::api;
+use crate::api::with_master;
 use crate::context::{CommandError, CommandResult, Invocation, usage};
 use crate::flags::Flags;
 
 const COMMANDS: &[Member] = members![set, list, delete];
-/// Path of the secrets in the master's API.
 const PATH: &str = "/secrets";
 
 pub fn describe(command: Command) -> Command {
@@ -36,5 +34,5 @@ fn path_of(matches: &ArgMatches) -> Result<SecretPath, CommandError> {
 }
 
 fn send(flags: &Flags, request: &HttpRequest) -> Result<HttpResponse, CommandError> {
-    with_cluster(flags, async |cluster| api::send(&cluster.http, &cluster.master, request, "secrets").await)
+    with_master(flags, async |master| master.send(request, "secrets").await)
 }

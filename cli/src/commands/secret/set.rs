@@ -2,7 +2,6 @@
 
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
 use http::Method;
@@ -15,7 +14,7 @@ use super::{PATH, path_argument, path_of, send};
 use crate::api;
 use crate::commands::scheduler::definition::read_up_to;
 use crate::commands::service::forbid_core_files;
-use crate::context::{CommandError, CommandResult, block_on, failed, usage};
+use crate::context::{CommandError, CommandResult, block_on, failed, finish, usage};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 
@@ -63,8 +62,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let request = HttpRequest::post(format!("{PATH}{path}"), "application/octet-stream", value.into());
     send(flags, &HttpRequest { method: Method::PUT, ..request })?;
     let text = format!("{path}: set for tasks in {} that start from now on", path.folder());
-    print::result(as_json, &json!({"set": path.as_str()}), &text).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::result(as_json, &json!({"set": path.as_str()}), &text))
 }
 
 fn read_value(flags: &Flags, path: &SecretPath) -> Result<Vec<u8>, CommandError> {

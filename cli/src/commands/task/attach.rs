@@ -5,10 +5,9 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
 use model::task_input::LABEL;
-use serde_json::Value;
 
-use super::{Cluster, exit_code, task_argument, task_of, with_cluster};
-use crate::api::{self, list, text};
+use super::{exit_code, task_argument, task_of};
+use crate::api::{self, Master, Task, has_label, with_master};
 use crate::container_io::attach::{Input, Streams, attach};
 use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags};
@@ -29,7 +28,7 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Connect the terminal with a running task")
         .after_help(
-            "Prints what the task says from now on, and passes on what is typed if the task was started with a \
+            "Prints the task's output from now on, and passes on what is typed if the task was started with a \
              terminal or an open standard input (`tepui run -i`). Ctrl-P Ctrl-Q leaves the task running. Exit code: \
              that of the task.",
         )
@@ -39,11 +38,11 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: AttachFlags = flags.typed();
     let (is_typed, wanted) = (own.stdin.get()?, task_of(matches));
-    with_cluster(flags, async |cluster| attach_task(&cluster, wanted, is_typed).await)
+    with_master(flags, async |master| attach_task(&master, wanted, is_typed).await)
 }
 
-async fn attach_task(cluster: &Cluster, wanted: &str, is_typed: bool) -> anyhow::Result<ExitCode> {
-    let task = cluster.find_running(wanted).await?;
+async fn attach_task(master: &Master, wanted: &str, is_typed: bool) -> anyhow::Result<ExitCode> {
+    let task = master.find_running(wanted).await?;
     let client = task.containers();
     let end = tokio::spawn(client.clone().wait(task.container.clone()));
     let output = client.attach_output(&task.container, None).await?;
@@ -60,10 +59,8 @@ async fn attach_task(cluster: &Cluster, wanted: &str, is_typed: bool) -> anyhow:
 }
 
 /// Whether a task has a terminal, and whether its standard input is open without one.
-fn accepted_input(task: &Value) -> (bool, bool) {
-    let is_terminal = task.get("container").is_some_and(|container| container.get("tty_info").is_some());
-    let is_open = |label: &Value| (text(label, "key"), text(label, "value")) == LABEL;
-    (is_terminal, list(task, "labels").iter().any(is_open))
+fn accepted_input(task: &Task) -> (bool, bool) {
+    (task.container.tty_info.is_some(), has_label(&task.labels, LABEL))
 }
 
 #[cfg(test)]
@@ -71,16 +68,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::view;
 
     #[test]
     fn what_a_task_reads_is_in_its_description() {
-        assert_eq!(accepted_input(&json!({})), (false, false));
+        let accepted_input = |task| accepted_input(&view(&task));
+        assert_eq!(accepted_input(json!({})), (false, false));
         let container = json!({"type": "MESOS", "tty_info": {"window_size": {"rows": 1, "columns": 2}}});
-        assert_eq!(accepted_input(&json!({"container": container})), (true, false));
+        assert_eq!(accepted_input(json!({"container": container})), (true, false));
         assert_eq!(
-            accepted_input(&json!({"labels": [{"key": "tepui.stdin", "value": "open"}]})),
+            accepted_input(json!({"labels": [{"key": "tepui.stdin", "value": "open"}]})),
             (false, true)
         );
-        assert_eq!(accepted_input(&json!({"labels": [{"key": "tepui.stdin"}]})), (false, false));
+        assert_eq!(accepted_input(json!({"labels": [{"key": "tepui.stdin"}]})), (false, false));
     }
 }

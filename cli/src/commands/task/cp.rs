@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use wire::v1::{CommandInfo, ContainerId};
 
-use super::{Cluster, RunningTask, with_cluster};
-use crate::api;
+use super::RunningTask;
+use crate::api::{self, Master, with_master};
 use crate::container_io::{ContainerClient, ContainerEnd, OutputReader, StdinPart};
 use crate::context::{CommandError, CommandResult, usage};
 use crate::flags::{FlagSet, Flags};
@@ -31,7 +31,7 @@ model::flags! {
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<CpFlags>();
 
-/// Limit of the error output that is kept from the process in the task.
+/// Maximum size of the error output that is kept from the process in the task.
 const MAX_ERROR_OUTPUT: usize = 16 << 10;
 
 pub(super) fn describe(command: Command) -> Command {
@@ -51,7 +51,6 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(endpoint("to", "Where to: a directory that is there, or a new name; local, or TASK:PATH"))
 }
 
-/// Source or target of a copy.
 #[derive(Debug, PartialEq, Eq)]
 enum Endpoint {
     Local(PathBuf),
@@ -92,10 +91,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let text = |name: &str| matches.get_one::<OsString>(name).map_or(OsStr::new(""), OsString::as_os_str);
     match endpoints(text("from"), text("to"))? {
         (Endpoint::InTask { task, path }, Endpoint::Local(to)) => {
-            with_cluster(flags, async |cluster| download(&cluster, &task, path, to).await)?;
+            with_master(flags, async |master| download(&master, &task, path, to).await)?;
         }
         (Endpoint::Local(from), Endpoint::InTask { task, path }) => {
-            with_cluster(flags, async |cluster| Box::pin(upload(&cluster, &task, from, path)).await)?;
+            with_master(flags, async |master| Box::pin(upload(&master, &task, from, path)).await)?;
         }
         (Endpoint::Local(_), Endpoint::Local(_)) => {
             return Err(usage("one of the two has to be in a task: TASK:PATH"));
@@ -105,7 +104,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The copy process in the task.
 struct CopyProcess {
     client: ContainerClient,
     id: ContainerId,
@@ -157,8 +155,8 @@ fn note(text: &str) {
     print::note(format_args!("tepui: {text}"));
 }
 
-async fn download(cluster: &Cluster, wanted: &str, from: String, to: PathBuf) -> anyhow::Result<()> {
-    let task = cluster.find_running(wanted).await?;
+async fn download(master: &Master, wanted: &str, from: String, to: PathBuf) -> anyhow::Result<()> {
+    let task = master.find_running(wanted).await?;
     let is_content = copy::is_content(Path::new(&from));
     let requested = Path::new(&from).file_name().map(OsStr::to_owned);
     let mut other = CopyProcess::start(&task, copy::GET, from).await?;
@@ -188,13 +186,13 @@ async fn download(cluster: &Cluster, wanted: &str, from: String, to: PathBuf) ->
     Ok(received?)
 }
 
-async fn upload(cluster: &Cluster, wanted: &str, from: PathBuf, to: String) -> anyhow::Result<()> {
-    let task = cluster.find_running(wanted).await?;
+async fn upload(master: &Master, wanted: &str, from: PathBuf, to: String) -> anyhow::Result<()> {
+    let task = master.find_running(wanted).await?;
     let verb = if copy::is_content(&from) { copy::FILL } else { copy::PUT };
     let mut other = CopyProcess::start(&task, verb, to).await?;
     let (sender, mut parts) = mpsc::channel(4);
     let (done, mut sent) = oneshot::channel();
-    // On a thread that is not joined, because standard input may stay idle after the process in the task has ended.
+    // On a thread that is not joined, because standard input may stay idle after the process in the task has terminated.
     std::thread::spawn(move || {
         let mut writer = BufWriter::with_capacity(16 << 10, PartWriter(sender));
         let copied = if from.as_os_str() == "-" {
@@ -225,7 +223,6 @@ async fn upload(cluster: &Cluster, wanted: &str, from: PathBuf, to: String) -> a
     other.finish(&task).await
 }
 
-/// Reads data that arrives in parts.
 struct PartReader {
     parts: mpsc::Receiver<Bytes>,
     part: Bytes,
@@ -245,7 +242,6 @@ impl Read for PartReader {
     }
 }
 
-/// Sends written data in parts.
 struct PartWriter(mpsc::Sender<StdinPart>);
 
 impl Write for PartWriter {

@@ -7,8 +7,8 @@ use wire::v1::environment::Variable;
 use wire::v1::tty_info::WindowSize;
 use wire::v1::{CommandInfo, Environment};
 
-use super::{Cluster, exit_code, task_argument, task_of, with_cluster};
-use crate::api;
+use super::{exit_code, task_argument, task_of};
+use crate::api::{self, Master, with_master};
 use crate::commands::run::options::environment;
 use crate::container_io::attach::{Input, Streams, attach};
 use crate::container_io::terminal;
@@ -36,7 +36,7 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Run a command in a running task, such as a shell")
         .after_help(
-            "The command ends when `tepui task exec` does. Exit code: that of the command, 128 + n if signal n \
+            "The command is killed when `tepui task exec` exits. Exit code: that of the command, 128 + n if signal n \
              ended it.\n\nExample: tepui task exec -it web sh",
         )
         .mut_arg("interactive", |flag| flag.short('i'))
@@ -79,17 +79,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let input = if is_typed { Input::Typed { detaches: false } } else { Input::Nothing };
     let (wanted, streams) = (task_of(matches), Streams { input, is_terminal });
     let workdir = own.workdir.text();
-    with_cluster(flags, async |cluster| exec(&cluster, wanted, command, workdir, streams).await)
+    with_master(flags, async |master| exec(&master, wanted, command, workdir, streams).await)
 }
 
 async fn exec(
-    cluster: &Cluster,
+    master: &Master,
     wanted: &str,
     command: CommandInfo,
     workdir: Option<&str>,
     streams: Streams,
 ) -> anyhow::Result<ExitCode> {
-    let task = cluster.find_running(wanted).await?;
+    let task = master.find_running(wanted).await?;
     let (client, id) = (task.containers(), task.nested_id()?);
     let usual = WindowSize { rows: 24, columns: 80 };
     let size = streams.is_terminal.then(|| terminal::size().unwrap_or(usual));

@@ -2,24 +2,20 @@
 
 use anyhow::{anyhow, bail};
 use marathon::logic::PathId;
-use serde_json::Value;
 
-use super::has_ended;
-use crate::api::{list, text};
+use crate::api::Task;
 use crate::print::visible;
 
-/// Limit of the tasks that an error about several matches lists.
+/// Maximum number of tasks that an error about several matches lists.
 const MAX_SHOWN: usize = 5;
-/// Prefix of the names of Chronos' tasks.
 const JOB_PREFIX: &str = "ChronosTask:";
 
 /// The only task that matches. Several are an error.
-pub fn find<'a>(answer: &'a Value, wanted: &str) -> anyhow::Result<&'a Value> {
-    match find_all(answer, wanted)?[..] {
+pub fn find<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<&'a Task> {
+    match find_all(all, wanted)?[..] {
         [task] => Ok(task),
         ref several => {
-            let ids: Vec<String> =
-                several.iter().take(MAX_SHOWN).map(|task| visible(text(task, "id"))).collect();
+            let ids: Vec<String> = several.iter().take(MAX_SHOWN).map(|task| visible(&task.id)).collect();
             let more = if several.len() > MAX_SHOWN { ", …" } else { "" };
             let (count, ids) = (several.len(), ids.join(", "));
             Err(anyhow!(
@@ -30,31 +26,30 @@ pub fn find<'a>(answer: &'a Value, wanted: &str) -> anyhow::Result<&'a Value> {
 }
 
 /// All matching tasks, at least one: the task with this id, or else those with this name, or else those whose ids begin
-/// with the text. Ended tasks are left out if others match; if all tasks of a name have ended, the newest is returned.
-pub fn find_all<'a>(answer: &'a Value, wanted: &str) -> anyhow::Result<Vec<&'a Value>> {
+/// with the text. Terminal tasks are left out if others match; if all tasks of a name are terminal, the newest is returned.
+pub fn find_all<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<Vec<&'a Task>> {
     if wanted.trim().is_empty() {
-        // Every id begins with an empty text: `tepui kill "$TASK"` would end the only task that there is.
+        // Every id begins with an empty text: `tepui kill "$TASK"` would kill the only task that there is.
         bail!("the id of the task is empty");
     }
-    let all = list(answer, "tasks");
-    if let Some(task) = all.iter().rev().find(|task| text(task, "id") == wanted) {
+    if let Some(task) = all.iter().rev().find(|task| task.id == wanted) {
         return Ok(vec![task]);
     }
     let path = name_of_app(wanted);
-    let is_named = |task: &&Value| {
-        let name = text(task, "name");
+    let is_named = |task: &&Task| {
+        let name = task.name.as_str();
         // The path of the root is empty, like the names that some frameworks give their tasks.
         let is_app = name == path && !path.is_empty();
         name == wanted || is_app || name.strip_prefix(JOB_PREFIX) == Some(wanted)
     };
-    let active = |tasks: &[&'a Value]| -> Vec<&'a Value> {
-        tasks.iter().copied().filter(|task| !has_ended(task)).collect()
+    let active = |tasks: &[&'a Task]| -> Vec<&'a Task> {
+        tasks.iter().copied().filter(|task| !task.is_terminal()).collect()
     };
-    let named: Vec<&Value> = all.iter().filter(is_named).collect();
+    let named: Vec<&Task> = all.iter().filter(is_named).collect();
     if let Some(&newest) = named.last() {
         return Ok(Some(active(&named)).filter(|tasks| !tasks.is_empty()).unwrap_or_else(|| vec![newest]));
     }
-    let near: Vec<&Value> = all.iter().filter(|task| text(task, "id").starts_with(wanted)).collect();
+    let near: Vec<&Task> = all.iter().filter(|task| task.id.starts_with(wanted)).collect();
     if near.is_empty() {
         bail!("no task '{wanted}'; `tepui task list --all` lists all tasks");
     }
@@ -68,12 +63,14 @@ fn name_of_app(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::api::{TaskList, view};
 
     fn found(answer: &Value, wanted: &str) -> String {
-        find(answer, wanted).map_or_else(|error| error.to_string(), |task| text(task, "id").to_owned())
+        find(&view::<TaskList>(answer).tasks, wanted)
+            .map_or_else(|error| error.to_string(), |task| task.id.clone())
     }
 
     #[test]
@@ -123,7 +120,7 @@ mod tests {
                 found(&answer, several).contains("matches 2 tasks: shop_api.1, shop_api.2; "),
                 "{several}"
             );
-            assert_eq!(find_all(&answer, several).unwrap().len(), 2);
+            assert_eq!(find_all(&view::<TaskList>(&answer).tasks, several).unwrap().len(), 2);
         }
     }
 }

@@ -6,13 +6,11 @@ use anyhow::bail;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use http::StatusCode;
 use model::flags::{BadFlag, invalid_flag};
-use sdk::http::HttpRequest;
 use serde_json::json;
-use wire::media::{self, ContentType};
 use wire::v1::agent::{Call, call};
 
-use super::{Cluster, RunningTask, task_argument, with_cluster};
-use crate::api;
+use super::{RunningTask, task_argument};
+use crate::api::{self, Master, call_request, with_master};
 use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags, all_values};
 use crate::print;
@@ -58,11 +56,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let text = if matches.get_flag("nine") { "KILL" } else { own.signal.text() };
     let (signal, as_json) = (signal(text)?, flags.json()?);
     let wanted = all_values(matches, "task");
-    let has_failed = with_cluster(flags, async |cluster| {
+    let has_failed = with_master(flags, async |master| {
         let mut has_failed = false;
         for task in &wanted {
-            match kill(&cluster, task, signal, as_json).await {
-                // If a task has just ended by itself, the others are killed all the same.
+            match kill(&master, task, signal, as_json).await {
+                // If a task has just exited, the others are killed all the same.
                 Err(error) if wanted.len() > 1 && !print::is_closed_pipe(&error) => {
                     print::note(format_args!("tepui: {error:#}"));
                     has_failed = true;
@@ -75,8 +73,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-async fn kill(cluster: &Cluster, wanted: &str, signal: u32, as_json: bool) -> anyhow::Result<()> {
-    let task = cluster.find_launched(wanted).await?;
+async fn kill(master: &Master, wanted: &str, signal: u32, as_json: bool) -> anyhow::Result<()> {
+    let task = master.find_launched(wanted).await?;
     send_signal(&task, signal).await?;
     let id = &task.id;
     let text = format!("signal {signal} sent to task {id}");
@@ -93,9 +91,7 @@ pub(super) async fn send_signal(task: &RunningTask, signal: u32) -> anyhow::Resu
         kill_container: Some(kill),
         ..Call::default()
     };
-    let request =
-        HttpRequest::post("/api/v1", media::PROTOBUF, media::encode_message(ContentType::Protobuf, &call));
-    let reply = agent.send(&request).await?;
+    let reply = agent.send(&call_request("/api/v1", &call)).await?;
     match reply.status {
         status if status.is_success() => Ok(()),
         StatusCode::NOT_FOUND => bail!("agent {agent} has no container {container}: the task has just ended"),

@@ -1,15 +1,13 @@
 //! `tepui task list`: lists the tasks of all frameworks.
 
-use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{ArgMatches, Command};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::table::table;
-use super::{has_ended, with_cluster};
-use crate::api::{self, list, text};
-use crate::context::{CommandResult, failed};
+use crate::api::{self, Task, TaskList, TaskListWithJson, WithJson, with_master};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 
@@ -17,7 +15,7 @@ model::flags! {
     pub struct ListFlags {
         master: api::MasterFlag,
         json: api::JsonFlag,
-        /// Include tasks that have ended.
+        /// Include terminated tasks.
         all: bool,
         /// Only tasks of the framework with this id.
         framework: Option<String>,
@@ -53,28 +51,23 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
         Some(other) => return Err(own.output.invalid_value(other, "expected wide or json").into()),
     };
     let framework = own.framework.text();
-    let is_shown = |task: &&Value| {
-        (all || !has_ended(task)) && framework.is_none_or(|id| text(task, "framework_id") == id)
+    let is_shown = |task: &&WithJson<Task>| {
+        (all || !task.is_terminal()) && framework.is_none_or(|id| task.framework_id == id)
     };
-    let (answer, agents) = with_cluster(flags, async |cluster| {
-        let answer = cluster.tasks().await?;
-        let needs_hosts = !as_json && !is_quiet && list(&answer, "tasks").iter().any(|task| is_shown(&task));
-        let agents = match needs_hosts {
-            true => api::get(&cluster.http, &cluster.master, "/slaves").await?,
-            false => Value::Null,
-        };
-        Ok((answer, agents))
+    let (tasks, agents) = with_master(flags, async |master| {
+        let TaskListWithJson { tasks } = master.get(TaskList::PATH).await?;
+        let needs_hosts = !as_json && !is_quiet && tasks.iter().any(|task| is_shown(&task));
+        Ok((tasks, if needs_hosts { master.agents().await? } else { Vec::new() }))
     })?;
-    let rows: Vec<&Value> = list(&answer, "tasks").iter().filter(is_shown).collect();
+    let shown = tasks.iter().filter(is_shown);
     let printed = if as_json {
-        print::json(&json!({ "tasks": rows }))
+        print::json(&json!({ "tasks": shown.map(|task| &task.json).collect::<Vec<_>>() }))
     } else if is_quiet {
-        let ids: String = rows.iter().map(|task| format!("{}\n", print::visible(text(task, "id")))).collect();
+        let ids: String = shown.map(|task| format!("{}\n", print::visible(&task.id))).collect();
         print::text(&ids)
     } else {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        table(&rows, &agents, now.as_secs_f64(), is_wide).print()
+        table(&shown.map(|task| &task.typed).collect::<Vec<_>>(), &agents, now.as_secs_f64(), is_wide).print()
     };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(printed)
 }

@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{ArgMatches, Command};
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::find::find_all;
-use super::{Cluster, has_ended, task_argument, task_of, with_cluster};
-use crate::api::{self, list, text};
+use super::{task_argument, task_of};
+use crate::api::{self, Master, Outage, Sandbox, Task, with_master};
 use crate::commands::logs::{self, LogOptions, label, report};
-use crate::commands::run::output::Sandbox;
 use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags};
 
@@ -26,9 +24,8 @@ model::flags! {
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
-/// Interval of checks whether a task has ended, and limit of failed checks in a row.
+/// Interval for polling task states.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_FAILURES: u32 = 60;
 
 pub(super) fn describe(command: Command) -> Command {
     logs::describe(command)
@@ -42,25 +39,24 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (wanted, options) = (task_of(matches), LogOptions::read(flags)?);
-    with_cluster(flags, async |cluster| print(&cluster, options, wanted).await)?;
+    with_master(flags, async |master| print(&master, options, wanted).await)?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn print(cluster: &Cluster, options: LogOptions, wanted: &str) -> anyhow::Result<()> {
-    let answer = cluster.tasks().await?;
+async fn print(master: &Master, options: LogOptions, wanted: &str) -> anyhow::Result<()> {
+    let answer = master.tasks().await?;
     let (tasks, follows) = (find_all(&answer, wanted)?, options.follows);
     let (count, mut lost) = (tasks.len(), 0);
     let (mut ends, mut copies) = (Vec::new(), JoinSet::new());
     for &task in &tasks {
-        let (end, ended) = watch::channel(!follows || has_ended(task));
-        let label = (count > 1).then(|| label(text(task, "id")));
-        let (http, master) = (cluster.http.clone(), cluster.master.clone());
+        let (end, ended) = watch::channel(!follows || task.is_terminal());
+        let label = (count > 1).then(|| label(&task.id));
+        let master = master.clone();
         let (description, options) = (task.clone(), options.clone());
         let copy = async move {
-            let id = text(&description, "id");
-            let agent = api::agent(&http, &master, text(&description, "slave_id")).await?;
-            let executor = Some(text(&description, "executor_id")).filter(|id| !id.is_empty()).unwrap_or(id);
-            let sandbox = Sandbox::of_task(agent, text(&description, "framework_id"), executor, id);
+            let Task { id, executor_id, framework_id, slave_id, .. } = &description;
+            let executor = if executor_id.is_empty() { id } else { executor_id };
+            let sandbox = Sandbox::of_task(master.agent(slave_id).await?, framework_id, executor, id);
             options.print(sandbox, label, ended).await
         };
         if follows {
@@ -90,30 +86,21 @@ async fn print(cluster: &Cluster, options: LogOptions, wanted: &str) -> anyhow::
     };
     tokio::select! {
         copied = copied => copied,
-        ended = wait_for_ends(cluster, &ends) => Err(ended),
+        ended = wait_for_ends(master, &ends) => ended,
     }
 }
 
-/// Reports the end of each task through its channel. Returns only if the master has not answered for a minute.
-async fn wait_for_ends(cluster: &Cluster, tasks: &[(Value, watch::Sender<bool>)]) -> anyhow::Error {
+/// Reports the termination of each task through its channel. Returns only if the master has not responded for a minute.
+async fn wait_for_ends(master: &Master, tasks: &[(Task, watch::Sender<bool>)]) -> anyhow::Result<()> {
     let mut tick = tokio::time::interval(POLL_INTERVAL);
-    let mut failures = 0;
+    let mut outage = Outage::default();
     loop {
         tick.tick().await;
-        let answer = match cluster.tasks().await {
-            Ok(answer) => answer,
-            Err(_) if failures < MAX_FAILURES => {
-                failures += 1;
-                continue;
-            }
-            Err(error) => return error,
-        };
-        failures = 0;
+        let Some(answer) = outage.tolerate(master.tasks().await)? else { continue };
         for (task, end) in tasks {
-            let is_same =
-                |one: &&Value| ["id", "framework_id"].iter().all(|name| text(one, name) == text(task, name));
-            // A task that the master no longer knows ended long ago.
-            let is_over = list(&answer, "tasks").iter().rev().find(is_same).is_none_or(has_ended);
+            let is_same = |one: &&Task| one.id == task.id && one.framework_id == task.framework_id;
+            // A task that the master no longer knows terminated long ago.
+            let is_over = answer.iter().rev().find(is_same).is_none_or(Task::is_terminal);
             end.send_if_modified(|ended| !std::mem::replace(ended, is_over) && is_over);
         }
     }

@@ -1,4 +1,4 @@
-//! `tepui task stop`: ends tasks, and with a task of `tepui run --detach` its framework.
+//! `tepui task stop`: stops tasks, and with a task of `tepui run --detach` its framework.
 
 use std::process::ExitCode;
 
@@ -6,13 +6,13 @@ use anyhow::bail;
 use clap::{ArgMatches, Command};
 use marathon::logic::{InstanceId, PathId};
 use sdk::http::HttpRequest;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::find::find_all;
 use super::kill::send_signal;
-use super::{Cluster, container_of, find, has_ended, task_argument, with_cluster};
-use crate::api::{self, list, text};
-use crate::commands::run::detached::is_detached;
+use super::{find, task_argument};
+use crate::api::{self, FrameworkList, Master, Task, has_label, with_master};
+use crate::commands::run::detached;
 use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags, all_values};
 use crate::print;
@@ -25,10 +25,10 @@ const FORM_TYPE: &str = "application/x-www-form-urlencoded";
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("End tasks, and wait until they have ended")
+        .about("Stop tasks, and wait until they have exited")
         .after_help(
             "A task gets SIGTERM, and after its grace period SIGKILL. Prints the id of each task. Instances of apps are \
-             replaced; `tepui app delete` ends an app. Exit code: 1 if one of the tasks could not be ended.",
+             replaced; `tepui app delete` removes an app. Exit code: 1 if a task could not be stopped.",
         )
         .arg(task_argument().num_args(1..))
 }
@@ -36,17 +36,17 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let wanted = all_values(matches, "task");
-    let (ids, has_failed) = with_cluster(flags, async |cluster| {
+    let (ids, has_failed) = with_master(flags, async |master| {
         let (mut ids, mut has_failed) = (Vec::new(), false);
         for task in &wanted {
-            match stop(&cluster, task).await {
+            match stop(&master, task).await {
                 Ok(id) => {
                     if !as_json {
                         print::line(&print::visible(&id))?;
                     }
                     ids.push(id);
                 }
-                // If a task has just ended by itself, the others are stopped all the same.
+                // If a task has just exited, the others are stopped all the same.
                 Err(error) => {
                     print::note(format_args!("tepui: {error:#}"));
                     has_failed = true;
@@ -61,9 +61,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Ends a task and returns its id.
-async fn stop(cluster: &Cluster, wanted: &str) -> anyhow::Result<String> {
-    let answer = cluster.tasks().await?;
+/// Stops a task and returns its id.
+async fn stop(master: &Master, wanted: &str) -> anyhow::Result<String> {
+    let answer = master.tasks().await?;
     if let Some(app) = app_of(&find_all(&answer, wanted)?) {
         bail!(
             "'{wanted}' is the app {app} with several instances: `tepui app scale {app} 0` ends all of them, `tepui app delete \
@@ -71,22 +71,22 @@ async fn stop(cluster: &Cluster, wanted: &str) -> anyhow::Result<String> {
         );
     }
     let task = find(&answer, wanted)?;
-    let (id, has_ended) = (text(task, "id").to_owned(), has_ended(task));
+    let (id, has_ended) = (task.id.clone(), task.is_terminal());
     let is_detached =
-        is_detached(task) || is_detached(&framework(cluster, text(task, "framework_id")).await?);
+        has_label(&task.labels, detached::LABEL) || is_framework_detached(master, &task.framework_id).await?;
     if has_ended && !is_detached {
-        bail!("task {id} has ended: {}", text(task, "state"));
+        bail!("task {id} has ended: {}", task.state);
     }
-    // Tearing down the framework also ends tasks that don't run yet.
-    if !has_ended && (container_of(task).is_some() || !is_detached) {
-        let running = cluster.find_launched(&id).await?;
+    // Tearing down the framework also stops tasks that don't run yet.
+    if !has_ended && (task.container_id().is_some() || !is_detached) {
+        let running = master.find_launched(&id).await?;
         send_signal(&running, SIGTERM).await?;
         running.containers().wait(running.container).await?;
     }
     if is_detached {
-        let was_there = tear_down(cluster, text(task, "framework_id")).await?;
+        let was_there = tear_down(master, &task.framework_id).await?;
         if has_ended && !was_there {
-            bail!("task {id} has ended: {}", text(task, "state"));
+            bail!("task {id} has ended: {}", task.state);
         }
     } else if let Some(instance) = InstanceId::of_task(&id) {
         let app = instance.app;
@@ -98,26 +98,23 @@ async fn stop(cluster: &Cluster, wanted: &str) -> anyhow::Result<String> {
 }
 
 /// The app, if these tasks are several instances of one.
-fn app_of(tasks: &[&Value]) -> Option<PathId> {
-    let mut apps =
-        tasks.iter().map(|task| InstanceId::of_task(text(task, "id")).map(|instance| instance.app));
+fn app_of(tasks: &[&Task]) -> Option<PathId> {
+    let mut apps = tasks.iter().map(|task| InstanceId::of_task(&task.id).map(|instance| instance.app));
     let first = apps.next()??;
     (tasks.len() > 1 && apps.all(|app| app.as_ref() == Some(&first))).then_some(first)
 }
 
-/// The master's description of a framework, if it is registered.
-async fn framework(cluster: &Cluster, id: &str) -> anyhow::Result<Value> {
-    let path = format!("/frameworks?framework_id={}", api::escape(id));
-    let answer = api::get(&cluster.http, &cluster.master, &path).await?;
-    Ok(list(&answer, "frameworks").iter().find(|one| text(one, "id") == id).cloned().unwrap_or_default())
+async fn is_framework_detached(master: &Master, id: &str) -> anyhow::Result<bool> {
+    let found: FrameworkList = master.get(&format!("/frameworks?framework_id={}", api::escape(id))).await?;
+    Ok(found.frameworks.iter().any(|one| one.id == id && has_label(&one.labels, detached::LABEL)))
 }
 
 /// Tears down a framework that has no scheduler to do it. Returns false if there was none.
-async fn tear_down(cluster: &Cluster, framework: &str) -> anyhow::Result<bool> {
+async fn tear_down(master: &Master, framework: &str) -> anyhow::Result<bool> {
     let form = format!("frameworkId={}", api::escape(framework));
     let request = HttpRequest::post("/teardown", FORM_TYPE, form.into());
-    let reply = cluster.http.send_request(&cluster.master, &request).await?;
-    // Mesos: 400 is the answer to an unknown id.
+    let reply = master.request(&request).await?;
+    // Mesos: 400 is the response to an unknown id.
     let is_unknown = reply.status.as_u16() == 400;
     if !reply.status.is_success() && !is_unknown {
         bail!("the master did not end the framework {framework}: {} {}", reply.status, reply.message());
@@ -132,7 +129,7 @@ mod tests {
     #[test]
     fn several_instances_are_one_app() {
         let uuid = |last: u8| format!("2c2ab1f6-5d4e-4f6b-9a3c-0d9f1e6b7a5{last}");
-        let task = |id: String| json!({ "id": id });
+        let task = |id: String| Task { id, ..Task::default() };
         let tasks = [
             task(format!("shop_web.{}", uuid(1))),
             task(format!("shop_web.{}", uuid(2))),

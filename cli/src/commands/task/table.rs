@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use serde_json::Value;
-
-use crate::api::{list, resources, text};
+use crate::api::{Agent, Task};
 use crate::print::TextTable;
 
-/// Formats tasks in the master's JSON, with `now` in seconds since 1970.
-pub(super) fn table(tasks: &[&Value], agents: &Value, now: f64, is_wide: bool) -> TextTable {
+/// Formats tasks, with `now` in seconds since 1970.
+pub(super) fn table(tasks: &[&Task], agents: &[Agent], now: f64, is_wide: bool) -> TextTable {
     let hosts: BTreeMap<&str, &str> =
-        list(agents, "slaves").iter().map(|agent| (text(agent, "id"), text(agent, "hostname"))).collect();
+        agents.iter().map(|agent| (agent.id.as_str(), agent.hostname.as_str())).collect();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    tasks.iter().for_each(|task| *counts.entry(text(task, "name")).or_default() += 1);
-    let ids: BTreeSet<&str> = tasks.iter().map(|task| text(task, "id")).collect();
-    let row = |task: &&Value| {
-        let [id, name, state, agent] = ["id", "name", "state", "slave_id"].map(|field| text(task, field));
+    tasks.iter().for_each(|task| *counts.entry(task.name.as_str()).or_default() += 1);
+    let ids: BTreeSet<&str> = tasks.iter().map(|task| task.id.as_str()).collect();
+    let row = |task: &&Task| {
+        let [id, name, state, agent] =
+            [&task.id, &task.name, &task.state, &task.slave_id].map(String::as_str);
         let name = if name.is_empty() || counts[name] > 1 { short(id, &ids) } else { name };
         let host = hosts.get(agent).copied().filter(|host| !host.is_empty()).unwrap_or(agent);
-        [name.to_owned(), state.to_owned(), age(task, now), host.to_owned(), ports(task), image(task)]
+        let image = if task.image().is_empty() { "-" } else { task.image() };
+        [name.to_owned(), state.to_owned(), age(task, now), host.to_owned(), ports(task), image.to_owned()]
     };
     if !is_wide {
         let mut table = TextTable::new(&["NAME", "STATE", "AGE", "HOST", "PORTS", "IMAGE"]);
@@ -30,9 +30,8 @@ pub(super) fn table(tasks: &[&Value], agents: &Value, now: f64, is_wide: bool) -
     let mut table = TextTable::new(&heading);
     for task in tasks {
         let [name, state, age, host, ports, image] = row(task);
-        let [id, agent, framework] =
-            ["id", "slave_id", "framework_id"].map(|field| text(task, field).to_owned());
-        let resources = resources(task.get("resources"));
+        let [id, agent, framework] = [&task.id, &task.slave_id, &task.framework_id].map(String::clone);
+        let resources = task.resources.to_string();
         table.row([name, state, age, host, ports, image, resources, id, agent, framework]);
     }
     table
@@ -49,8 +48,8 @@ fn short<'a>(id: &'a str, all: &BTreeSet<&str>) -> &'a str {
 }
 
 /// Time since the task began, such as `45s`, `90m`, `5h` or `3d`.
-fn age(task: &Value, now: f64) -> String {
-    let times = list(task, "statuses").iter().filter_map(|status| status.get("timestamp")?.as_f64());
+fn age(task: &Task, now: f64) -> String {
+    let times = task.statuses.iter().filter_map(|status| status.timestamp);
     let Some(begin) = times.min_by(f64::total_cmp) else { return "-".to_owned() };
     let seconds = (now - begin).max(0.0);
     let (size, unit) = match seconds {
@@ -63,22 +62,19 @@ fn age(task: &Value, now: f64) -> String {
 }
 
 /// Host ports with the container ports that they lead to: `8000->80, 31001->53/udp`.
-fn ports(task: &Value) -> String {
-    let container = task.get("container").unwrap_or(&Value::Null);
-    let docker = container.get("docker").unwrap_or(&Value::Null);
-    let networks = list(container, "network_infos").iter().chain([docker]);
-    let number = |mapping: &Value, name: &str| mapping.get(name).and_then(Value::as_u64).unwrap_or_default();
+fn ports(task: &Task) -> String {
+    let networks = task.container.network_infos.iter().chain([&task.container.docker]);
     let mapped: Vec<String> = networks
-        .flat_map(|network| list(network, "port_mappings"))
+        .flat_map(|network| &network.port_mappings)
         .map(|mapping| {
-            let protocol = if text(mapping, "protocol").eq_ignore_ascii_case("udp") { "/udp" } else { "" };
-            format!("{}->{}{protocol}", number(mapping, "host_port"), number(mapping, "container_port"))
+            let protocol = if mapping.protocol.eq_ignore_ascii_case("udp") { "/udp" } else { "" };
+            format!("{}->{}{protocol}", mapping.host_port, mapping.container_port)
         })
         .collect();
     if !mapped.is_empty() {
         return mapped.join(", ");
     }
-    let given = task.get("resources").map_or("", |resources| text(resources, "ports"));
+    let given = task.resources.ports();
     let ranges = given.trim_matches(['[', ']']).split(',').map(str::trim).filter(|range| !range.is_empty());
     let ports: Vec<&str> = ranges
         .map(|range| {
@@ -88,17 +84,12 @@ fn ports(task: &Value) -> String {
     if ports.is_empty() { "-".to_owned() } else { ports.join(", ") }
 }
 
-fn image(task: &Value) -> String {
-    let paths = ["/container/docker/image", "/container/mesos/image/docker/name"];
-    let names = paths.iter().filter_map(|path| task.pointer(path)?.as_str());
-    names.into_iter().find(|name| !name.is_empty()).unwrap_or("-").to_owned()
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::api::view;
 
     #[test]
     fn a_row_fits_a_line() {
@@ -108,7 +99,7 @@ mod tests {
                 "statuses": [{"state": "TASK_RUNNING", "timestamp": at + 3.0}, {"state": "TASK_STARTING", "timestamp": at}],
             });
             task.as_object_mut().unwrap().extend(rest.as_object().unwrap().clone());
-            task
+            view::<Task>(&task)
         };
         let mapping = json!({"host_port": 8000, "container_port": 80, "protocol": "tcp"});
         let docker = json!({"docker": {"image": "nginx"}, "network_infos": [{"port_mappings": [mapping]}]});
@@ -123,8 +114,8 @@ mod tests {
                 json!({"resources": {"cpus": 0.5, "ports": "[31000-31000, 31002-31005]"}}),
             ),
         ];
-        let agents = json!({"slaves": [{"id": "S0", "hostname": "a1"}]});
-        let tasks: Vec<&Value> = tasks.iter().collect();
+        let agents: Vec<Agent> = view(&json!([{"id": "S0", "hostname": "a1"}]));
+        let tasks: Vec<&Task> = tasks.iter().collect();
         let lines = |is_wide| -> Vec<String> {
             let text = table(&tasks, &agents, 1000.0, is_wide).text(usize::MAX);
             text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
@@ -157,11 +148,11 @@ mod tests {
 
     #[test]
     fn ages_have_one_unit() {
-        let of = |seconds: f64| age(&json!({"statuses": [{"timestamp": 0.0}]}), seconds);
+        let of = |seconds: f64| age(&view(&json!({"statuses": [{"timestamp": 0.0}]})), seconds);
         assert_eq!(
             [of(0.4), of(119.0), of(120.0), of(7200.0), of(200_000.0)],
             ["0s", "119s", "2m", "2h", "2d"]
         );
-        assert_eq!(age(&json!({}), 1.0), "-");
+        assert_eq!(age(&Task::default(), 1.0), "-");
     }
 }

@@ -6,13 +6,12 @@ use anyhow::bail;
 use security::access::{AccessChange, AccessRecord, Grant, Path, Role, Who};
 use serde::Deserialize;
 
-use crate::api;
+use crate::api::{Master, Permissions};
 use crate::commands::policy::change;
 use crate::commands::policy::workloads::Workloads;
-use crate::commands::task::Cluster;
 use crate::print::{self, visible};
 
-/// The answer to `GET /access?followers=true`: the servers that follow the master's grants or endpoints.
+/// The response to `GET /access?followers=true`: the servers that follow the master's grants or endpoints.
 #[derive(Deserialize)]
 struct Followers {
     names: BTreeSet<String>,
@@ -21,13 +20,13 @@ struct Followers {
 
 /// Replaces `everyone admin /` by grants for the caller and the connected servers, and reports each change.
 pub(super) async fn close(
-    cluster: &Cluster,
+    master: &Master,
     grants: &AccessRecord,
     workloads: &Workloads,
     force: bool,
 ) -> anyhow::Result<()> {
-    let own = api::get(&cluster.http, &cluster.master, "/access/may").await?;
-    let Some(caller) = own["name"].as_str() else {
+    let own: Permissions = master.get("/access/may").await?;
+    let Some(caller) = own.name else {
         print::note(
             "warning: anybody is still admin of this cluster, because this command ran without credentials. The policy \
              and the quota apply, but anybody can change them. To close the cluster, start the master with \
@@ -35,7 +34,7 @@ pub(super) async fn close(
         );
         return Ok(());
     };
-    let followers = api::get(&cluster.http, &cluster.master, "/access?followers=true").await?;
+    let followers = master.get("/access?followers=true").await?;
     let Followers { names, anonymous } = serde_json::from_value(followers)?;
     if anonymous > 0 && !force {
         bail!(
@@ -46,15 +45,15 @@ pub(super) async fn close(
     let mut roles = server_roles(names, workloads);
     // Members must not get a role for the whole cluster because they happen to run a server.
     roles.retain(|name, _| grants.teams.values().all(|members| !members.contains(name)));
-    roles.insert(caller.to_owned(), Role::Admin);
+    roles.insert(caller, Role::Admin);
     for (name, role) in roles {
         let grant = Grant { who: name.parse().map_err(anyhow::Error::msg)?, role, path: Path::root() };
         if !grants.rows.iter().any(|row| row.who == grant.who && row.path.is_root() && row.role >= role) {
-            change(cluster, &AccessChange::Grant(grant.clone()), false).await?;
+            change(master, &AccessChange::Grant(grant.clone()), false).await?;
             print::note(visible(&format!("granted: {grant}")));
         }
     }
-    change(cluster, &AccessChange::Revoke { who: Who::Everyone, path: Path::root() }, force).await?;
+    change(master, &AccessChange::Revoke { who: Who::Everyone, path: Path::root() }, force).await?;
     print::note(
         "closed the cluster: everyone is no longer admin. Servers that connect later need a grant, such as: tepui access \
          grant marathon edit",
@@ -62,7 +61,7 @@ pub(super) async fn close(
     Ok(())
 }
 
-/// `edit` for the principals of Marathon and Chronos, and `view` for those of name servers and gateways.
+/// `edit` for the principals of Marathon and Chronos, and `view` for those of DNS servers and gateways.
 fn server_roles(names: BTreeSet<String>, workloads: &Workloads) -> BTreeMap<String, Role> {
     // Other schedulers don't follow the grants, and so don't keep their users apart.
     let role = |name: &str| {

@@ -1,27 +1,22 @@
 //! `tepui team create`: sets up a team, or completes one that is partly set up.
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command};
 use model::flags::invalid_flag;
 use model::networks::Subnet;
-use sdk::http::HttpRequest;
+use model::overview::Networks;
 use security::access::{AccessChange, AccessRecord, Grant, Path, Role, Subject, Who};
 use serde_json::json;
 
 use super::definitions::{Schedulers, migration_warnings};
 use super::settings::{self, Settings};
 use super::{close, fetch_team, name_argument, subnet};
-use crate::api;
-use crate::commands::app::client::MarathonFlag;
-use crate::commands::job::client::ChronosFlag;
-use crate::commands::network;
+use crate::api::{self, ChronosFlag, MarathonFlag, Master, with_master};
 use crate::commands::policy::workloads::Workloads;
 use crate::commands::policy::{change, fetch_grants, rules};
-use crate::commands::task::{Cluster, with_cluster};
-use crate::context::{CommandResult, failed};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags, repeatable};
 use crate::print::{self, visible};
 
@@ -63,23 +58,23 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let subnet = matches.get_one::<String>("subnet").map(parse).transpose()?;
     let as_json = flags.json()?;
     let schedulers = Schedulers::from_flags(flags)?;
-    let team = with_cluster(flags, async |cluster| {
-        let grants = fetch_grants(&cluster).await?;
-        let workloads = Workloads::fetch(&cluster).await?;
+    let team = with_master(flags, async |master| {
+        let grants = fetch_grants(&master).await?;
+        let workloads = Workloads::fetch(&master).await?;
         let path = Path::of(settings.name);
         if grants.check_network(&path, settings.name).is_err() {
             bail!("the network {} belongs to another path's policy; choose another name", settings.name);
         }
         // The restrictions come first, so that members never have the grant without them.
-        settings.set_quota(&cluster).await?;
-        create_network(&cluster, settings.name, subnet, &workloads).await?;
+        settings.set_quota(&master).await?;
+        create_network(&master, settings.name, subnet, &workloads).await?;
         let mut policy = grants.policies.get(&path).cloned().unwrap_or_default();
         let is_new = policy.role.is_none();
         policy.role.get_or_insert_with(|| settings.name.to_owned());
         if !policy.networks.iter().any(|network| network == settings.name) {
             policy.networks.push(settings.name.to_owned());
         }
-        settings.set_policy(&cluster, policy).await?;
+        settings.set_policy(&master, policy).await?;
         if is_new {
             let warnings = match schedulers.definitions(&workloads, &path).await {
                 Ok(older) => migration_warnings(settings.name, &older),
@@ -91,25 +86,24 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 print::note(visible(&warning));
             }
         }
-        let grants = grant(&cluster, &settings, members).await?;
+        let grants = grant(&master, &settings, members).await?;
         workloads.warn_about_violations(&grants, &path);
         if grants.is_open() {
-            let closed = close::close(&cluster, &grants, &workloads, settings.force).await;
+            let closed = close::close(&master, &grants, &workloads, settings.force).await;
             closed.context(
                 "the team is set up, but everyone is still admin; fix this and run the command again",
             )?;
         }
-        for grant in unrestricted_grants(&fetch_grants(&cluster).await?, settings.name) {
+        for grant in unrestricted_grants(&fetch_grants(&master).await?, settings.name) {
             print::note(visible(&format!(
                 "warning: by the grant '{grant}' members can run tasks without a workload policy. Revoke it, or: tepui \
                  policy set {}",
                 grant.path
             )));
         }
-        fetch_team(&cluster, settings.name).await
+        fetch_team(&master, settings.name).await
     })?;
-    print::result(as_json, &json!(team), &team.summary()).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::result(as_json, &json!(team), &team.summary()))
 }
 
 /// The grants of a closed cluster by which a team's members, other than its admins, can edit a path without a policy.
@@ -126,35 +120,34 @@ fn unrestricted_grants<'a>(grants: &'a AccessRecord, team: &str) -> Vec<&'a Gran
 
 /// Creates the team's network unless it exists. The master refuses another subnet for an existing one.
 async fn create_network(
-    cluster: &Cluster,
+    master: &Master,
     name: &str,
     subnet: Option<Subnet>,
     workloads: &Workloads,
 ) -> anyhow::Result<()> {
-    let networks = network::fetch_all(cluster).await?;
+    let networks: Networks = master.networks().await?;
     let subnet = match subnet {
         Some(subnet) => subnet,
         None if networks.networks.iter().any(|network| network.name == name) => return Ok(()),
-        None => subnet::choose(cluster, &networks, workloads).await?,
+        None => subnet::choose(master, &networks, workloads).await?,
     };
-    let body = json!({"name": name, "subnet": subnet.to_string()}).to_string();
-    network::send(cluster, &HttpRequest::post(network::PATH, wire::media::JSON, body.into())).await.map(drop)
+    master.create_network(&json!({"name": name, "subnet": subnet.to_string()})).await.map(drop)
 }
 
 /// Adds the members, and gives the team the role `edit` unless it has a higher one. Returns the new grants.
 async fn grant(
-    cluster: &Cluster,
+    master: &Master,
     settings: &Settings<'_>,
     add: BTreeSet<String>,
 ) -> anyhow::Result<AccessRecord> {
     let name = settings.name.to_owned();
     let grant = Grant { who: Who::Team(name.clone()), role: Role::Edit, path: Path::of(&name) };
-    let grants = change(cluster, &AccessChange::Team { name, add, remove: BTreeSet::new() }, false).await?;
+    let grants = change(master, &AccessChange::Team { name, add, remove: BTreeSet::new() }, false).await?;
     if grants.rows.iter().any(|row| row.who == grant.who && row.path == grant.path && row.role >= grant.role)
     {
         return Ok(grants);
     }
-    change(cluster, &AccessChange::Grant(grant), false).await
+    change(master, &AccessChange::Grant(grant), false).await
 }
 
 #[cfg(test)]

@@ -5,11 +5,8 @@ use std::fmt;
 use anyhow::Context as _;
 use model::flags::Setting;
 use security::access::Path;
-use serde_json::Value;
 
-use crate::api::{list, text};
-use crate::commands::app::client::{Marathon, MarathonFlag};
-use crate::commands::job::client::{Chronos, ChronosFlag};
+use crate::api::{App, AppList, Chronos, ChronosFlag, Connection, Job, Marathon, MarathonFlag};
 use crate::commands::policy::workloads::{Workloads, named};
 use crate::context::CommandError;
 use crate::flags::Flags;
@@ -24,15 +21,15 @@ pub(super) struct Definition {
 
 impl Definition {
     /// Reads an app or a pod.
-    fn of_app(app: &Value) -> Definition {
-        let mut volumes = list(&app["container"], "volumes").iter().chain(list(app, "volumes"));
-        let is_resident = volumes.any(|volume| volume["persistent"].is_object());
-        let volume_role = is_resident.then(|| text(app, "role").to_owned());
-        Definition { kind: "app", path: Path::of(text(app, "id")), volume_role }
+    fn of_app(app: &App) -> Definition {
+        let mut volumes = app.container.volumes.iter().chain(&app.volumes);
+        let is_resident = volumes.any(|volume| volume.persistent.is_some());
+        let volume_role = is_resident.then(|| app.role.clone());
+        Definition { kind: "app", path: Path::of(&app.id), volume_role }
     }
 
-    fn of_job(job: &Value) -> Definition {
-        let path = Path::of(&format!("{}/{}", text(job, "group"), text(job, "name")));
+    fn of_job(job: &Job) -> Definition {
+        let path = Path::of(&format!("{}/{}", job.group, job.name));
         Definition { kind: "job", path, volume_role: None }
     }
 }
@@ -51,7 +48,8 @@ pub(super) struct Schedulers<'a> {
 
 impl Schedulers<'_> {
     pub(super) fn from_flags(flags: &Flags) -> Result<Schedulers<'_>, CommandError> {
-        Ok(Schedulers { flags, marathon: Marathon::from_flags(flags)?, chronos: Chronos::from_flags(flags)? })
+        let connection = Connection::new(flags);
+        Ok(Schedulers { flags, marathon: connection.marathon()?, chronos: connection.chronos()? })
     }
 
     /// Asks the schedulers that the cluster has for their definitions at a path.
@@ -69,14 +67,13 @@ impl Schedulers<'_> {
         };
         let mut found = Vec::new();
         if exists(&marathon) {
-            let apps = self.marathon.get("/v2/apps").await.context("check --marathon")?;
-            let pods = self.marathon.get("/v2/pods").await.context("check --marathon")?;
-            let all = list(&apps, "apps").iter().chain(pods.as_array().into_iter().flatten());
-            found.extend(all.map(Definition::of_app));
+            let AppList { apps } = self.marathon.get("/v2/apps").await.context("check --marathon")?;
+            let pods: Vec<App> = self.marathon.get("/v2/pods").await.context("check --marathon")?;
+            found.extend(apps.iter().chain(&pods).map(Definition::of_app));
         }
         if exists(&chronos) {
-            let jobs = self.chronos.get("/jobs").await.context("check --chronos")?;
-            found.extend(jobs.as_array().into_iter().flatten().map(Definition::of_job));
+            let jobs: Vec<Job> = self.chronos.get("/jobs").await.context("check --chronos")?;
+            found.extend(jobs.iter().map(Definition::of_job));
         }
         found.retain(|definition| path.covers(&definition.path));
         found.sort();
@@ -85,7 +82,7 @@ impl Schedulers<'_> {
     }
 }
 
-/// What to do about definitions that are older than their team, and so lack its role and network.
+/// Advice for definitions that are older than their team, and so lack its role and network.
 pub(super) fn migration_warnings(team: &str, older: &[Definition]) -> Vec<String> {
     let names: Vec<String> = older.iter().map(ToString::to_string).collect();
     let all = (!older.is_empty()).then(|| {
@@ -110,16 +107,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::view;
 
     #[test]
     fn older_definitions_are_named_with_their_remedies() {
         let volumes = json!([{"persistent": {"size": 10}}]);
         let older = [
-            Definition::of_app(
+            Definition::of_app(&view(
                 &json!({"id": "/shop/db", "role": "marathon", "container": {"volumes": volumes}}),
-            ),
-            Definition::of_app(&json!({"id": "/shop/pod", "role": "shop", "volumes": volumes})),
-            Definition::of_job(&json!({"group": "/shop", "name": "night"})),
+            )),
+            Definition::of_app(&view(&json!({"id": "/shop/pod", "role": "shop", "volumes": volumes}))),
+            Definition::of_job(&view(&json!({"group": "/shop", "name": "night"}))),
         ];
         let warnings = migration_warnings("shop", &older);
         assert_eq!(warnings.len(), 2);

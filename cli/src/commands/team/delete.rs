@@ -1,14 +1,12 @@
 //! `tepui team delete`: removes the settings of a team that has no workloads. It destroys no data.
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::{ArgMatches, Command};
-use http::Method;
 use model::Role;
-use sdk::http::HttpRequest;
+use model::overview::Networks;
 use security::access::{AccessChange, AccessRecord, Path, Who};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -16,14 +14,11 @@ use wire::v1::resource::reservation_info::Type as ReservationType;
 
 use super::definitions::Schedulers;
 use super::{name_argument, name_of, unknown_team};
-use crate::api;
-use crate::commands::app::client::MarathonFlag;
-use crate::commands::job::client::ChronosFlag;
+use crate::api::{self, ChronosFlag, MarathonFlag, Master, with_master};
 use crate::commands::policy::workloads::{Workloads, named};
 use crate::commands::policy::{change, fetch_grants};
-use crate::commands::task::{Cluster, with_cluster};
-use crate::commands::{network, quota, role};
-use crate::context::{CommandResult, failed};
+use crate::commands::{quota, role};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 
@@ -59,14 +54,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let force = own.force.get()?;
     let as_json = flags.json()?;
     let path = Path::of(name);
-    with_cluster(flags, async |cluster| {
-        let grants = fetch_grants(&cluster).await?;
+    with_master(flags, async |master| {
+        let grants = fetch_grants(&master).await?;
         // The policy is removed last, so it is there after a partial failure.
         if !grants.policies.contains_key(&path) {
             bail!(unknown_team(name));
         }
         let require_idle = async || {
-            let workloads = Workloads::fetch(&cluster).await?;
+            let workloads = Workloads::fetch(&master).await?;
             let mut remaining = remaining(&workloads, &path);
             if !force {
                 // Without the policy, those that don't run now would start unrestricted.
@@ -80,13 +75,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             Ok(())
         };
         require_idle().await?;
-        revoke(&cluster, name, &grants, force).await?;
+        revoke(&master, name, &grants, force).await?;
         // A member may have started something meanwhile, which must not lose its restrictions.
         require_idle().await?;
-        remove_settings(&cluster, name, &grants).await
+        remove_settings(&master, name, &grants).await
     })?;
-    print::result(as_json, &json!({"deleted": name}), &format!("{path}: deleted")).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::result(as_json, &json!({"deleted": name}), &format!("{path}: deleted")))
 }
 
 /// The tasks, volumes and dynamic reservations at a path.
@@ -112,51 +106,48 @@ fn remaining(workloads: &Workloads, path: &Path) -> Vec<String> {
 }
 
 /// Removes the members, the team's grants, and those of others at its path, who would otherwise lose the restrictions.
-async fn revoke(cluster: &Cluster, name: &str, grants: &AccessRecord, force: bool) -> anyhow::Result<()> {
+async fn revoke(master: &Master, name: &str, grants: &AccessRecord, force: bool) -> anyhow::Result<()> {
     let team = Who::Team(name.to_owned());
     for row in grants.rows.iter().filter(|row| row.who == team || Path::of(name).covers(&row.path)) {
-        change(cluster, &AccessChange::Revoke { who: row.who.clone(), path: row.path.clone() }, force)
-            .await?;
+        change(master, &AccessChange::Revoke { who: row.who.clone(), path: row.path.clone() }, force).await?;
     }
     if let Some(members) = grants.teams.get(name) {
         let removal =
             AccessChange::Team { name: name.to_owned(), add: BTreeSet::new(), remove: members.clone() };
-        change(cluster, &removal, force).await?;
+        change(master, &removal, force).await?;
     }
     Ok(())
 }
 
 /// Removes the network unless another path's policy lists it, the quota, and the policies.
-async fn remove_settings(cluster: &Cluster, name: &str, grants: &AccessRecord) -> anyhow::Result<()> {
+async fn remove_settings(master: &Master, name: &str, grants: &AccessRecord) -> anyhow::Result<()> {
     let path = Path::of(name);
     let listing = grants.policies.iter().filter(|(_, policy)| policy.networks.iter().any(|it| it == name));
     let is_own = listing.map(|(at, _)| path.covers(at)).reduce(|a, b| a && b).unwrap_or(false);
     if is_own {
-        remove_network(cluster, name).await?;
+        remove_network(master, name).await?;
     }
     let role = Role::new(name)?;
-    if role::fetch_one(cluster, &role).await?.0.has_quota {
-        quota::remove_quota(cluster, &role).await?;
+    if role::fetch_one(master, &role).await?.0.has_quota {
+        quota::remove_quota(master, &role).await?;
     }
     for at in grants.policies.keys().rev().filter(|at| path.covers(at)) {
-        change(cluster, &AccessChange::Policy { path: at.clone(), policy: None }, false).await?;
+        change(master, &AccessChange::Policy { path: at.clone(), policy: None }, false).await?;
     }
     Ok(())
 }
 
 /// Removes a network, if it exists, once the agents have returned its addresses.
-async fn remove_network(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
+async fn remove_network(master: &Master, name: &str) -> anyhow::Result<()> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     loop {
-        let networks = network::fetch_all(cluster).await?.networks;
+        let networks = master.networks::<Networks>().await?.networks;
         let Some(own) = networks.iter().find(|network| network.name == name) else { return Ok(()) };
         if own.agents.is_empty() || Instant::now() >= deadline {
             break;
         }
         sleep(POLL_INTERVAL).await;
     }
-    let request =
-        HttpRequest { method: Method::DELETE, ..HttpRequest::get(format!("{}/{name}", network::PATH)) };
-    let removed = network::send(cluster, &request).await;
-    removed.map(drop).context("the team's grants are revoked, but its network remains; run the command again")
+    let removed = master.remove_network(name).await;
+    removed.context("the team's grants are revoked, but its network remains; run the command again")
 }

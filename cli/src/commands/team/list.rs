@@ -1,16 +1,13 @@
 //! `tepui team list`: lists teams.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::fetch_teams;
-use crate::api;
+use crate::api::{self, with_master};
 use crate::commands::policy::cell;
 use crate::commands::role;
-use crate::commands::task::with_cluster;
-use crate::context::{CommandResult, failed};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
@@ -22,7 +19,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let teams = with_cluster(flags, async |cluster| fetch_teams(&cluster).await)?;
+    let teams = with_master(flags, async |master| fetch_teams(&master).await)?;
     let mut table = TextTable::new(&["TEAM", "MEMBERS", "QUOTA", "USED", "ALLOWED"]).with_whole_last_column();
     for team in &teams {
         let members = cell(&team.members);
@@ -34,7 +31,5 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
             cell(&team.policy.allow),
         ]);
     }
-    let printed = if as_json { print::json(&json!({"teams": teams})) } else { table.print() };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(if as_json { print::json(&json!({"teams": teams})) } else { table.print() })
 }

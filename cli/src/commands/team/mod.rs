@@ -23,8 +23,8 @@ use serde::Serialize;
 
 use super::group::{self, Member, members};
 use super::policy::{cell, fetch_grants, rules};
-use super::task::Cluster;
-use super::{network, role};
+use super::role;
+use crate::api::Master;
 use crate::context::{CommandError, CommandResult, Invocation, usage};
 use crate::print::visible;
 
@@ -94,15 +94,15 @@ fn unknown_team(name: &str) -> String {
 }
 
 /// Fetches the teams that the client may view.
-async fn fetch_teams(cluster: &Cluster) -> anyhow::Result<Vec<Team>> {
-    let grants = fetch_grants(cluster).await?;
-    let roles = role::fetch_all(cluster).await?.roles;
-    let networks = network::fetch_all(cluster).await?;
+async fn fetch_teams(master: &Master) -> anyhow::Result<Vec<Team>> {
+    let grants = fetch_grants(master).await?;
+    let roles = role::fetch_all(master).await?.roles;
+    let networks: Networks = master.networks().await?;
     Ok(team_names(&grants).map(|name| Team::new(name, &grants, &roles, &networks)).collect())
 }
 
-async fn fetch_team(cluster: &Cluster, name: &str) -> anyhow::Result<Team> {
-    fetch_teams(cluster).await?.into_iter().find(|team| team.name == name).with_context(|| unknown_team(name))
+async fn fetch_team(master: &Master, name: &str) -> anyhow::Result<Team> {
+    fetch_teams(master).await?.into_iter().find(|team| team.name == name).with_context(|| unknown_team(name))
 }
 
 impl Team {
@@ -120,7 +120,6 @@ impl Team {
         }
     }
 
-    /// The settings in one line.
     fn summary(&self) -> String {
         let quota = if self.quota.is_empty() { "unlimited".to_owned() } else { amounts_text(&self.quota) };
         visible(&format!(

@@ -7,10 +7,10 @@ use model::Role;
 use model::flags::Setting;
 use security::access::{AccessChange, AccessRecord, Path, Who, WorkloadPolicy};
 
+use crate::api::{Master, parse};
 use crate::commands::policy::rules::{self, RuleChanges};
 use crate::commands::policy::{change, items};
 use crate::commands::quota::LimitChanges;
-use crate::commands::task::Cluster;
 use crate::context::{CommandError, usage};
 use crate::flags::{all_values, repeatable};
 
@@ -58,21 +58,20 @@ impl<'a> Settings<'a> {
         self.quota.is_empty() && self.rules.is_empty()
     }
 
-    pub(super) async fn set_quota(&self, cluster: &Cluster) -> anyhow::Result<()> {
+    pub(super) async fn set_quota(&self, master: &Master) -> anyhow::Result<()> {
         if self.quota.is_empty() {
             return Ok(());
         }
-        self.quota.apply(cluster, &Role::new(self.name)?, self.force).await
+        self.quota.apply(master, &Role::new(self.name)?, self.force).await
     }
 
     /// Stores the team's policy with the changed rules, and returns the new grants.
     pub(super) async fn set_policy(
         &self,
-        cluster: &Cluster,
+        master: &Master,
         mut policy: WorkloadPolicy,
     ) -> anyhow::Result<AccessRecord> {
         self.rules.apply(&mut policy);
-        change(cluster, &AccessChange::Policy { path: Path::of(self.name), policy: Some(policy) }, false)
-            .await
+        change(master, &AccessChange::Policy { path: Path::of(self.name), policy: Some(policy) }, false).await
     }
 }

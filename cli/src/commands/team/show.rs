@@ -1,16 +1,13 @@
 //! `tepui team show`: shows the settings and the use of a team.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::{fetch_team, name_argument, name_of};
-use crate::api;
+use crate::api::{self, with_master};
 use crate::commands::policy::{cell, rules};
 use crate::commands::role;
-use crate::commands::task::with_cluster;
-use crate::context::{CommandResult, failed};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
@@ -23,7 +20,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = name_of(matches)?;
     let as_json = flags.json()?;
-    let team = with_cluster(flags, async |cluster| fetch_team(&cluster, name).await)?;
+    let team = with_master(flags, async |master| fetch_team(&master, name).await)?;
     let properties = [
         ("path", team.path.to_string()),
         ("members", cell(&team.members)),
@@ -35,7 +32,5 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ("policy", rules::summary(&team.policy)),
     ];
     let table = TextTable::of_properties(["team", name], properties).with_whole_last_column();
-    let printed = if as_json { print::json(&json!(team)) } else { table.print() };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(if as_json { print::json(&json!(team)) } else { table.print() })
 }

@@ -6,9 +6,8 @@ use anyhow::Context as _;
 use model::networks::Subnet;
 use model::overview::Networks;
 
-use crate::api::{self, text};
+use crate::api::{Master, Vips};
 use crate::commands::policy::workloads::Workloads;
-use crate::commands::task::Cluster;
 
 /// Prefix length of a team's subnet: 4,094 addresses.
 const PREFIX: u8 = 20;
@@ -21,13 +20,12 @@ const POOLS: [(Ipv4Addr, u8); 3] = [
 
 /// A subnet that overlaps no other network and no VIP, and contains no agent's address.
 pub(super) async fn choose(
-    cluster: &Cluster,
+    master: &Master,
     networks: &Networks,
     workloads: &Workloads,
 ) -> anyhow::Result<Subnet> {
-    let vips = api::get(&cluster.http, &cluster.master, "/virtual_addresses").await?;
-    let ranges =
-        networks.networks.iter().map(|network| network.subnet.as_str()).chain([text(&vips, "range")]);
+    let vips: Vips = master.get("/virtual_addresses").await?;
+    let ranges = networks.networks.iter().map(|network| network.subnet.as_str()).chain([vips.range.as_str()]);
     let hosts =
         workloads.agents().filter_map(|agent| match agent.pid().rsplit('@').next()?.parse().ok()? {
             SocketAddr::V4(address) => Some(Subnet::around(*address.ip(), 32)),

@@ -1,18 +1,15 @@
 //! `tepui team update`: changes the members, quota or rules of a team.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
 use security::access::AccessChange;
 use serde_json::json;
 
 use super::settings::{self, Settings};
 use super::{fetch_team, name_argument};
-use crate::api;
+use crate::api::{self, with_master};
 use crate::commands::policy::workloads::Workloads;
 use crate::commands::policy::{change, rules};
-use crate::commands::task::with_cluster;
-use crate::context::{CommandResult, failed, usage};
+use crate::context::{CommandResult, finish, usage};
 use crate::flags::{FlagSet, Flags, repeatable};
 use crate::print::{self, visible};
 
@@ -56,12 +53,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         return Err(usage(format!("both --add and --remove name {}", visible(name))));
     }
     let as_json = flags.json()?;
-    let team = with_cluster(flags, async |cluster| {
-        let team = fetch_team(&cluster, settings.name).await?;
-        settings.set_quota(&cluster).await?;
+    let team = with_master(flags, async |master| {
+        let team = fetch_team(&master, settings.name).await?;
+        settings.set_quota(&master).await?;
         if !settings.rules.is_empty() {
-            let grants = settings.set_policy(&cluster, team.policy).await?;
-            Workloads::fetch(&cluster).await?.warn_about_violations(&grants, &team.path);
+            let grants = settings.set_policy(&master, team.policy).await?;
+            Workloads::fetch(&master).await?.warn_about_violations(&grants, &team.path);
         }
         for name in remove.difference(&team.members) {
             print::note(visible(&format!("warning: {name} is not a member of {}", team.name)));
@@ -73,10 +70,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 add: &wanted - &team.members,
                 remove: &team.members - &wanted,
             };
-            change(&cluster, &members, settings.force).await?;
+            change(&master, &members, settings.force).await?;
         }
-        fetch_team(&cluster, settings.name).await
+        fetch_team(&master, settings.name).await
     })?;
-    print::result(as_json, &json!(team), &team.summary()).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::result(as_json, &json!(team), &team.summary()))
 }

@@ -1,16 +1,13 @@
 //! `tepui volume list`: lists persistent volumes in use, orphaned and trashed.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::{Volume, fetch_all};
-use crate::api;
-use crate::commands::app::client::{Marathon, MarathonFlag};
-use crate::commands::task::with_cluster;
-use crate::context::{CommandResult, failed};
+use crate::api::{self, Connection, MarathonFlag, with_master};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
@@ -30,16 +27,10 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let marathon = Marathon::from_flags(flags)?;
+    let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
-    let volumes = with_cluster(flags, async |cluster| fetch_all(&cluster, &marathon).await)?;
-    let printed = if as_json {
-        print::json(&json!({"volumes": volumes.iter().map(Volume::to_json).collect::<Vec<_>>()}))
-    } else {
-        table(volumes).print()
-    };
-    printed.map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    let volumes = with_master(flags, async |master| fetch_all(&master, &marathon).await)?;
+    finish(if as_json { print::json(&json!({"volumes": volumes})) } else { table(volumes).print() })
 }
 
 fn table(volumes: Vec<Volume>) -> TextTable {

@@ -13,23 +13,19 @@ use hyper::body::Bytes;
 use marathon::logic::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 use model::overview::Reservation;
 use sdk::http::HttpRequest;
-use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use wire::media;
 
-use super::app::client::Marathon;
 use super::group::{self, Member, members};
 use super::reservation;
-use super::task::Cluster;
-use crate::agent_client::AgentClient;
-use crate::api::{self, text};
+use crate::api::{AgentClient, Framework, Marathon, Master, Trash, TrashEntry, Volumes, parse};
 use crate::context::{CommandResult, Invocation};
 use crate::print::{self, visible};
 
 const COMMANDS: &[Member] = members![list, restore, purge];
 const ORPHANED: &str = "orphaned";
 const TRASHED: &str = "trashed";
-/// Most agents whose trash is listed in parallel.
+/// Maximum number of agents whose trash is listed in parallel.
 const MAX_PARALLEL: usize = 64;
 
 pub fn describe(command: Command) -> Command {
@@ -53,7 +49,7 @@ fn volume_of(matches: &ArgMatches) -> &str {
 }
 
 /// A volume that exists, or is in the trash.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize)]
 struct Volume {
     id: String,
     /// The persistence id.
@@ -69,18 +65,11 @@ struct Volume {
     /// When it was destroyed, in seconds since the epoch.
     destroyed: Option<f64>,
     /// Root of its PATH or MOUNT disk, if it is in the trash.
+    #[serde(skip)]
     disk: Option<String>,
     /// Marathon's id of its reservation, if it exists.
+    #[serde(skip)]
     reservation: Option<String>,
-}
-
-impl Volume {
-    fn to_json(&self) -> Value {
-        json!({
-            "id": self.id, "volume": self.volume, "state": self.state, "app": self.app, "agent_id": self.agent_id,
-            "host": self.host, "role": self.role, "size": self.size, "destroyed": self.destroyed,
-        })
-    }
 }
 
 fn label<'a>(row: &'a Reservation, key: &str) -> Option<&'a str> {
@@ -88,21 +77,18 @@ fn label<'a>(row: &'a Reservation, key: &str) -> Option<&'a str> {
 }
 
 /// Describes a volume that exists. `known` is Marathon's `/v2/volumes`, and `frameworks` the master's `/frameworks`.
-fn describe_existing(row: &Reservation, known: &Value, frameworks: &Value) -> Option<Volume> {
+fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework]) -> Option<Volume> {
     let volume = row.volume.clone()?;
-    let of_app = api::list(known, "apps").iter().find_map(|app| {
-        let is_same = |one: &&Value| one["persistence_id"] == *volume;
-        Some((text(app, "id"), text(api::list(app, "volumes").iter().find(is_same)?, "state")))
+    let of_app = known.apps.iter().find_map(|app| {
+        Some((app.id.as_str(), app.volumes.iter().find(|one| one.persistence_id == volume)?.state.as_str()))
     });
     let reservation = label(row, RESERVATION_LABEL);
     let framework = label(row, FRAMEWORK_LABEL).unwrap_or_default();
-    let is_of_other = known["frameworkId"] != framework
-        && api::list(frameworks, "frameworks")
-            .iter()
-            .any(|one| one["id"] == framework && one["active"] == true);
+    let is_of_other = known.framework_id.as_deref() != Some(framework)
+        && frameworks.iter().any(|one| one.id == framework && one.active);
     // Only a client that may see all apps gets the list of reservations.
     let is_unknown =
-        reservation.zip(known["reservations"].as_array()).is_some_and(|(id, all)| !all.contains(&id.into()));
+        reservation.zip(known.reservations.as_ref()).is_some_and(|(id, all)| all.iter().all(|one| one != id));
     let state = match of_app {
         Some((_, state)) => state,
         None if is_unknown && !is_of_other => ORPHANED,
@@ -124,14 +110,13 @@ fn describe_existing(row: &Reservation, known: &Value, frameworks: &Value) -> Op
 }
 
 /// The records in an agent's trash. An older agent has none.
-async fn fetch_trash(agent: &AgentClient) -> anyhow::Result<Vec<Value>> {
+async fn fetch_trash(agent: &AgentClient) -> anyhow::Result<Vec<TrashEntry>> {
     let reply = agent.send(&HttpRequest::get("/trash")).await?;
     if reply.status == StatusCode::NOT_FOUND {
         return Ok(Vec::new());
     }
     anyhow::ensure!(reply.status.is_success(), "{} {}", reply.status, reply.message());
-    let answer: Value = serde_json::from_slice(&reply.body).context("its answer is not JSON")?;
-    Ok(api::list(&answer, "volumes").to_vec())
+    Ok(parse::<Trash>(&reply.body).context("its answer is not JSON")?.volumes)
 }
 
 async fn change_trash(agent: &AgentClient, query: &str) -> anyhow::Result<()> {
@@ -147,29 +132,30 @@ async fn change_trash(agent: &AgentClient, query: &str) -> anyhow::Result<()> {
 }
 
 /// Fetches the volumes of all registered agents, with those in their trash.
-async fn fetch_all(cluster: &Cluster, marathon: &Marathon) -> anyhow::Result<Vec<Volume>> {
+async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<Volume>> {
     // Before Marathon's records, which a volume has before it exists. Otherwise a new one would look orphaned.
-    let rows = reservation::fetch(cluster, "q", "").await?;
+    let rows = reservation::fetch(master, "q", "").await?;
     let of_marathon: Vec<&str> = rows.iter().filter_map(|row| label(row, FRAMEWORK_LABEL)).collect();
-    let mut known = Value::Null;
-    let mut frameworks = Value::Null;
+    let mut known = Volumes::default();
+    let mut frameworks = Vec::new();
     if !of_marathon.is_empty() {
-        match marathon.get("/v2/volumes").await {
-            Ok(answer) => known = answer,
+        match marathon.get::<Volumes>("/v2/volumes").await {
+            Ok(answer) => {
+                known = answer;
+                if of_marathon.iter().any(|id| known.framework_id.as_deref() != Some(*id)) {
+                    frameworks = master.frameworks().await?;
+                }
+            }
             Err(error) => print::note(format_args!("the apps of volumes are unknown: {error:#}")),
         }
     }
-    if !known.is_null() && of_marathon.iter().any(|id| known["frameworkId"] != *id) {
-        frameworks = api::get(&cluster.http, &cluster.master, "/frameworks").await?;
-    }
     let mut volumes: Vec<Volume> =
         rows.iter().filter_map(|row| describe_existing(row, &known, &frameworks)).collect();
-    let agents = api::get(&cluster.http, &cluster.master, "/slaves").await?;
-    for agents in api::list(&agents, "slaves").chunks(MAX_PARALLEL) {
+    for agents in master.agents().await?.chunks(MAX_PARALLEL) {
         let mut requests = JoinSet::new();
         for agent in agents {
-            let client = api::agent_client(&cluster.http, &cluster.master, agent)?;
-            let (agent_id, host) = (text(agent, "id").to_owned(), text(agent, "hostname").to_owned());
+            let client = master.client_for(agent)?;
+            let (agent_id, host) = (agent.id.clone(), agent.hostname.clone());
             let place = Volume { agent_id, host, state: TRASHED.to_owned(), ..Volume::default() };
             requests.spawn(async move { (place, fetch_trash(&client).await) });
         }
@@ -178,13 +164,13 @@ async fn fetch_all(cluster: &Cluster, marathon: &Marathon) -> anyhow::Result<Vec
                 print::note(visible(&format!("failed to list the trash on {}: {error:#}", place.host)));
             };
             let entries = entries.inspect_err(note).unwrap_or_default();
-            volumes.extend(entries.iter().filter(|entry| entry["is_restored"] != true).map(|entry| Volume {
-                id: text(entry, "id").to_owned(),
-                volume: text(entry, "volume").to_owned(),
-                role: text(entry, "role").to_owned(),
-                size: entry["size"].as_f64().unwrap_or_default(),
-                destroyed: entry["destroyed"].as_f64(),
-                disk: entry["disk"].as_str().map(str::to_owned),
+            volumes.extend(entries.iter().filter(|entry| !entry.is_restored).map(|entry| Volume {
+                id: entry.id.clone(),
+                volume: entry.volume.clone(),
+                role: entry.role.clone(),
+                size: entry.size,
+                destroyed: entry.destroyed,
+                disk: entry.disk.clone(),
                 ..place.clone()
             }));
         }

@@ -1,7 +1,6 @@
 //! `tepui volume restore`: gives a trashed, orphaned or replaced volume to an app.
 
 use std::collections::BTreeMap;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -12,12 +11,11 @@ use serde_json::{Value, json};
 use wire::query::encode;
 
 use super::{TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, volume_argument, volume_of};
-use crate::agent_client::AgentClient;
-use crate::api::{self, list, text};
+use crate::api::{
+    self, AgentClient, AppVolumes, Connection, Marathon, MarathonFlag, Master, Volumes, with_master,
+};
 use crate::commands::app::app_of;
-use crate::commands::app::client::{Marathon, MarathonFlag};
-use crate::commands::task::{Cluster, with_cluster};
-use crate::context::{CommandResult, failed};
+use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
@@ -49,23 +47,23 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: RestoreFlags = flags.typed();
-    let marathon = Marathon::from_flags(flags)?;
+    let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
     let app = matches.contains_id("app").then(|| app_of(matches)).transpose()?;
     let instance = own.instance.text().map(str::trim);
-    let volume = with_cluster(flags, async |cluster| {
-        let all = fetch_all(&cluster, &marathon).await?;
+    let volume = with_master(flags, async |master| {
+        let all = fetch_all(&master, &marathon).await?;
         let volume = find(&all, volume_of(matches))?;
         match &app {
             Some(app) => {
-                Restore { cluster: &cluster, marathon: &marathon, app, instance }.run(&all, volume).await?;
+                Restore { master: &master, marathon: &marathon, app, instance }.run(&all, volume).await?;
             }
             None => {
                 ensure!(
                     volume.state == TRASHED && parts(volume).is_none(),
                     "name the app that is to get the volume"
                 );
-                let agent = api::agent(&cluster.http, &cluster.master, &volume.agent_id).await?;
+                let agent = master.agent(&volume.agent_id).await?;
                 assign(&agent, volume, &volume.role, &volume.volume).await?;
             }
         }
@@ -75,8 +73,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         Some(app) => format!("{app}: restored {} on {}", volume.volume, volume.host),
         None => format!("{} on {} gets its data back when it is created again", volume.volume, volume.host),
     };
-    print::result(as_json, &json!({"restored": volume.to_json()}), &visible(&text)).map_err(failed)?;
-    Ok(ExitCode::SUCCESS)
+    finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))
 }
 
 /// The name of one of Marathon's volumes, and the uuid of its reservation.
@@ -90,7 +87,7 @@ async fn assign(agent: &AgentClient, entry: &Volume, role: &str, volume: &str) -
 }
 
 struct Restore<'a> {
-    cluster: &'a Cluster,
+    master: &'a Master,
     marathon: &'a Marathon,
     app: &'a PathId,
     instance: Option<&'a str>,
@@ -110,10 +107,9 @@ impl Restore<'_> {
         json!({"app": self.app, "reservation": reservation, "agentId": volume.agent_id, "instance": self.instance})
     }
 
-    /// The app's entry in Marathon's list of volumes.
-    async fn fetch_app(&self) -> anyhow::Result<Value> {
-        let known = self.marathon.get("/v2/volumes").await?;
-        let found = list(&known, "apps").iter().find(|app| app["id"] == self.app.as_str()).cloned();
+    async fn fetch_app(&self) -> anyhow::Result<AppVolumes> {
+        let known: Volumes = self.marathon.get("/v2/volumes").await?;
+        let found = known.apps.into_iter().find(|app| app.id == self.app.as_str());
         found
             .with_context(|| format!("there is no app {} with persistent volumes; create it first", self.app))
     }
@@ -121,7 +117,7 @@ impl Restore<'_> {
     /// Makes volumes of the app from a trashed one and those of the same reservation. Returns their reservation.
     async fn recreate(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<String> {
         let app = self.fetch_app().await?;
-        let names: Vec<&str> = list(&app, "names").iter().filter_map(Value::as_str).collect();
+        let names: Vec<&str> = app.names.iter().map(String::as_str).collect();
         let sibling = |name: &str| {
             let wanted = Some((name, parts(volume)?.1));
             all.iter()
@@ -143,9 +139,9 @@ impl Restore<'_> {
             .map_err(|error| anyhow::anyhow!("failed to get random bytes: {error}"))?;
         let id =
             ReservationId { app: self.app.clone(), uuid: Uuid::from_bytes(model::random::uuid_v4(bytes)) };
-        let agent = api::agent(&self.cluster.http, &self.cluster.master, &volume.agent_id).await?;
+        let agent = self.master.agent(&volume.agent_id).await?;
         for (name, entry) in &entries {
-            assign(&agent, entry, text(&app, "role"), &id.volume_id(name)).await?;
+            assign(&agent, entry, &app.role, &id.volume_id(name)).await?;
         }
         let mut body = self.body(&id.name(), volume);
         let disks = entries.iter().filter_map(|(name, entry)| Some((*name, entry.disk.as_ref()?)));
@@ -169,15 +165,13 @@ impl Restore<'_> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let app = self.fetch_app().await?;
-            let new = list(&app, "volumes").iter().find(|one| text(one, "persistence_id").ends_with(&suffix));
+            let new = app.volumes.iter().find(|one| one.persistence_id.ends_with(&suffix));
             let new = new.context(
                 "the agent has no free disk of the right type and size; the data is still in the trash",
             )?;
             let trash = fetch_trash(agent).await?;
-            let is_restored = |entry: &&Volume| {
-                trash.iter().any(|one| one["id"] == *entry.id && one["is_restored"] == true)
-            };
-            if new["state"] != "being created" && entries.values().all(is_restored) {
+            let is_restored = |entry: &&Volume| trash.iter().any(|one| one.id == entry.id && one.is_restored);
+            if new.state != "being created" && entries.values().all(is_restored) {
                 return Ok(());
             }
         }

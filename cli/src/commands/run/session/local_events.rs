@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
-use sdk::http::HttpRequest;
 use sdk::launch;
 use tokio::time::Instant;
 use wire::v1::TaskId;
@@ -16,7 +15,7 @@ use super::framework::framework;
 use super::streams::UserDetached;
 use super::task::Phase;
 use super::{Run, Step};
-use crate::api;
+use crate::api::{Master, RoleQuotas};
 use crate::print;
 
 /// How long to wait for the end of a killed task after its grace period, and the default grace period.
@@ -68,7 +67,7 @@ impl Run {
         }
         self.abandoned = true;
         let message = format!(
-            "task {} has not ended {} s after it was killed; if its agent is away, the task may still run until that is \
+            "task {} has not exited {} s after it was killed; if its agent is away, the task may still run until that is \
              back",
             self.options.task.base.id,
             waited.as_secs()
@@ -87,12 +86,10 @@ impl Run {
     async fn check_capacity(&mut self) -> Step {
         let Phase::WaitingForOffer(since) = self.phase else { return Ok(None) };
         let Some(master) = self.detector.leader().borrow().clone() else { return Ok(None) };
-        let http = &self.options.http;
-        let reply = http.send_request(&master.address, &HttpRequest::get("/slaves")).await;
-        let Ok(reply) = reply else { return Ok(None) };
-        let Ok(answer) = serde_json::from_slice(&reply.body) else { return Ok(None) };
-        let why = offers::explain_shortage(&answer, &self.options.task.base.resources, &self.options.role);
-        let roles = api::get(http, &master.address, "/roles").await.unwrap_or_default();
+        let master = Master::new(&self.options.http, master.address);
+        let Ok(agents) = master.agents().await else { return Ok(None) };
+        let why = offers::explain_shortage(&agents, &self.options.task.base.resources, &self.options.role);
+        let roles: RoleQuotas = master.get("/roles").await.unwrap_or_default();
         let quota = offers::explain_quota(&roles, &self.options.task.base.resources, &self.options.role);
         match why {
             Some(why) if since.elapsed() >= self.options.wait => return Err(anyhow!("{why}")),
@@ -105,10 +102,7 @@ impl Run {
                 self.note_once(&format!("waiting for resources: {}", quota.text));
             }
             None if since.elapsed() > Duration::from_secs(5) => {
-                let request = HttpRequest::get("/frameworks");
-                let frameworks = http.send_request(&master.address, &request).await.ok();
-                let frameworks = frameworks.and_then(|reply| serde_json::from_slice(&reply.body).ok());
-                let holders = offers::describe_holders(&frameworks.unwrap_or_default());
+                let holders = offers::describe_holders(&master.frameworks().await.unwrap_or_default());
                 self.note_once(&format!(
                     "waiting for resources: every agent that is large enough is in use{holders}"
                 ));
@@ -207,7 +201,7 @@ impl Run {
         let id = &self.options.task.base.id;
         // The task may have left the cursor in the middle of a line.
         print::note(format_args!(
-            "\ntepui: left {id} running; `tepui attach {id}` returns to it, `tepui stop {id}` ends it"
+            "\ntepui: left {id} running; `tepui attach {id}` returns to it, `tepui stop {id}` stops it"
         ));
         Ok(Some(RunOutcome { code: 0, message: None }))
     }

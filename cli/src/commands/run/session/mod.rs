@@ -23,9 +23,10 @@ use wire::v1::scheduler::{Call, Event, call, event};
 use super::options::RunOptions;
 use super::outcome::RunOutcome;
 use super::{detached, team};
+use crate::api::Master;
 use crate::context::{CommandError, failed};
+use crate::print;
 use crate::signals::Signals;
-use crate::{api, print};
 use framework::framework;
 use outage::MasterOutage;
 use task::{LaunchedTask, Phase};
@@ -172,7 +173,7 @@ impl Run {
             Notification::Disconnected { why } => self.on_disconnected(why),
             Notification::Unreachable { why, .. } => self.on_unreachable(why),
             Notification::Failed { why } => {
-                Err(anyhow!("the master at {} ended the framework: {why}", self.options.master))
+                Err(anyhow!("the master at {} removed the framework: {why}", self.options.master))
             }
             Notification::NotSent(call) => self.not_launched(&call).await,
             Notification::Event(event) => self.event(*event).await,
@@ -238,10 +239,10 @@ impl Run {
     /// Warns about other tasks with the same name, since commands find tasks by name and `tepui stop` would refuse it.
     async fn note_namesakes(&self) {
         let Some(master) = self.detector.leader().borrow().clone() else { return };
-        let answer = api::get(&self.options.http, &master.address, "/tasks?limit=-1");
-        let Ok(Ok(answer)) = tokio::time::timeout(EXIT_TIMEOUT, answer).await else { return };
+        let master = Master::new(&self.options.http, master.address);
+        let Ok(Ok(tasks)) = tokio::time::timeout(EXIT_TIMEOUT, master.tasks()).await else { return };
         let (name, id) = (&self.options.task.base.name, &self.options.task.base.id);
-        let others = detached::namesakes(&answer, name, id);
+        let others = detached::namesakes(&tasks, name, id);
         if !others.is_empty() {
             self.note(&format!(
                 "other running tasks are named {name}, too; commands need the id {id} for this one"

@@ -126,7 +126,7 @@ impl Run {
         let (id, master) = (&self.options.task.base.id, &self.options.master);
         format!(
             "task {id} may still run: once a master answers, `tepui task list --master={master}` shows it, and \
-             `tepui task kill --master={master} {id}` ends it"
+             `tepui task kill --master={master} {id}` kills it"
         )
     }
 

@@ -8,8 +8,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::agent_client::AgentClient;
-use crate::image_pull::ImagePull;
+use crate::api::AgentClient;
 use crate::print::{self, bytes};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -52,8 +51,8 @@ async fn watch(agent: AgentClient, task: String, bar: Arc<OnceLock<ProgressBar>>
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         // The task may start even if the agent doesn't report the progress.
-        let Ok(answer) = agent.get("/containerizer/debug").await else { continue };
-        let Some(pull) = ImagePull::find(&answer, &task) else { continue };
+        let Ok(answer) = agent.pending_operations().await else { continue };
+        let Some(pull) = answer.pull_of(&task) else { continue };
         if stderr().is_terminal() {
             let bar = bar.get_or_init(|| bar_for(&pull.image));
             bar.set_length(pull.total);

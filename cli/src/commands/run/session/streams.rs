@@ -6,7 +6,8 @@ use anyhow::Context as _;
 use tokio::sync::{mpsc, watch};
 use wire::v1::ContainerId;
 
-use super::super::output::{self, Sandbox, WRITE_ERROR};
+use super::super::output::{self, WRITE_ERROR};
+use crate::api::Sandbox;
 use crate::container_io::{ContainerClient, InputOutcome, is_temporary, read_stdin};
 use crate::print;
 
@@ -35,7 +36,7 @@ async fn wait_until_ended(ended: &mut watch::Receiver<bool>) {
 }
 
 impl Container {
-    /// Forwards standard input until the task has ended, and the size of the terminal in any case. After a lost
+    /// Forwards standard input until the task has exited, and the size of the terminal in any case. After a lost
     /// connection to the agent, typing on a terminal continues. Input from a file may have been lost, so that is an
     /// error.
     pub(super) async fn forward_input(self, mut ended: watch::Receiver<bool>) -> anyhow::Result<()> {
@@ -80,7 +81,7 @@ impl Container {
                     }
                 }
             }
-            // The agent is restarting, or the task has ended and its status will arrive soon.
+            // The agent is restarting, or the task has exited and its status will arrive soon.
             let _ = tokio::time::timeout(RECONNECT_PAUSE, wait_until_ended(&mut ended)).await;
         }
         output::follow(sandbox, "stdout", offset, ended).await

@@ -1,4 +1,4 @@
-//! Follows the task from the offer and the launch through status updates to its end.
+//! Follows the task from the offer and the launch through status updates until it exits.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use wire::v1::task_status::{Reason, Source};
 use wire::v1::{AgentId, ContainerId, Offer, TaskStatus};
 
 use super::super::outcome::{self, RunOutcome};
-use super::super::output::{self, Sandbox};
+use super::super::output;
 use super::super::{offers, publish};
 use super::pull::PullProgress;
 use super::streams::Container;
 use super::{Run, Step};
-use crate::agent_client::AgentClient;
+use crate::api::{AgentClient, Sandbox};
 use crate::container_io::ContainerClient;
 use crate::container_io::terminal::RawMode;
 
@@ -47,7 +47,7 @@ pub(super) struct LaunchedTask {
     pub(super) seen: bool,
     pub(super) running_since: Option<Instant>,
     pub(super) output: Option<Output>,
-    /// The master's answer that the task has ended, and the time of that. Only the agent's own update, which it repeats
+    /// The master's answer that the task has exited, and the time of that. Only the agent's own update, which it repeats
     /// until it is acknowledged, has the exit status.
     answer: Option<Box<(TaskStatus, Instant)>>,
 }

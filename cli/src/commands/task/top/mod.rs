@@ -9,13 +9,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
-use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{Cluster, has_ended, with_cluster};
-use crate::api::{self, list, text};
+use crate::api::{self, ExecutorUsage, Master, with_master};
 use crate::container_io::{StdinPart, read_stdin};
 use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags};
@@ -28,7 +26,7 @@ model::flags! {
     pub struct TopFlags {
         master: api::MasterFlag,
         json: api::JsonFlag,
-        /// Time between two looks.
+        /// Refresh interval.
         interval: Duration = "2secs",
         connection: api::ConnectionFlags,
     }
@@ -36,17 +34,17 @@ model::flags! {
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<TopFlags>();
 
-/// Limit of concurrent requests to agents.
+/// Maximum number of concurrent requests to agents.
 const MAX_REQUESTS: usize = 64;
-/// Time limit for an agent. If it passes, only that agent's tasks are missing.
+/// Timeout for an agent. If it passes, only that agent's tasks are missing.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Shortest refresh interval, since agents answer two requests a second.
+/// Shortest refresh interval, since agents serve two requests a second.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// Ctrl-C, Ctrl-D and q. In raw mode a terminal passes the first two on as bytes.
 const QUIT: [u8; 4] = [3, 4, b'q', b'Q'];
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Show what running tasks use, the busiest first").after_help(
+    command.about("Show the resource usage of running tasks, busiest first").after_help(
         "On a terminal this is shown until you press q. Otherwise it is printed once, after one interval. CPU is in \
          percent of one processor.",
     )
@@ -57,13 +55,13 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let interval = own.interval.get()?.max(MIN_INTERVAL);
     let as_json = flags.json()?;
     let is_watched = !as_json && stdin().is_terminal() && stdout().is_terminal();
-    let code = with_cluster(flags, async |cluster| {
+    let code = with_master(flags, async |master| {
         if is_watched {
-            return watch(&cluster, interval).await;
+            return watch(&master, interval).await;
         }
-        let before = take_snapshot(&cluster).await?;
+        let before = take_snapshot(&master).await?;
         sleep(interval).await;
-        let now = take_snapshot(&cluster).await?;
+        let now = take_snapshot(&master).await?;
         let usages = now.usages(&before);
         if as_json {
             print::json(&usage::json(&usages))?;
@@ -76,22 +74,22 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
 }
 
 /// Shows the usage until the user quits. Returns the exit code.
-async fn watch(cluster: &Cluster, interval: Duration) -> anyhow::Result<u8> {
+async fn watch(master: &Master, interval: Duration) -> anyhow::Result<u8> {
     let mut signals = Signals::new()?;
     let screen = Screen::enter()?;
     let mut keys = read_stdin(false);
     tokio::select! {
-        ended = refresh(cluster, interval, &screen) => ended,
+        ended = refresh(master, interval, &screen) => ended,
         () = quit(&mut keys) => Ok(0),
         code = signals.next() => Ok(code),
     }
 }
 
 /// Refreshes the screen until an error.
-async fn refresh(cluster: &Cluster, interval: Duration, screen: &Screen) -> anyhow::Result<u8> {
+async fn refresh(master: &Master, interval: Duration, screen: &Screen) -> anyhow::Result<u8> {
     let mut before = Snapshot::default();
     loop {
-        let now = take_snapshot(cluster).await?;
+        let now = take_snapshot(master).await?;
         screen.show(&now.summary(), &usage::table(&now.usages(&before)))?;
         before = now;
         sleep(interval).await;
@@ -111,18 +109,15 @@ async fn quit(keys: &mut mpsc::Receiver<StdinPart>) {
 }
 
 /// Fetches tasks and agents from the master, and the usage from the agents that have tasks.
-async fn take_snapshot(cluster: &Cluster) -> anyhow::Result<Snapshot> {
-    let tasks = cluster.tasks().await?;
-    let agents = api::get(&cluster.http, &cluster.master, "/slaves").await?;
-    let busy: BTreeSet<&str> = list(&tasks, "tasks")
-        .iter()
-        .filter(|task| !has_ended(task))
-        .map(|task| text(task, "slave_id"))
-        .collect();
-    let described = list(&agents, "slaves").iter().filter(|agent| busy.contains(text(agent, "id")));
+async fn take_snapshot(master: &Master) -> anyhow::Result<Snapshot> {
+    let tasks = master.tasks().await?;
+    let agents = master.agents().await?;
+    let busy: BTreeSet<&String> =
+        tasks.iter().filter(|task| !task.is_terminal()).map(|task| &task.slave_id).collect();
+    let described = agents.iter().filter(|agent| busy.contains(&agent.id));
     let (mut requests, mut statistics) = (JoinSet::new(), Vec::new());
     for agent in described {
-        let Ok(agent) = api::agent_client(&cluster.http, &cluster.master, agent) else { continue };
+        let Ok(agent) = master.client_for(agent) else { continue };
         if requests.len() >= MAX_REQUESTS {
             statistics.extend(next(&mut requests).await);
         }
@@ -135,6 +130,6 @@ async fn take_snapshot(cluster: &Cluster) -> anyhow::Result<Snapshot> {
     Ok(Snapshot::new(&tasks, &agents, &statistics))
 }
 
-async fn next(requests: &mut JoinSet<Option<Value>>) -> Option<Value> {
-    requests.join_next().await?.ok()?
+async fn next(requests: &mut JoinSet<Option<Vec<ExecutorUsage>>>) -> Vec<ExecutorUsage> {
+    requests.join_next().await.and_then(Result::ok).flatten().unwrap_or_default()
 }

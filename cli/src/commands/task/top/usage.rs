@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::super::has_ended;
-use crate::api::{list, plain, text};
-use crate::print::{TextTable, bytes};
+use crate::api::{Agent, ExecutorUsage, Task};
+use crate::print::{TextTable, bytes, plain};
 
 /// Resource usage of a task up to some time.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -19,7 +18,6 @@ struct Sample {
     limit: Option<u64>,
 }
 
-/// Identifies a running task.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct TaskName {
     framework: String,
@@ -37,7 +35,6 @@ pub(super) struct Snapshot {
     given: [(f64, f64); 2],
 }
 
-/// Current resource usage of a task.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Usage {
     task: TaskName,
@@ -51,27 +48,24 @@ pub(super) struct Usage {
 
 impl Snapshot {
     /// Reads the master's `/tasks` and `/slaves`, and the agents' `/monitor/statistics`.
-    pub(super) fn new(tasks: &Value, agents: &Value, statistics: &[Value]) -> Snapshot {
-        let running = list(tasks, "tasks").iter().filter(|task| !has_ended(task));
+    pub(super) fn new(tasks: &[Task], agents: &[Agent], statistics: &[ExecutorUsage]) -> Snapshot {
+        let running = tasks.iter().filter(|task| !task.is_terminal());
         let named = running.map(|task| {
-            let [framework, id, name, agent] =
-                ["framework_id", "id", "name", "slave_id"].map(|field| text(task, field).to_owned());
-            (TaskName { framework, id }, (name, agent))
+            let name = TaskName { framework: task.framework_id.clone(), id: task.id.clone() };
+            (name, (task.name.clone(), task.slave_id.clone()))
         });
-        let samples = statistics.iter().filter_map(Value::as_array).flatten().filter_map(sample);
-        let agents = list(agents, "slaves");
-        let sum = |of: &str, name: &str| -> f64 {
-            agents.iter().filter_map(|agent| agent.get(of)?.get(name)?.as_f64()).sum()
+        let given = |name: &str| -> (f64, f64) {
+            let used = agents.iter().filter_map(|agent| agent.used_resources.scalar(name)).sum();
+            (used, agents.iter().filter_map(|agent| agent.resources.scalar(name)).sum())
         };
         Snapshot {
             tasks: named.collect(),
-            samples: samples.collect(),
+            samples: statistics.iter().filter_map(sample).collect(),
             agents: agents.len(),
-            given: ["cpus", "mem"].map(|name| (sum("used_resources", name), sum("resources", name))),
+            given: ["cpus", "mem"].map(given),
         }
     }
 
-    /// Describes the whole cluster in one line.
     pub(super) fn summary(&self) -> String {
         let [cpus, mem] = self.given.map(|(used, all)| format!("{} of {}", plain(used), plain(all)));
         let (agents, tasks) = (self.agents, self.tasks.len());
@@ -96,14 +90,12 @@ impl Snapshot {
     }
 }
 
-fn sample(of: &Value) -> Option<(TaskName, Sample)> {
-    let task = TaskName { framework: text(of, "framework_id").to_owned(), id: text(of, "source").to_owned() };
-    let figures = of.get("statistics")?;
-    let seconds = |name: &str| figures.get(name).and_then(Value::as_f64);
-    let size = |name: &str| figures.get(name).and_then(Value::as_u64);
-    let cpu = seconds("cpus_user_time_secs")? + seconds("cpus_system_time_secs").unwrap_or_default();
-    let memory = size("mem_rss_bytes").or(size("mem_total_bytes")).unwrap_or_default();
-    Some((task, Sample { at: seconds("timestamp")?, cpu, memory, limit: size("mem_limit_bytes") }))
+fn sample(of: &ExecutorUsage) -> Option<(TaskName, Sample)> {
+    let task = TaskName { framework: of.framework_id.clone(), id: of.source.clone() };
+    let figures = &of.statistics;
+    let cpu = figures.cpus_user_time_secs? + figures.cpus_system_time_secs;
+    let memory = figures.mem_rss_bytes.unwrap_or(figures.mem_total_bytes);
+    Some((task, Sample { at: figures.timestamp?, cpu, memory, limit: figures.mem_limit_bytes }))
 }
 
 pub(super) fn table(usages: &[Usage]) -> TextTable {
@@ -139,12 +131,13 @@ pub(super) fn json(usages: &[Usage]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::view;
 
     fn snapshot(at: f64, cpu: [f64; 2]) -> Snapshot {
         let task = |id: &str, state: &str| json!({"framework_id": "F", "id": id, "name": "n", "slave_id": "S", "state": state});
         let tasks =
             [("a", "TASK_RUNNING"), ("b", "TASK_RUNNING"), ("c", "TASK_FAILED"), ("d", "TASK_STAGING")];
-        let tasks = json!({"tasks": tasks.map(|(id, state)| task(id, state))});
+        let tasks = tasks.map(|(id, state)| view::<Task>(&task(id, state)));
         let used = |id: &str, cpu: f64| {
             let figures = json!({
                 "timestamp": at, "cpus_user_time_secs": cpu, "cpus_system_time_secs": 0.5,
@@ -154,7 +147,7 @@ mod tests {
         };
         let agent =
             json!({"resources": {"cpus": 4.0, "mem": 1024.0}, "used_resources": {"cpus": 0.2, "mem": 64}});
-        Snapshot::new(&tasks, &json!({"slaves": [agent]}), &[json!([used("a", cpu[0]), used("b", cpu[1])])])
+        Snapshot::new(&tasks, &[view(&agent)], &[view(&used("a", cpu[0])), view(&used("b", cpu[1]))])
     }
 
     #[test]

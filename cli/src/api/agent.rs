@@ -1,5 +1,5 @@
 //! Client for the HTTP API of an agent. Requests go through the leading master, because the agent may be on a network
-//! that this host can't reach. The user's login is never sent to an agent.
+//! that this host can't reach. The user's credentials are never sent to an agent.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,14 +12,13 @@ use hyper::body::Bytes;
 use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use sdk::scheduler::error_chain;
 use sdk::streaming::StreamingResponse;
-use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use wire::media::{self, ContentType, FROM_AGENT};
 use wire::v1::agent::Call;
 
-use crate::api::escape;
+use super::{Response, escape, parse};
 
-/// Time limit for the master to find out whether it reaches an agent. The master waits 10 s for the agent itself.
+/// Timeout for the master to find out whether it reaches an agent. The master waits 10 s for the agent itself.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug)]
@@ -27,7 +26,7 @@ pub struct AgentClient {
     http: HttpClient,
     leader: watch::Receiver<Option<Leader>>,
     id: String,
-    /// The agent's own address. It gets requests, without a login, if no master forwards them: none leads, or the
+    /// The agent's own address. It gets requests, without credentials, if no master forwards them: none leads, or the
     /// master or the agent is too old.
     address: HostPort,
 }
@@ -43,7 +42,6 @@ impl AgentClient {
         AgentClient { http, leader, id: id.to_owned(), address }
     }
 
-    /// A client that sends requests through this master.
     pub fn of_master(http: HttpClient, master: HostPort, id: &str, address: HostPort) -> AgentClient {
         AgentClient::new(http, Standalone::at(master).leader(), id, address)
     }
@@ -66,17 +64,17 @@ impl AgentClient {
         }
         match self.http.forward(&self.address, request).await {
             Ok(reply) if reply.status != StatusCode::UNAUTHORIZED => Ok(reply),
-            // The master's answer explains more than the agent's.
+            // The master's response explains more than the agent's.
             _ => Err(answer.map_or_else(Into::into, |reply| anyhow!(refusal(&reply)))),
         }
     }
 
-    pub async fn get(&self, path: &str) -> anyhow::Result<Value> {
+    pub async fn get<T: Response>(&self, path: &str) -> anyhow::Result<T> {
         let reply = self.send(&HttpRequest::get(path)).await?;
         if !reply.status.is_success() {
             bail!("{path} at agent {self}: {} {}", reply.status, reply.message());
         }
-        serde_json::from_slice(&reply.body).with_context(|| format!("{path} at agent {self}: not JSON"))
+        parse(&reply.body).with_context(|| format!("{path} at agent {self}: not JSON"))
     }
 
     /// Sends a request and returns its response as soon as the headers have arrived.
@@ -155,7 +153,6 @@ pub fn call_request(path: &str, call: &Call) -> HttpRequest {
     HttpRequest::post(path, media::PROTOBUF, body).header(ACCEPT, media::PROTOBUF)
 }
 
-/// The same request with a prefix before its path.
 fn with_prefix(path: &str, request: &HttpRequest) -> HttpRequest {
     HttpRequest { path: format!("{path}{}", request.path), ..request.clone() }
 }
@@ -177,7 +174,7 @@ mod tests {
 
     use super::*;
 
-    /// A server that answers each request with the same response, and the first lines of the requests that it received.
+    /// A server that sends the same response to each request, and the first lines of the requests that it received.
     async fn server(response: &'static str) -> (HostPort, mpsc::UnboundedReceiver<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();

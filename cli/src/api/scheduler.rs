@@ -1,4 +1,4 @@
-//! Client for the HTTP API of a scheduler, used by commands.
+//! The HTTP client that the Marathon and Chronos clients share: leader lookup, failover and warnings.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -6,24 +6,46 @@ use anyhow::{Context as _, anyhow};
 use coordination::{HostPort, MasterLocator};
 use http::header::WARNING;
 use http::{HeaderName, Method};
-use model::flags::Setting;
 use model::overview::PODS_AS_APPS;
 use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
+use serde::de::IgnoredAny;
 use serde_json::Value;
-use wire::media;
 
-use crate::api::{self, text};
-use crate::context::CommandError;
-use crate::flags::Flags;
+use super::json::{IdOnly, Response, json_request, parse, responses};
+use super::{LEADER_TIMEOUT, Master, Masters};
 use crate::print::{self, visible};
 
-/// Client for a scheduler, with its login.
+responses! {
+    /// Marathon's `/v2/info`, or Chronos' `/info`.
+    struct Info {
+        #[serde(rename = "frameworkId")]
+        framework_id: String,
+        /// Only from Chronos.
+        master: String,
+        marathon_config: MarathonConfig,
+        problem: String,
+        policy: Policy,
+    }
+    struct MarathonConfig { master: String }
+    struct Policy { networks: Vec<IgnoredAny> }
+
+    /// `details` is a text or a list of [`ErrorDetail`].
+    struct ErrorBody { message: String, deployments: Vec<IdOnly>, details: Value }
+    struct ErrorDetail { path: String, errors: Vec<String> }
+}
+
+/// The leading master of a scheduler, and the scheduler's framework id there.
+#[derive(Clone, Debug)]
+pub struct Registration {
+    pub master: Master,
+    pub framework: String,
+}
+
 #[derive(Debug)]
 pub struct SchedulerClient {
-    /// The HTTP client, also used for masters and agents.
-    pub http: HttpClient,
+    http: HttpClient,
     locator: SchedulerLocator,
-    /// Address of the last answer.
+    /// The address that responded last.
     last_address: Mutex<Option<HostPort>>,
     /// `Marathon` or `Chronos`. In lower case it is also the name of the address flag and of the command that starts
     /// the scheduler.
@@ -31,7 +53,7 @@ pub struct SchedulerClient {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum SchedulerLocator {
+pub enum SchedulerLocator {
     /// One of these addresses. Schedulers that don't lead forward requests to the leader.
     At(Vec<HostPort>),
     /// The leader in ZooKeeper, by the URL of the scheduler's `--zk`.
@@ -39,7 +61,7 @@ enum SchedulerLocator {
 }
 
 impl SchedulerLocator {
-    fn parse(text: &str) -> Option<SchedulerLocator> {
+    pub fn parse(text: &str) -> Option<SchedulerLocator> {
         let text = text.trim();
         if let Ok(ensemble @ MasterLocator::Ensemble(_)) = text.parse() {
             return Some(SchedulerLocator::Ensemble(ensemble));
@@ -50,32 +72,18 @@ impl SchedulerLocator {
 }
 
 impl SchedulerClient {
-    /// Reads the flags for the address, TLS and login.
-    pub fn from_flags(
-        flags: &Flags,
-        name: &'static str,
-        address: &Setting<String>,
-    ) -> Result<SchedulerClient, CommandError> {
-        let text = address.text();
-        let default = address.default_text();
-        let expected =
-            format!("expected host:port without a login, such as {default}, or zk://host1:2181,…/path");
-        let shown = coordination::without_login(text);
-        let locator = SchedulerLocator::parse(text).ok_or_else(|| address.invalid_value(&shown, expected))?;
-        Ok(SchedulerClient { http: api::http(flags)?, locator, last_address: Mutex::default(), name })
+    pub fn new(name: &'static str, http: HttpClient, locator: SchedulerLocator) -> SchedulerClient {
+        SchedulerClient { http, locator, last_address: Mutex::default(), name }
     }
 
-    /// Sends a request, and prints the warnings in its answer.
+    /// Sends a request, and prints the warnings in its response.
     pub async fn send(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
     ) -> anyhow::Result<HttpResponse> {
-        let request = match body {
-            Some(body) => HttpRequest::post(path, media::JSON, body.to_string().into()),
-            None => HttpRequest::get(path),
-        };
+        let request = body.map_or_else(|| HttpRequest::get(path), |body| json_request(path, body));
         // Only Marathon knows this header.
         let (name, value) = PODS_AS_APPS;
         let request = HttpRequest { method, ..request }.header(HeaderName::from_static(name), value);
@@ -106,7 +114,7 @@ impl SchedulerClient {
         self.last_address.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Addresses to try, beginning with that of the last answer.
+    /// Addresses to try, beginning with the one that responded last.
     async fn addresses(&self) -> anyhow::Result<Vec<HostPort>> {
         let last_address = self.last_address().clone();
         match &self.locator {
@@ -117,7 +125,7 @@ impl SchedulerClient {
             SchedulerLocator::Ensemble(_) if last_address.is_some() => Ok(last_address.into_iter().collect()),
             SchedulerLocator::Ensemble(ensemble) => {
                 let name = self.name;
-                let leader = ensemble.find(api::LEADER_TIMEOUT).await.map_err(|_| {
+                let leader = ensemble.find(LEADER_TIMEOUT).await.map_err(|_| {
                     anyhow!(
                         "{ensemble} names no leading {name}; check that a majority of its servers is running, and a {name} \
                          with this --zk"
@@ -132,26 +140,33 @@ impl SchedulerClient {
     /// version doesn't report problems.
     pub async fn problem(&self) -> Option<String> {
         let answer = self.send(Method::GET, "/v2/info?embed=problem", None).await.ok()?;
-        let info: Value = serde_json::from_slice(&answer.body).ok()?;
-        let problem = Some(text(&info, "problem")).filter(|problem| !problem.is_empty())?;
-        Some(format!("{}: {}", self.name, visible(problem)))
+        let Info { problem, .. } = parse(&answer.body).ok()?;
+        (!problem.is_empty()).then(|| format!("{}: {}", self.name, visible(&problem)))
     }
 
-    pub fn json(&self, answer: &HttpResponse) -> anyhow::Result<Value> {
-        serde_json::from_slice(&answer.body).with_context(|| {
+    /// `masters` overrides `reported`, the address of the masters that the scheduler uses.
+    pub async fn registration(
+        &self,
+        framework: String,
+        reported: &str,
+        masters: Option<Masters>,
+    ) -> anyhow::Result<Registration> {
+        let reported = || {
+            let locator =
+                reported.parse().context("the scheduler doesn't say where its master is; give --master");
+            locator.map(|locator| Masters { http: self.http.clone(), locator })
+        };
+        let masters = masters.map_or_else(reported, Ok)?;
+        Ok(Registration { master: masters.leader().await?, framework })
+    }
+
+    pub fn parse<T: Response>(&self, answer: &HttpResponse) -> anyhow::Result<T> {
+        parse(&answer.body).with_context(|| {
             format!("{} is not a {} server: its response is not JSON", answer.from, self.name)
         })
     }
 }
 
-/// Error message if a scheduler doesn't accept the user's login.
-pub fn needs_login(name: &str) -> String {
-    format!(
-        "{name} requires authentication, or rejected these credentials; give --credential or --token_file"
-    )
-}
-
-/// Prints the scheduler's warnings about an accepted request.
 fn print_warnings(answer: &HttpResponse) {
     for warning in answer.headers.get_all(WARNING).iter().filter_map(|value| value.to_str().ok()) {
         print::note(format_args!("warning: {}", visible(warning_text(warning))));

@@ -1,0 +1,85 @@
+//! Reads files in a task's sandbox through its agent.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use http::StatusCode;
+use model::sandbox::sandbox_path;
+use sdk::http::HttpRequest;
+use wire::media::{self, ContentType};
+use wire::v1::agent::response::ReadFile;
+use wire::v1::agent::{Call, Response, call};
+
+use super::json::{parse, responses};
+use super::{AgentClient, call_request, escape};
+
+/// Mesos returns at most 16 pages per read.
+pub const CHUNK: u64 = 64 << 10;
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+responses! {
+    /// `/files/read`. If the query has no offset, `offset` is the size of the file.
+    struct TextChunk { data: String, offset: Option<u64> }
+}
+
+/// The sandbox of a task in the latest run of its executor.
+#[derive(Clone, Debug)]
+pub struct Sandbox {
+    pub agent: AgentClient,
+    path: String,
+}
+
+#[derive(Debug, Default)]
+pub struct FileChunk {
+    /// Empty at the end of the file.
+    pub data: Vec<u8>,
+    /// Size of the whole file, if the agent reports it.
+    pub size: Option<u64>,
+}
+
+impl Sandbox {
+    pub fn of_task(agent: AgentClient, framework: &str, executor: &str, task: &str) -> Sandbox {
+        Sandbox { agent, path: sandbox_path(framework, executor, task) }
+    }
+
+    /// None if there is no such file.
+    pub async fn size(&self, file: &str) -> anyhow::Result<Option<u64>> {
+        Ok(self.read_text(file, "").await?.and_then(|chunk| chunk.offset))
+    }
+
+    /// Reads a chunk, which is empty if there is no such file. READ_FILE returns exact bytes; agents without it only
+    /// have `/files/read`, which returns text.
+    pub async fn read(&self, file: &str, offset: u64) -> anyhow::Result<FileChunk> {
+        let path = format!("{}/{file}", self.path);
+        let call = Call {
+            r#type: Some(call::Type::ReadFile.into()),
+            read_file: Some(call::ReadFile { path, offset, length: Some(CHUNK) }),
+            ..Call::default()
+        };
+        let request =
+            HttpRequest { limit: 16 << 20, timeout: READ_TIMEOUT, ..call_request("/api/v1", &call) };
+        let reply = self.agent.send(&request).await?;
+        match reply.status {
+            StatusCode::OK => {
+                let response: Response = media::decode_body(ContentType::Protobuf, &reply.body)?;
+                let chunk = |read: ReadFile| FileChunk { data: read.data.to_vec(), size: Some(read.size) };
+                Ok(response.read_file.map(chunk).unwrap_or_default())
+            }
+            StatusCode::NOT_FOUND if !reply.body.is_empty() => Ok(FileChunk::default()),
+            _ => {
+                let chunk = self.read_text(file, &format!("&offset={offset}&length={CHUNK}")).await?;
+                Ok(FileChunk { data: chunk.unwrap_or_default().data.into(), size: None })
+            }
+        }
+    }
+
+    async fn read_text(&self, file: &str, query: &str) -> anyhow::Result<Option<TextChunk>> {
+        let path = escape(&format!("{}/{file}", self.path));
+        let reply = self.agent.send(&HttpRequest::get(format!("/files/read?path={path}{query}"))).await?;
+        match reply.status {
+            StatusCode::OK => Ok(Some(parse(&reply.body)?)),
+            StatusCode::NOT_FOUND => Ok(None),
+            status => bail!("{file} at agent {}: {status} {}", self.agent, reply.message()),
+        }
+    }
+}
