@@ -7,7 +7,7 @@ use model::Role;
 use model::flags::Setting;
 use security::access::{AccessChange, AccessRecord, Path, Who, WorkloadPolicy};
 
-use crate::api::{Master, parse};
+use crate::api::Master;
 use crate::commands::policy::rules::{self, RuleChanges};
 use crate::commands::policy::{change, items};
 use crate::commands::quota::LimitChanges;
