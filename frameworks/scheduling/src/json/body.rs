@@ -210,6 +210,6 @@ mod tests {
         check(b"{ a: 1 }", "must be in double quotes");
         check(b"{ \"a\": 1e999 }", "a number is too large");
         check("[".repeat(1000).as_bytes(), "nested too deeply");
-        check(b"\xff\xfe{\0\n\0\x00\xd8a\0", "line 2, column 1: the text begins as UTF-16");
+        check(b"\xff\xfe{\0\n\0\x00\xd8a\0", "line 2, column 1: the text is not valid UTF-16");
     }
 }
