@@ -94,7 +94,7 @@ impl Connection<'_> {
     fn scheduler(self, name: &'static str, flag: &Setting<String>) -> Result<SchedulerClient, CommandError> {
         let default = flag.default_text();
         let expected =
-            format!("expected host:port without a login, such as {default}, or zk://host1:2181,…/path");
+            format!("expected host:port without credentials, such as {default}, or zk://host1:2181,…/path");
         let shown = coordination::without_login(flag.text());
         let locator =
             SchedulerLocator::parse(flag.text()).ok_or_else(|| flag.invalid_value(&shown, expected))?;
