@@ -46,6 +46,9 @@ fi
 cd "$dir/home"
 export HOME=$dir/home
 touch "$dir/ready"
+# Without a terminal, a job that exited before a plain `wait` stays listed, and makes %NAME ambiguous after a restart.
+wait() { if [ $# -gt 0 ]; then builtin wait "$@"; else builtin wait; jobs >/dev/null; fi; }
+export -f wait
 exec bash --noprofile --norc -m
 "#;
 
