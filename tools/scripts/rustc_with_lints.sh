@@ -1,5 +1,11 @@
 #!/usr/bin/env bash
 # Compiles and lints in one pass, for RUSTC_WORKSPACE_WRAPPER: a clippy pass of its own would check every dependency again.
+
+# Tests start programs thousands of times. Unoptimised and position-independent, `tepui` applies 460,000 relocations at each start.
+if [[ " $* " == *" --test "* || " $* " == *" --crate-type bin "* && " $* " != *" --print="* ]]; then
+    set -- "$@" -C relocation-model=static
+fi
+
 # A crate with unit tests is compiled twice. Clippy checks only the build with the tests, which has all of the code.
 if [[ " $* " =~ /src/(lib|main)\.rs\  && " $* " != *" --test "* ]] && ! grep -qx 'test = false' "$CARGO_MANIFEST_DIR/Cargo.toml"; then
     exec "$@" -D warnings
