@@ -30,16 +30,21 @@ if [ -n "${preparing:-}" ]; then
     cat target/prepare.log
 fi
 
-if [ -z "${ONLY:-}" ]; then
-    step "lints of scripts and workflows"
-    tools/scripts/lint_scripts.sh
-    step "licences, sources and duplicates of dependencies"
-    cargo deny --log-level error check bans licenses sources
-    step "examples in doc comments"
-    cargo test --workspace --locked --doc --quiet >target/examples.log 2>&1 || die "$(cat target/examples.log)"
-fi
-
 step "tests"
+if [ -z "${ONLY:-}" ]; then
+    # Many tests wait for other processes, which leaves CPU time for these.
+    {
+        nice tools/scripts/lint_scripts.sh
+        nice cargo deny --log-level error check bans licenses sources
+        nice cargo test --workspace --locked --doc --quiet
+    } >target/checks.log 2>&1 &
+    checking=$!
+fi
 share_ensemble
 tools/scripts/nextest.sh default "${ONLY:-}" || die "tests failed"
+
+if [ -n "${checking:-}" ]; then
+    step "lints of scripts, licences of dependencies, examples in doc comments"
+    wait "$checking" || die "$(cat target/checks.log)"
+fi
 step "all passed"
