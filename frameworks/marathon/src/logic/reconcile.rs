@@ -26,6 +26,7 @@ impl State {
     /// Kills instances, and sets the pending launches.
     pub(super) fn reconcile_app(&mut self, now: Timestamp, id: &PathId, out: &mut Vec<Effect>) {
         self.check_reservations(now, id, out);
+        self.publish_survivors(id);
         let Some(app) = self.apps.get(id).cloned() else { return };
         let goal = app.record.active.as_ref();
         let no_spec = Spec::default();
@@ -38,8 +39,7 @@ impl State {
         let (ids, mut views, wakeup) = self.views_of(now, id, &app, spec);
         self.plan_moves(now, id, &app.record, &mut views);
         let old_stops_first = in_place || spec.has_chosen_addresses() || spec.is_resident();
-        let survivors = self.count_survivors(id);
-        let own = own_count(count, survivors, &views);
+        let own = own_count(count, app.count_survivors(), &views);
         let mut plan = plan(PlanGoal { count: own, spec, in_place: old_stops_first }, &views);
         // Before the first offer the number of agents is unknown.
         plan.converged &= !in_place || count > 0 || !self.last_offers.is_empty();
@@ -70,11 +70,6 @@ impl State {
             && let Some(app) = self.apps.get_mut(id)
         {
             (app.converged, app.missing, app.agents) = (plan.converged, missing, agents);
-        }
-        if app.survivors != survivors
-            && let Some(app) = self.apps.get_mut(id)
-        {
-            app.survivors = survivors;
         }
         if !in_place {
             self.apps_on_all_agents.remove(id);

@@ -304,8 +304,8 @@ pub struct AppState {
     pub missing: Option<(u32, Timestamp)>,
     /// The number of its agents, if it runs on all.
     pub agents: u32,
-    /// The number of running instances that are newer than the restored backup.
-    pub survivors: u32,
+    /// The agent of each running instance that is newer than the restored backup.
+    pub(super) survivors: Vec<AgentId>,
     pub last_failure: Option<Failure>,
     /// The agent on which its last reservation failed.
     pub(super) failed_reservation: Option<Arc<Agent>>,

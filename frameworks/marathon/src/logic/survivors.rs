@@ -3,14 +3,14 @@
 //! Their definition is lost and may be newer than the restored one. So they are neither killed nor doubled: each takes
 //! the place of a missing instance. The app's next deployment turns them into ordinary orphans, and replaces them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use model::{AgentId, TaskId, Timestamp};
 
 use super::event::Status;
 use super::ids::{InstanceId, PathId};
 use super::plan::InstanceView;
-use super::state::State;
+use super::state::{AppState, State};
 use super::tasks::last_version;
 use super::{Effect, RecordChange};
 
@@ -65,11 +65,17 @@ impl State {
         }
     }
 
-    /// Counts the surviving instances of an app. Those of a pod have several tasks.
-    pub(super) fn count_survivors(&self, app: &PathId) -> u32 {
-        let tasks = self.survivors.get(app).into_iter().flat_map(BTreeMap::keys);
-        let instances: BTreeSet<_> = tasks.filter_map(|task| InstanceId::of_task(task.as_str())).collect();
-        u32::try_from(instances.len()).unwrap_or(u32::MAX)
+    /// Copies the survivors of an app into its state, which views show. Those of a pod have several tasks.
+    pub(super) fn publish_survivors(&mut self, id: &PathId) {
+        let tasks = self.survivors.get(id).into_iter().flatten();
+        let instances: BTreeMap<_, _> =
+            tasks.map(|(task, agent)| (InstanceId::of_task(task.as_str()), agent)).collect();
+        let agents: Vec<AgentId> = instances.into_values().cloned().collect();
+        if self.apps.get(id).is_some_and(|app| app.survivors != agents)
+            && let Some(app) = self.apps.get_mut(id)
+        {
+            app.survivors = agents;
+        }
     }
 
     pub(super) fn survivors_to_reconcile(&self) -> impl Iterator<Item = (TaskId, AgentId)> + '_ {
@@ -83,6 +89,12 @@ impl State {
         if self.restore_point.is_some() && unconfirmed.any(|(id, _)| self.precedes_restore(id)) {
             out.push(Effect::Reconcile(Vec::new()));
         }
+    }
+}
+
+impl AppState {
+    pub(super) fn count_survivors(&self) -> u32 {
+        u32::try_from(self.survivors.len()).unwrap_or(u32::MAX)
     }
 }
 

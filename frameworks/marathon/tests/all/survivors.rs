@@ -47,6 +47,7 @@ fn survivors_are_neither_killed_nor_doubled() {
     for id in web.iter().chain([&new]) {
         assert_eq!(kills(&scheduler.report(id, TaskState::Running)), []);
     }
+    assert_eq!(scheduler.view().task_counts(scheduler.now, &PathId::new("/web")).tasks_running, 3);
     let explanation = scheduler.view().explanation(scheduler.now, &PathId::new("/web"), false);
     assert!(format!("{explanation:?}").contains("2 instances are newer than the restored backup"));
 

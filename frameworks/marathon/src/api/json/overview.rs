@@ -87,7 +87,6 @@ impl View {
         } else {
             0
         };
-        let running = counts.tasks_running + app.survivors;
         let state = if counts.tasks_unhealthy > 0 {
             "unhealthy"
         } else if waiting > 0 && !delay.is_zero() {
@@ -96,9 +95,9 @@ impl View {
             "waiting"
         } else if is_deploying {
             "deploying"
-        } else if instances == 0 && running == 0 {
+        } else if instances == 0 && counts.tasks_running == 0 {
             "suspended"
-        } else if running < instances {
+        } else if counts.tasks_running < instances {
             "starting"
         } else if !spec.health_checks.is_empty() && counts.tasks_healthy >= instances {
             "healthy"
@@ -112,7 +111,7 @@ impl View {
             is_deploying,
             instances: instances as usize,
             staged: counts.tasks_staged as usize,
-            running: running as usize,
+            running: counts.tasks_running as usize,
             unhealthy: counts.tasks_unhealthy as usize,
             waiting: waiting as usize + lost,
             since: since.as_secs_f64(),

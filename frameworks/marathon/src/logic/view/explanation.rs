@@ -47,8 +47,8 @@ impl View {
             Explanation::new(format!("waits until the apps that it depends on run: {others}"))
         } else if counts.tasks_staged > 0 {
             self.starting(id, counts.tasks_staged)
-        } else if app.survivors > 0 {
-            let what = instances(app.survivors, "is", "are");
+        } else if !app.survivors.is_empty() {
+            let what = instances(app.count_survivors(), "is", "are");
             Explanation::new(format!(
                 "{what} newer than the restored backup, and may have another definition"
             ))
