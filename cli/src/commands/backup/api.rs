@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
@@ -28,7 +28,9 @@ use crate::commands::server::Stores;
 const SNAPSHOT_PATH: &str = "/cluster/snapshot";
 /// Records that a backup was written.
 pub(super) const RECORD_PATH: &str = "/cluster/backups";
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for reading and transferring a snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub fn routes(stores: Stores) -> Router {
     Router::new().route(SNAPSHOT_PATH, post(snapshot)).route(RECORD_PATH, post(record)).with_state(stores)
@@ -43,15 +45,16 @@ pub(super) fn snapshot_request() -> HttpRequest {
 pub(super) async fn fetch_snapshot(handle: &Handle, stores: &Stores) -> anyhow::Result<Bytes> {
     let embedded = handle.view().borrow().storage.embedded_server();
     let Some(holder) = embedded.filter(|server| *server != handle.address()) else {
-        let snapshot = tokio::time::timeout(SNAPSHOT_TIMEOUT, Snapshot::take(handle, stores)).await;
+        let snapshot = tokio::time::timeout(READ_TIMEOUT, Snapshot::take(handle, stores)).await;
         let snapshot = snapshot.context("reading the stores timed out; see `tepui status`")??;
         return Ok(serde_json::to_vec(&snapshot)?.into());
     };
+    let unreachable =
+        || format!("the server {holder}, which has the cluster's state, doesn't answer; start it");
+    // Otherwise a lost host would be noticed only after the long timeout of a snapshot.
+    ensure!(handle.is_reachable(holder).await, unreachable());
     let to = HostPort { host: holder.to_string(), port: CLUSTER_PORT };
-    let response = handle.client().send_request(&to, &snapshot_request()).await;
-    let response = response.with_context(|| {
-        format!("the server {holder}, which has the cluster's state, doesn't answer; start it")
-    })?;
+    let response = handle.client().send_request(&to, &snapshot_request()).await.with_context(unreachable)?;
     if !response.status.is_success() {
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         bail!("{holder}: {}", body["message"].as_str().unwrap_or(response.status.as_str()));

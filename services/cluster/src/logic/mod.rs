@@ -139,6 +139,8 @@ impl State {
             self.revoke_host(address, now);
         }
         self.tokens.retain(|_| false);
+        // The schedule was a setting of a former server.
+        self.view.last_backup.iter_mut().for_each(|backup| backup.interval = None);
         // The time orders two restores of the same backup.
         self.view.generation = now.max(self.view.generation + 1);
         self.view.storage = Storage::Embedded { server: server.address };
