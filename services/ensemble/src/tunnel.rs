@@ -21,7 +21,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A loopback port that leads to a member. Dropping it closes its connections.
+/// A loopback port that leads to a member. Dropping it closes the port. Open connections stay, because a dropped client
+/// closes its session in the background.
 #[derive(Debug)]
 pub struct Tunnel {
     address: SocketAddr,
@@ -40,16 +41,14 @@ impl Tunnel {
         let address = listener.local_addr()?;
         let mut task = JoinSet::new();
         task.spawn(async move {
-            let mut connections = JoinSet::new();
             loop {
                 let Ok((client, peer)) = listener.accept().await else {
                     sleep(ACCEPT_PAUSE).await;
                     continue;
                 };
-                while connections.try_join_next().is_some() {}
                 let Some(member) = target() else { continue };
                 if spawn_blocking(move || is_own_connection(peer, address)).await.unwrap_or(false) {
-                    connections.spawn(forward(client, tls.clone(), member));
+                    tokio::spawn(forward(client, tls.clone(), member));
                 }
             }
         });

@@ -44,7 +44,11 @@ impl Probe {
     /// connection and closes it.
     pub(crate) async fn command(&self, server: &HostPort, word: &str) -> Option<String> {
         let ask = async {
-            let stream = TcpStream::connect((server.host.as_str(), server.port)).await.ok()?;
+            let stream = match TcpStream::connect((server.host.as_str(), server.port)).await {
+                // The reset can arrive before this task learns that the connection was established.
+                Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Some(String::new()),
+                connected => connected.ok()?,
+            };
             let mut answer = Vec::new();
             match self.exchange(stream, &server.host, word, &mut answer).await {
                 // The handshake failed, so this is not a member of the ensemble.
