@@ -28,12 +28,16 @@ pub use server::{HostOptions, open_server, restore};
 
 /// A documentation address, which only the default route covers. No packet is sent to it.
 const ANYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+/// How often a join is repeated while the cluster has no leader. A failover takes longer than one request waits.
+const FAILOVER_RETRIES: usize = 2;
 
 /// Chooses the address of this host: `--ip`, else that of the route to a server, that of the default route, or the
 /// only one.
 fn choose_address(given: Option<IpAddr>, servers: &[IpAddr]) -> Result<IpAddr, ClusterError> {
     if let Some(address) = given.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_unspecified()) {
-        return if is_own(address) { Ok(address) } else { Err(ClusterError::ForeignAddress(address)) };
+        // The route to a secondary address has the primary one as its source, so `is_own` misses it.
+        let is_local = is_own(address) || own_addresses().into_iter().any(|own| own == address);
+        return if is_local { Ok(address) } else { Err(ClusterError::ForeignAddress(address)) };
     }
     let only = || {
         let all = own_addresses();
@@ -67,7 +71,14 @@ async fn join(
         let host = applicant(address, kind, &key);
         Ok::<_, ClusterError>(JoinRequest { secret: token.secret.clone(), host, signature })
     };
-    match servers.post(&dir.join(CA_FILE), JOIN_PATH, &request(HostKey::read_or_create(&dir)?)?).await {
+    let first = request(HostKey::read_or_create(&dir)?)?;
+    let mut outcome = servers.post(&dir.join(CA_FILE), JOIN_PATH, &first).await;
+    for _ in 0..FAILOVER_RETRIES {
+        if outcome.as_ref().is_err_and(|error| error.reason() == Some(Reason::Unavailable)) {
+            outcome = servers.post(&dir.join(CA_FILE), JOIN_PATH, &first).await;
+        }
+    }
+    match outcome {
         Err(error) if error.reason() == Some(Reason::NotMember) => {
             if dir.join(CERT_FILE).exists() {
                 files::remove(&dir.join(CERT_FILE))?;
