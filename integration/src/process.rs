@@ -22,6 +22,8 @@ pub fn pdeathsig_command(program: impl AsRef<Path>) -> Command {
             command.env_remove(name);
         }
     }
+    // A test must never reach a cluster that the developer has logged in to.
+    command.env("TEPUI_CONTEXT", "local");
     command
 }
 

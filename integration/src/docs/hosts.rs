@@ -39,6 +39,7 @@ if [ -n "$4" ]; then
 fi
 cd "$dir/home"
 export HOME=$dir/home
+unset TEPUI_CONTEXT
 touch "$dir/ready"
 # Without a terminal, a job that exited before a plain `wait` stays listed, and makes %NAME ambiguous after a restart.
 wait() { if [ $# -gt 0 ]; then builtin wait "$@"; else builtin wait; jobs >/dev/null; fi; }
@@ -48,6 +49,7 @@ exec bash --noprofile --norc -m
 
 /// Stands in for systemd on pages that use `--install`: it starts the command of a unit.
 const SYSTEMCTL: &str = r#"#!/bin/sh
+export JOURNAL_STREAM=0:0
 [ "$1" != restart ] || setsid -f sh -c "$(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$2")" >>~/service.log 2>&1
 "#;
 
