@@ -7,8 +7,8 @@ use super::traffic::{Https, Traffic};
 
 const HOST_NAME: &str = "shop.example";
 const PASSWORD: &str = "hunter2";
-const COMMAND: &str = "random=/proc/sys/kernel/random/uuid; [ -s data/id ] || cat $random >data/id; \
-     echo $PASSWORD $(cat data/id $random) >index.html; exec busybox httpd -f -p $PORT";
+const COMMAND: &str = "random=/proc/sys/kernel/random/uuid; [ -s /mnt/id ] || cat $random >/mnt/id; \
+     echo $PASSWORD $(cat /mnt/id $random) >index.html; exec busybox httpd -f -p $PORT";
 
 pub struct Shop<'a> {
     site: &'a Site,
@@ -33,7 +33,7 @@ impl<'a> Shop<'a> {
         site.user.run(&format!("echo {PASSWORD} | tepui secret set /shop/password"));
         site.user.run(&format!(
             "tepui app create --id=/shop/web --cpus=0.1 --mem=32 --secret_env=PASSWORD=/shop/password \
-             --volume=data:data,10MiB --expose={HOST_NAME} --command='{COMMAND}'"
+             --volume=data:/mnt,10MiB --expose={HOST_NAME} --command='{COMMAND}'"
         ));
         let page = wait_for_page(site, server, |_| true);
         assert!(page.starts_with(PASSWORD), "{page}");

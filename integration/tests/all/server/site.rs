@@ -8,8 +8,8 @@ use serde_json::Value;
 
 /// Timeout of changes that may start ZooKeeper servers and wait for elections.
 pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(180);
-/// Number of addresses: the user's machine, and the hosts 1 to 6.
-const ADDRESSES: u8 = 7;
+/// Number of addresses: the user's machine, and the hosts 1 to 7.
+const ADDRESSES: u8 = 8;
 
 /// The commands that a first server has printed.
 pub struct Printed {
@@ -21,7 +21,7 @@ pub struct Printed {
 pub struct Site {
     /// The user's machine, which shares its network with the test.
     pub user: FreshHost,
-    pub network: Network,
+    network: Network,
 }
 
 /// Starts a new or restored cluster by this command.
@@ -57,7 +57,7 @@ impl Printed {
 impl Site {
     #[track_caller]
     pub fn new() -> Site {
-        require_root_and(&[&PROGRAMS[..], &["curl", "busybox", "ss"]].concat());
+        require_root_and(&[&PROGRAMS[..], &["curl", "busybox", "jq", "ss"]].concat());
         let network = Network::with_hosts(ADDRESSES);
         Site { user: FreshHost::boot(network.host(0), "laptop"), network }
     }

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use integration::{FreshHost, OrFail};
+
 use super::authentication::{assert_agent_is_closed, assert_server_is_closed};
 use super::shop::Shop;
 use super::site::{Site, Size, start_first_server};
@@ -46,22 +48,41 @@ fn one_server_grows_to_three_and_is_replaced_without_a_failed_request() {
     let shop = Shop::deploy(&site, &first);
 
     let traffic = shop.start_traffic(&first);
-    let survivors = [2, 3].map(|number| site.host_with(number, &printed.server));
+    let mut servers = vec![first, site.host_with(2, &printed.server), site.host_with(3, &printed.server)];
     site.wait_until_healthy(Size { servers: 3, agents: 1 });
     traffic.into_iter().for_each(Traffic::assert_none_failed);
 
-    let traffic: Vec<Traffic> = survivors.iter().flat_map(|server| shop.start_traffic(server)).collect();
-    // A destroyed host doesn't close its connections.
-    let lost = first.network.clone();
-    site.network
-        .partition(std::slice::from_ref(&lost), &[0, 2, 3, 4, 5, 6].map(|number| site.network.host(number)));
-    drop(first);
-    site.wait_for(&format!("tepui servers remove {}", lost.ip), |output| output.code == 0);
-    let replacement = site.host_with(4, &site.join_command("server"));
-    let _new_agent = site.host_with(6, &site.join_command("agent"));
-    site.wait_until_healthy(Size { servers: 3, agents: 2 });
-    traffic.into_iter().for_each(Traffic::assert_none_failed);
+    let first = servers.remove(0);
+    let replacement = replace(&site, &shop, first, &servers, 4);
+    servers.push(replacement);
+    // The first server may not have been the leader.
+    let leader = site.wait_for("tepui status --json | jq -er .leader", |output| output.code == 0).stdout;
+    let leader = servers.iter().position(|server| server.network.ip.to_string() == leader.trim());
+    let leader = servers.remove(leader.or_fail("the leader among the servers"));
+    let newest = replace(&site, &shop, leader, &servers, 6);
 
-    shop.assert_undisturbed(&replacement);
-    shop.assert_restarts_with_its_data(&replacement);
+    let _new_agent = site.host_with(7, &site.join_command("agent"));
+    site.wait_until_healthy(Size { servers: 3, agents: 2 });
+    shop.assert_undisturbed(&newest);
+    shop.assert_restarts_with_its_data(&newest);
+}
+
+/// Destroys a server and lets the host with this number replace it, under steady requests through the survivors.
+fn replace(
+    site: &Site,
+    shop: &Shop<'_>,
+    lost: FreshHost,
+    survivors: &[FreshHost],
+    number: usize,
+) -> FreshHost {
+    let traffic: Vec<Traffic> = survivors.iter().flat_map(|server| shop.start_traffic(server)).collect();
+    let address = lost.network.ip;
+    // Without its link, the host can't close its connections, as after a power failure.
+    lost.network.shell("ip link set eth0 down");
+    drop(lost);
+    site.wait_for(&format!("tepui servers remove {address}"), |output| output.code == 0);
+    let replacement = site.host_with(number, &site.join_command("server"));
+    site.wait_until_healthy(Size { servers: 3, agents: 1 });
+    traffic.into_iter().for_each(Traffic::assert_none_failed);
+    replacement
 }
