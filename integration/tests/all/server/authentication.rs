@@ -50,8 +50,9 @@ pub fn assert_agent_is_closed(site: &Site, agent: &FreshHost) {
 #[track_caller]
 fn assert_refused(site: &Site, host: &FreshHost, requests: &[&str]) {
     for (method, rest) in requests.iter().filter_map(|request| request.split_once(' ')) {
-        let request = Https::get(site, &format!("https://{}{rest}", host.network.ip));
-        let response = if method == "POST" { request.with("--json", "{}") } else { request }.send();
+        let request = Https::get(&site.user, &format!("https://{}{rest}", host.network.ip));
+        let request = request.with("--header", "Content-Type: application/json");
+        let response = if method == "POST" { request.with("--data", "{}") } else { request }.send();
         assert_eq!(response.status, 401, "{method} {rest}: {}", response.text);
     }
 }

@@ -19,7 +19,7 @@ pub struct Shop<'a> {
 /// Waits until the ingress of a server has a page that satisfies a condition.
 #[track_caller]
 fn wait_for_page(site: &Site, server: &FreshHost, is_expected: impl Fn(&str) -> bool) -> String {
-    let request = Https::ingress(site, HOST_NAME, server.network.ip);
+    let request = Https::ingress(&site.user, HOST_NAME, server.network.ip);
     within(CHANGE_TIMEOUT, format!("{} serves the shop", server.network.ip), || {
         let response = request.send();
         (response.status == 200 && is_expected(&response.text)).then_some(response.text)
@@ -52,10 +52,8 @@ impl<'a> Shop<'a> {
     /// Kills the task, and checks that the next one gets the same secret and volume.
     #[track_caller]
     pub fn assert_restarts_with_its_data(self, server: &FreshHost) {
-        let token = self.site.user.run("tepui context token");
-        let url = format!("https://{}:8000/marathon/v2/apps/shop/web/tasks", server.network.ip);
         let kill =
-            Https::get(self.site, &url).with("--oauth2-bearer", &token).with("--request", "DELETE").send();
+            self.site.api(server, "/marathon/v2/apps/shop/web/tasks").with("--request", "DELETE").send();
         assert_eq!(kill.status, 200, "{}", kill.text);
         let page = wait_for_page(self.site, server, |page| page != self.page);
         let (secret_and_volume, _) = self.page.rsplit_once(' ').or_fail("the words of the page");
@@ -66,11 +64,9 @@ impl<'a> Shop<'a> {
     #[track_caller]
     pub fn start_traffic(&self, server: &FreshHost) -> [Traffic; 2] {
         self.assert_undisturbed(server);
-        let token = self.site.user.run("tepui context token");
-        let api = Https::get(self.site, &format!("https://{}:8000/marathon/v2/apps", server.network.ip));
         [
-            Traffic::start(Https::ingress(self.site, HOST_NAME, server.network.ip), &self.page),
-            Traffic::start(api.with("--oauth2-bearer", &token), "/shop/web"),
+            Traffic::start(Https::ingress(&self.site.user, HOST_NAME, server.network.ip), &self.page),
+            Traffic::start(self.site.api(server, "/marathon/v2/apps"), "/shop/web"),
         ]
     }
 }

@@ -6,6 +6,8 @@ use integration::network::PROGRAMS;
 use integration::{CommandOutput, FreshHost, Network, OrFail, require_root_and, within};
 use serde_json::Value;
 
+use super::traffic::Https;
+
 /// Timeout of changes that may start ZooKeeper servers and wait for elections.
 pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Number of addresses: the user's machine, and the hosts 1 to 7.
@@ -81,6 +83,14 @@ impl Site {
     pub fn join_command(&self, kind: &str) -> String {
         let token = self.wait_for(&format!("tepui token create {kind}"), |output| output.code == 0);
         format!("tepui {kind} --join={}", token.stdout.trim())
+    }
+
+    /// A request of the user to the gateway of a server.
+    #[track_caller]
+    pub fn api(&self, server: &FreshHost, path: &str) -> Https {
+        let token = self.user.run("tepui context token");
+        Https::get(&self.user, &format!("https://{}:8000{path}", server.network.ip))
+            .with("--oauth2-bearer", &token)
     }
 
     /// Repeats a command of the user until its output is as expected.

@@ -33,7 +33,14 @@ fn seven_commands_make_a_cluster_that_survives_the_loss_of_all_servers() {
     let server = site.lose_and_restore(servers);
     site.wait_until_healthy(Size { servers: 1, agents: 3 });
     shop.assert_undisturbed(&server);
-    shop.assert_restarts_with_its_data(&server);
+
+    // The restored cluster grows again.
+    let others = [2, 3].map(|number| site.host_with(number, &site.join_command("server")));
+    site.wait_until_healthy(Size { servers: 3, agents: 3 });
+    let metrics = site.api(&others[0], "/cluster/metrics").send().text;
+    assert!(metrics.contains("\nmesos_ensemble_servers_serving 3\n"), "{metrics}");
+    shop.assert_undisturbed(&others[0]);
+    shop.assert_restarts_with_its_data(&others[0]);
 }
 
 #[test]

@@ -5,10 +5,8 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use integration::OrFail;
 use integration::process::pdeathsig_command;
-
-use super::site::Site;
+use integration::{FreshHost, OrFail};
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT_SECONDS: u64 = 60;
@@ -27,14 +25,14 @@ pub struct Response {
 
 impl Https {
     /// The user must have logged in, which has stored the CA's certificate.
-    pub fn get(site: &Site, url: &str) -> Https {
-        let ca = site.user.path(".config/tepui/contexts/default/ca.pem");
+    pub fn get(user: &FreshHost, url: &str) -> Https {
+        let ca = user.path(".config/tepui/contexts/default/ca.pem");
         Https(vec!["--cacert".to_owned(), ca.display().to_string(), url.to_owned()])
     }
 
     /// A request for a host name to the ingress of a server.
-    pub fn ingress(site: &Site, name: &str, server: Ipv4Addr) -> Https {
-        Https::get(site, &format!("https://{name}/")).with("--resolve", &format!("{name}:443:{server}"))
+    pub fn ingress(user: &FreshHost, name: &str, server: Ipv4Addr) -> Https {
+        Https::get(user, &format!("https://{name}/")).with("--resolve", &format!("{name}:443:{server}"))
     }
 
     pub fn with(mut self, option: &str, value: &str) -> Https {
