@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the virtual machine's initramfs and root disk: Debian with systemd, packages of the binary under test, an image,
 # and the test scripts. Nothing is mounted or installed on the host.
-# Usage: SCENARIO=cgroups|units build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/ and debian/; PATH is where a program goes)
+# Usage: SCENARIO=cgroups|units|server build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/ and debian/; PATH is where a program goes)
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$(cd "$1" && pwd)
@@ -29,7 +29,7 @@ while [ $# -ge 2 ]; do
     add_program "$1" "$2"
     shift 2
 done
-cp "$here"/{guest,cluster,units,network}.sh "$root/"
+cp "$here"/{guest,cluster,units,network,server}.sh "$root/"
 printf '%s\n' "${RUNTIME_TESTS:-}" | sed '/^$/d' >"$root/runtime-tests.list"
 cp -r "$layout" "$root/image"
 [ -z "${SOAK:-}" ] || touch "$root/soak"

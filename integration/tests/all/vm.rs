@@ -1,7 +1,7 @@
 //! Tests in a virtual machine with systemd and cgroup v2 alone, under software emulation: the package, with the agent
 //! as a unit whose restarts, upgrade, crash and stop don't affect running tasks; a cluster's limits, devices and a fork
-//! bomb; the tests of the runtime that depend on the version of cgroups; and an app in a named network and one with a
-//! persistent volume, before and after the power fails.
+//! bomb; the tests of the runtime that depend on the version of cgroups; `tepui server --install`; and an app in an
+//! overlay network and one with a persistent volume, before and after the power fails.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -75,6 +75,18 @@ fn systemd_units_and_a_power_failure() {
     check_units(&results);
     check_network(&results);
     check_volume(&results);
+}
+
+#[test]
+#[ignore = "needs root, Debian, x86-64"]
+fn an_installed_service_survives_a_restart_and_a_power_failure() {
+    needs!("qemu-system-x86_64", "mmdebstrap", "umoci");
+    let results = run(&Scenario { name: "server", boots: 2, programs: &[], runtime_tests: &[] });
+    let value = |name: &str| results.value(&format!("server::{name}"));
+    assert_eq!(value("installed"), "0 enabled");
+    // One line for each start of the task: none for the restart of the service.
+    assert_eq!((value("data_before"), value("data_after")), ("start", "start start"));
+    assert_eq!((value("status_before"), value("status_after")), ("0", "0"));
 }
 
 fn check_network(results: &Results) {
