@@ -45,18 +45,26 @@ impl Records<'_> {
 
 /// Everything from which the components' settings are derived.
 pub struct Components<'a> {
-    pub flags: &'a ServerFlags,
+    flags: &'a ServerFlags,
     pub handle: Handle,
+    sso: Pages,
 }
 
-impl Components<'_> {
+impl<'a> Components<'a> {
+    /// Checks the SSO settings at once, since a server that waits for ZooKeeper starts its master much later.
+    pub fn new(flags: &'a ServerFlags, handle: Handle) -> Result<Components<'a>, CommandError> {
+        let key = handle.layout().key(KeyFile::Jwt);
+        let sso = sso::Settings::from_flags(&flags.sso, key.to_str())?.map(sso::routes).transpose()?;
+        Ok(Components { flags, handle, sso: sso.unwrap_or_default() })
+    }
+
     pub async fn start_control_plane(&self, records: Records<'_>) -> Result<ControlPlane, CommandError> {
         let layout = self.handle.layout();
-        // The audit logs are in these directories, also with ZooKeeper.
-        for dir in Component::ALL.map(|component| layout.store(component.name())) {
-            authority::files::create_dir(&dir).map_err(failed)?;
-        }
         let master = Box::pin(self.start_master(records)).await?;
+        if let Records::Files(_) = records {
+            // Schedulers refuse requests until they have the master's grants. If it fails, `ended` has the cause.
+            master.wait_until_leading().await;
+        }
         let masters = records.url(Component::Master).unwrap_or_else(|| master.advertised().to_string());
         let client = self.handle.client();
         let principal = Some(SERVER_PRINCIPAL.to_owned());
@@ -97,9 +105,7 @@ impl Components<'_> {
         config.starts_closed = true;
         config.open_registry = records.file(Component::Master);
         config.raise_loop_priority = Some(runtime::set_realtime_priority);
-        let sso = sso::Settings::from_flags(&self.flags.sso, own.jwt_secret_key.trimmed())?;
-        let sso_routes = sso.map(sso::routes).transpose()?.unwrap_or_default();
-        config.console = Some(self.console(MASTER_PORT).merge(sso_routes));
+        config.console = Some(self.console(MASTER_PORT).merge(self.sso.clone()));
         let election: Arc<dyn Coordination> = match config.zk.clone() {
             None => Arc::new(Standalone::new()),
             Some(url) => Arc::new(ZooKeeper::start(url, SESSION_TIMEOUT)),
@@ -117,8 +123,6 @@ impl Components<'_> {
     }
 
     pub fn start_edge(&self) -> Result<Edge, CommandError> {
-        let dir = self.handle.layout().gateway();
-        authority::files::create_dir(&dir).map_err(failed)?;
         Ok(Edge { dns: self.start_dns()?, gateway: self.start_gateway()? })
     }
 

@@ -5,13 +5,15 @@ mod control;
 pub mod ensemble;
 mod flags;
 mod instructions;
-mod ports;
+pub mod ports;
 mod stores;
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::ExitCode;
 
 use agent::Agent;
-use anyhow::anyhow;
+use anyhow::{Context as _, anyhow};
 use axum::{Extension, Router};
 use clap::{ArgMatches, Command};
 use cluster::{CreatedToken, GATEWAY_PORT, Handle, Layout, Membership, Service, ServiceConfig};
@@ -85,8 +87,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let layout = Layout::new(std::path::absolute(flags.work_dir.non_empty()).map_err(failed)?);
     let installer = Installer::from_flags::<ServerFlags>(Unit::Server, &values, matches, layout.root())?;
     block_on(Box::pin(async {
-        let membership = cluster::open_server(&layout, &host, token.as_deref()).await.map_err(failed)?;
+        let membership =
+            cluster::open_server(&layout, &host, token.as_deref()).await.map_err(join::not_opened)?;
         options.ensemble.check(&membership).map_err(failed)?;
+        if !installer.as_ref().is_some_and(Installer::is_running) {
+            ports::check(membership.address, &flags)?;
+        }
         match &installer {
             Some(installer) => install(installer, &membership).await,
             None => Box::pin(serve(&flags, options, &membership)).await,
@@ -109,14 +115,14 @@ async fn install(installer: &Installer, membership: &Membership) -> Result<(), C
 }
 
 async fn serve(flags: &ServerFlags, options: Options, membership: &Membership) -> Result<(), CommandError> {
-    ports::check(membership.address).map_err(failed)?;
+    create_directories(&membership.layout).map_err(failed)?;
     let mut stop = ShutdownSignal::listen().map_err(failed)?;
     let stores = Stores::default();
     let access = Access::default();
     let service = start_service(flags, membership, routes(&stores, &access))?;
     let handle = service.handle();
     let manager = Manager::start_with(&access, handle.clone(), options.ensemble).map_err(failed)?;
-    let components = Components { flags, handle: handle.clone() };
+    let components = Components::new(flags, handle.clone())?;
     let mut edge = components.start_edge()?;
     let mut agent = match options.agent {
         Some(own) => Some(start_agent(own, membership, &handle).await?),
@@ -169,6 +175,17 @@ fn should_print_tokens(membership: &Membership) -> bool {
         && std::env::var_os("JOURNAL_STREAM").is_none()
 }
 
+/// Other users of the host must not read them: the definitions of apps may have passwords.
+fn create_directories(layout: &Layout) -> anyhow::Result<()> {
+    let stores = Component::ALL.map(|component| layout.store(component.name()));
+    for dir in stores.into_iter().chain([layout.gateway()]) {
+        authority::files::create_dir(&dir)?;
+        let protected = fs::set_permissions(&dir, Permissions::from_mode(0o700));
+        protected.with_context(|| format!("failed to set the permissions of {}", dir.display()))?;
+    }
+    Ok(())
+}
+
 /// The routes that other commands add to the cluster service.
 fn routes(stores: &Stores, access: &Access) -> Router {
     status::routes().merge(backup::routes(stores.clone())).layer(Extension(access.clone()))
@@ -180,7 +197,6 @@ fn start_service(
     routes: Router,
 ) -> Result<Service, CommandError> {
     let dir = membership.layout.store(Component::Cluster.name());
-    authority::files::create_dir(&dir).map_err(failed)?;
     let audit = AuditSettings::from_flags(&AuditFlags::default(), Some(&dir), "cluster")?;
     let config = ServiceConfig { membership: membership.clone(), names: flags.host()?.names, routes, audit };
     Service::start(config).map_err(failed)

@@ -114,7 +114,9 @@ impl Handle {
         if caller.principal.as_deref() == Some(SERVER_PRINCIPAL) {
             return Ok(());
         }
-        let policy = self.0.grants.access_policy().await;
+        // This service starts before its master, so its first request for the grants usually fails.
+        let _ = tokio::time::timeout(PROBE_TIMEOUT, self.0.grants.record_changed_from(None)).await;
+        let policy = self.0.grants.current_access_policy();
         let policy =
             policy.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()))?;
         let allowed = policy.require(&caller.subject(), action, &Object::cluster());
