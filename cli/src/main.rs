@@ -44,7 +44,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints an error and returns the exit code: 2 for unusable arguments, 0 for `--help`, 1 for everything else.
+/// Prints an error and returns the exit code: 2 for unusable arguments, 0 for `--help`, 3 on a host that was removed
+/// from its cluster, which systemd then doesn't restart, and 1 for everything else.
 fn report(error: &CommandError) -> ExitCode {
     match error {
         CommandError::Usage(flags::BadUsage::CommandLine(error)) => {
@@ -59,7 +60,8 @@ fn report(error: &CommandError) -> ExitCode {
         CommandError::Failed(error) if print::is_closed_pipe(error) => ExitCode::SUCCESS,
         CommandError::Failed(error) => {
             print::note(format_args!("tepui: {error:#}"));
-            ExitCode::FAILURE
+            let is_removed = error.downcast_ref().is_some_and(cluster::ClusterError::is_removal);
+            if is_removed { ExitCode::from(3) } else { ExitCode::FAILURE }
         }
     }
 }

@@ -64,7 +64,9 @@ pub fn resolve(arguments: &mut Vec<OsString>) {
     if let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| *short == command) {
         arguments[1] = "task".into();
         arguments.insert(2, subcommand.into());
-    } else if command == "agent" && ["list", "ls", "drain", "deactivate", "reactivate", "remove"].contains(&next) {
+    } else if command == "agent"
+        && ["list", "ls", "drain", "deactivate", "reactivate", "remove"].contains(&next)
+    {
         // `tepui agent` alone starts an agent.
         arguments[1] = "agents".into();
     } else if LISTED.contains(&command) && is_alone {

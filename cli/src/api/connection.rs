@@ -64,7 +64,7 @@ model::flags! {
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The path of the leading master at a gateway.
-pub(super) const MASTER_PREFIX: &str = "/mesos";
+pub const MASTER_PREFIX: &str = "/mesos";
 
 /// The source of a command's clients. Each method reads only the flags that it needs.
 #[derive(Clone, Copy)]

@@ -38,7 +38,7 @@ pub struct Profile {
     pub user: String,
     /// Expiry of the credentials as Unix time in seconds.
     pub until: u64,
-    /// The id of the join token, by which a repeated `tepui login` is recognized.
+    /// The id of the join token, by which a repeated `tepui login` is recognized. Empty with SSO.
     pub token_id: String,
     pub view: ClusterView,
     /// The server that answered last.

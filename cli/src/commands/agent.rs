@@ -14,6 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::install::{InstallFlag, Installer, Unit};
 use super::join::{self, JoinFlag};
+use super::server::ports;
 use super::service::{
     LOGGING, ShutdownSignal, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments,
 };
@@ -88,12 +89,18 @@ async fn serve_joined(
     flags.tls.server.client.ssl_dir.refuse(why)?;
     let ip = flags.ip.is_given().then(|| flags.ip.get()).transpose()?;
     values.set(flags.work_dir.name(), layout.root().display().to_string());
-    let membership = Box::pin(cluster::open_agent(layout, ip, token)).await.map_err(failed)?;
+    // A host that can't run containers must not claim its address in the cluster.
+    runtime::Runtime::check_host().map_err(|why| failed(agent::AgentError::Host(why)))?;
+    let membership = Box::pin(cluster::open_agent(layout, ip, token)).await.map_err(join::not_opened)?;
     authority::keep_renewed(&layout.tls()).map_err(failed)?;
     let mut follower = Follower::start(&membership).map_err(failed)?;
     let config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
     if let Some(installer) = installer {
-        return installer.start((membership.address, flags.port.get()?).into()).await.map_err(failed);
+        let address = (membership.address, flags.port.get()?).into();
+        if !installer.is_running() {
+            ports::check_tcp(address, "the agent").map_err(failed)?;
+        }
+        return installer.start(address).await.map_err(failed);
     }
     serve(config, follower.detector(), follower.ended()).await
 }

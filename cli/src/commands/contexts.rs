@@ -1,6 +1,7 @@
-//! `tepui context …` lists, selects and removes contexts, and `tepui login --join` creates them.
+//! `tepui context …` lists, selects and removes contexts, and `tepui login` creates them.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
@@ -152,13 +153,33 @@ fn warn_of_bypass(flags: &Flags) {
 
 /// Redeems a user token, stores the credentials as a context and selects it. Repeating it only selects the context.
 pub fn log_in(flags: &Flags, token: &str) -> CommandResult {
-    let wanted: Option<ContextName> = flags.typed::<ContextFlag>().context.parse(str::parse)?;
+    let wanted = flags.typed::<ContextFlag>().context.parse(str::parse)?;
     let token = JoinToken::read(token).map_err(failed)?;
+    let new = NewContext { wanted, fingerprint: token.fingerprint.clone(), token_id: Some(token.id()) };
+    add(flags, new, async |ca_file| Ok(cluster::login(&token, GATEWAY_PORT, ca_file).await?))
+}
+
+/// What is known about a context before the login.
+pub struct NewContext {
+    pub wanted: Option<ContextName>,
+    /// The fingerprint of the cluster's CA.
+    pub fingerprint: String,
+    /// None with SSO.
+    pub token_id: Option<String>,
+}
+
+/// Stores the result of `login` as a context, and selects it. `login` writes the CA certificate to the given path.
+pub fn add(
+    flags: &Flags,
+    new: NewContext,
+    login: impl AsyncFnOnce(&Path) -> anyhow::Result<Login>,
+) -> CommandResult {
     let store = ContextStore::open().map_err(failed)?;
     let known = read_all(&store).map_err(failed)?;
-    let context = match known.iter().find(|context| context.profile.token_id == token.id()) {
+    let context = match known.iter().find(|context| Some(&context.profile.token_id) == new.token_id.as_ref())
+    {
         Some(context) => context.clone(),
-        None => create(&store, &known, wanted, &token)?,
+        None => create(&store, &known, new, login)?,
     };
     store.set_current(Some(&context.name)).map_err(failed)?;
     warn_of_bypass(flags);
@@ -172,12 +193,13 @@ pub fn log_in(flags: &Flags, token: &str) -> CommandResult {
 fn create(
     store: &ContextStore,
     known: &[ClusterContext],
-    wanted: Option<ContextName>,
-    token: &JoinToken,
+    new: NewContext,
+    login: impl AsyncFnOnce(&Path) -> anyhow::Result<Login>,
 ) -> Result<ClusterContext, CommandError> {
+    let NewContext { wanted, fingerprint, token_id } = new;
     let is_other_cluster = |context: &ClusterContext| {
         let ca = std::fs::read_to_string(context.ca_file()).unwrap_or_default();
-        authority::fingerprint(&ca).is_some_and(|fingerprint| fingerprint != token.fingerprint)
+        authority::fingerprint(&ca).is_some_and(|known| known != fingerprint)
     };
     if let Some(ClusterContext { name, .. }) =
         known.iter().find(|context| Some(&context.name) == wanted.as_ref() && is_other_cluster(context))
@@ -187,15 +209,15 @@ fn create(
     }
     let taken = store.names().map_err(failed)?;
     let ca_file = store.staged_ca_file().map_err(failed)?;
-    let login = block_on(async { cluster::login(token, GATEWAY_PORT, &ca_file).await.map_err(failed) });
+    let login = block_on(async { login(&ca_file).await.map_err(failed) });
     let Login { name: user, jwt, until, view } =
         login.inspect_err(|_| drop(std::fs::remove_file(&ca_file)))?;
     // Without --context, only the same user's credentials for the same cluster are replaced.
     let same =
         known.iter().find(|context| context.profile.view.id == view.id && context.profile.user == user);
     let name = wanted.or_else(|| same.map(|context| context.name.clone()));
-    let name = name.unwrap_or_else(|| free_name(&taken, token.servers.first().copied()));
-    let profile = Profile { user, until, token_id: token.id(), view, preferred: None };
+    let name = name.unwrap_or_else(|| free_name(&taken, view.addresses().first().copied()));
+    let profile = Profile { user, until, token_id: token_id.unwrap_or_default(), view, preferred: None };
     store.insert(name, profile, &jwt, &ca_file).map_err(failed)
 }
 

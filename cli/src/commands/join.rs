@@ -1,15 +1,17 @@
 //! `--join` of `tepui agent`, `tepui server` and `tepui login`, and the settings of an agent that has joined a cluster.
 
+use std::ffi::OsString;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use cluster::{ClusterView, DNS_PORT, Membership};
+use cluster::{ClusterError, ClusterView, DNS_PORT, JoinToken, Membership};
 use coordination::{Leader, LeaderDetector};
 use model::flags::FlagValues;
 use security::jwt;
 use security::tls::SERVER_URI;
 use tokio::sync::watch;
 
-use crate::context::{CommandError, failed};
+use crate::context::{CommandError, failed, usage};
 use crate::flags::Flags;
 
 /// The key with which an agent signs the tokens of its executors.
@@ -23,12 +25,40 @@ model::flags! {
     }
 }
 
-/// Returns the text of `--join`, and blanks it in the flags, which `/flags` shows.
+/// Returns the text of `--join`, and blanks it in the flags, which `/flags` shows. An empty text counts as given:
+/// with an unset variable, `tepui server --join=$TOKEN` must not create a second cluster.
 pub fn token(flags: &mut Flags) -> Option<String> {
     let JoinFlag { join } = flags.typed();
-    let text = join.non_empty()?.to_owned();
+    let text = join.given()?.to_owned();
     flags.values.set(join.name(), "");
     Some(text)
+}
+
+/// Refuses a token that is not the value of `--join`, before a message about a bad argument can repeat it.
+pub fn refuse_stray_token(arguments: &[OsString]) -> Result<(), CommandError> {
+    let words: Vec<_> = arguments.iter().map(|word| word.to_string_lossy()).collect();
+    if !words.get(1).is_some_and(|command| ["agent", "server", "login"].contains(&command.as_ref())) {
+        return Ok(());
+    }
+    for pair in words.windows(2) {
+        let (flag, value) = pair[1].split_once('=').unwrap_or((&pair[0], &pair[1]));
+        if flag != "--join" && value.parse::<JoinToken>().is_ok() {
+            return Err(usage("a join token must be given as --join=TOKEN"));
+        }
+    }
+    Ok(())
+}
+
+/// The error of a host that failed to open its work directory or to join.
+pub fn not_opened(error: ClusterError) -> CommandError {
+    let error = anyhow::Error::from(error);
+    let is_denied = |cause: &io::Error| cause.kind() == io::ErrorKind::PermissionDenied;
+    if error.chain().filter_map(|cause| cause.downcast_ref()).any(is_denied)
+        && !rustix::process::geteuid().is_root()
+    {
+        return failed(anyhow::anyhow!("{error:#}; run this command as root"));
+    }
+    failed(error)
 }
 
 /// Completes the flags of an agent from its membership. Unless `--dns` is given, its DNS servers follow the view for
@@ -92,4 +122,24 @@ fn dns_servers(view: &ClusterView, master: Option<&Leader>) -> Vec<SocketAddr> {
     let mut servers = view.addresses();
     servers.sort_by_key(|server| Some(*server) != leader);
     servers.into_iter().map(|server| SocketAddr::new(server, DNS_PORT)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_accepted_only_as_the_value_of_join() {
+        let token = format!("tepui-agent@10.0.0.1/{0}.{0}", "s".repeat(43));
+        let is_accepted = |line: &str| {
+            let words: Vec<_> = line.replace('T', &token).split(' ').map(OsString::from).collect();
+            refuse_stray_token(&words).is_ok()
+        };
+        for line in ["tepui", "tepui agent --join=T", "tepui login --join T", "tepui token revoke T"] {
+            assert!(is_accepted(line), "{line}");
+        }
+        for line in ["tepui agent T", "tepui agent --master=T", "tepui server --join= T", "tepui login T"] {
+            assert!(!is_accepted(line), "{line}");
+        }
+    }
 }

@@ -1,7 +1,9 @@
-//! `tepui login`: creates a context with a join token, or writes a token from single sign-on (SSO) to a file.
+//! `tepui login`: creates a context with a join token or with single sign-on (SSO). For a cluster of separate
+//! components, it writes the token from SSO to a file.
 
 use std::fs::DirBuilder;
 use std::io;
+use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,13 +11,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::{ArgMatches, Command};
+use cluster::{GATEWAY_PORT, Login};
+use coordination::HostPort;
+use http::header::AUTHORIZATION;
 use model::text::shell_word;
+use sdk::http::{HttpClient, HttpRequest};
+use security::{ClientTls, TlsSettings};
 use sso::{DevicePoll, SignInClient, SignedIn};
 
-use crate::api::{self, Connection};
-use crate::cluster_context::ClusterContext;
+use super::contexts::{self, NewContext};
+use crate::api::{self, Connection, MASTER_PREFIX};
+use crate::cluster_context::{ClusterContext, ContextName};
 use crate::context::{CommandResult, Invocation, block_on, failed, usage};
-use crate::flags::FlagSet;
+use crate::flags::{FlagSet, Flags};
 use crate::logging::Level;
 use crate::print;
 
@@ -24,10 +32,12 @@ model::flags! {
         /// Log in with this token from `tepui server` or `tepui token create user`. Other users of this host can see
         /// arguments, so prefer file:///PATH or the variable TEPUI_JOIN.
         join: Option<String>,
-        /// With --join: the name of the new context. Default: default, or the server's address if that is taken.
+        /// Log in with SSO at the `tepui server` with this IP address, whose CA is in --ssl_ca_file.
+        server: Option<IpAddr>,
+        /// With --join or --server: the name of the new context. Default: default, or the server's address if that is taken.
         context: Option<String>,
         master: api::MasterFlag,
-        /// File for the token from SSO. Default: ~/.config/tepui/token.
+        /// With --master: file for the token from SSO. Default: ~/.config/tepui/token.
         token_file: Option<PathBuf>,
         tls: security::tls::flags::TlsFlags,
     }
@@ -40,8 +50,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub fn describe(command: Command) -> Command {
     TABLE.add_to(
         command.about("Log in to a cluster with a join token, or with single sign-on (SSO)").after_help(
-        "With --join, all commands then use that cluster; see `tepui context`. Without it, this signs in at the identity \
-         provider of --master.\n\nOtherwise, commands read credentials from --credential=FILE. Registry credentials are read from \
+        "With --join or --server, all commands then use that cluster; see `tepui context`. Without them, this signs in at \
+         the identity provider of the current context, or of --master.\n\nOtherwise, commands read credentials from --credential=FILE. Registry credentials are read from \
          ~/.docker/config.json.",
     ),
     )
@@ -50,14 +60,21 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
     let own: LoginFlags = flags.typed();
-    if let Some(token) = own.join.non_empty() {
-        return super::contexts::log_in(&flags, token);
+    match (own.join.given(), own.server.get()?) {
+        (Some(_), Some(_)) => return Err(usage("give --join or --server, not both")),
+        (Some(token), None) => return contexts::log_in(&flags, token),
+        (None, Some(server)) => {
+            let missing = || {
+                usage("--server needs --ssl_ca_file with the cluster's CA certificate; ask an admin for it")
+            };
+            let ca_file = own.tls.ssl_ca_file.path().ok_or_else(missing)?;
+            return log_in_with_sso(&flags, &[server], &ca_file, own.context.parse(str::parse)?);
+        }
+        (None, None) => {}
     }
     if let Some(context) = ClusterContext::select(&flags)? {
-        return Err(usage(format!(
-            "to log in to the context '{}' again, give --join=TOKEN; for single sign-on at another cluster, give --master",
-            context.name
-        )));
+        // The context may hold another user's credentials, which must not be replaced.
+        return log_in_with_sso(&flags, &context.profile.servers(), &context.ca_file(), None);
     }
     let default = || Some(std::env::home_dir()?.join(".config/tepui/token"));
     let file = own.token_file.get()?.or_else(default);
@@ -82,6 +99,36 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             .map_err(failed)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Signs in through the gateways of these servers, of which there is at least one, and stores a context.
+fn log_in_with_sso(
+    flags: &Flags,
+    servers: &[IpAddr],
+    ca_file: &Path,
+    wanted: Option<ContextName>,
+) -> CommandResult {
+    let settings = TlsSettings { ca_file: Some(ca_file.to_owned()), ..TlsSettings::default() };
+    let tls = ClientTls::load(settings).map_err(failed)?.servers_only();
+    let ca = authority::files::read(ca_file).map_err(failed)?;
+    let ambiguous = || usage(format!("{} must contain only the cluster's CA certificate", ca_file.display()));
+    let fingerprint = authority::fingerprint(&ca).ok_or_else(ambiguous)?;
+    let gateways: Vec<_> =
+        servers.iter().map(|ip| HostPort { host: ip.to_string(), port: GATEWAY_PORT }).collect();
+    let http = HttpClient::secured(Some(tls), None).via_gateways(gateways.clone());
+    let client = SignInClient::new(&http.with_prefix(MASTER_PREFIX), gateways[0].clone());
+    contexts::add(flags, NewContext { wanted, fingerprint, token_id: None }, async |staged| {
+        atomic_file::write(staged, ca).with_context(|| format!("failed to write {}", staged.display()))?;
+        let signed_in = sign_in(&client).await;
+        let signed_in =
+            signed_in.context("single sign-on failed (to log in without it, give --join=TOKEN)")?;
+        let until = authority::now().saturating_add(signed_in.expires_in);
+        let request = HttpRequest::get("/cluster/view").header(AUTHORIZATION, &signed_in.header());
+        let response = http.send_request(&gateways[0], &request).await?;
+        let view = serde_json::from_slice(&response.body);
+        let view = view.with_context(|| format!("failed to list the servers: {}", response.status))?;
+        Ok(Login { name: signed_in.name, jwt: signed_in.token, until, view })
+    })
 }
 
 /// Shows a code, and waits until the person has confirmed it at the provider.

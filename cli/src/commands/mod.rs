@@ -109,6 +109,7 @@ pub use service::forbid_core_files;
 
 /// Parses the command line and runs the command.
 pub fn run(invocation: &Invocation) -> CommandResult {
+    join::refuse_stray_token(&invocation.arguments)?;
     let mut invocation = invocation.clone();
     run::docker_syntax::rewrite(&mut invocation.arguments);
     let mut matches = read(&invocation)?;

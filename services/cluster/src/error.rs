@@ -42,7 +42,7 @@ pub enum ClusterError {
     Clock { server: IpAddr, own: u64, theirs: u64 },
     #[error(
         "the cluster doesn't accept these credentials, which may have expired; run `tepui login --join=TOKEN` with a new \
-         token from `tepui token create user`"
+         token from `tepui token create user`, or `tepui login` for single sign-on"
     )]
     Unauthenticated,
     #[error("{} belongs to another cluster than the join token; use another --work_dir, or leave --join out", .0.display())]
@@ -94,6 +94,11 @@ pub enum ClusterError {
 }
 
 impl ClusterError {
+    /// Whether this host was removed from its cluster, so that starting it again is futile.
+    pub fn is_removal(&self) -> bool {
+        matches!(self, ClusterError::ServerRemoved(_)) || self.reason() == Some(Reason::NotMember)
+    }
+
     pub(crate) fn reason(&self) -> Option<Reason> {
         match self {
             ClusterError::Refused(refusal) => Some(refusal.reason),

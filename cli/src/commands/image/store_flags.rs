@@ -7,6 +7,7 @@ use images::{DockerConfig, ImageStore, Mirrors, StoreConfig};
 use model::flags::{Setting, invalid_flag};
 
 use super::{PullFlags, running_agents};
+use crate::cluster_context::ClusterContext;
 use crate::context::{CommandError, failed, usage};
 use crate::flags::Flags;
 
@@ -52,7 +53,17 @@ pub async fn find_running(flags: &Flags, config: &mut StoreConfig) -> Result<(),
     if is_named || ImageStore::is_at(&config.root) {
         return Ok(());
     }
+    let of_server = store_of_agent(Path::new(cluster::SERVER_DIR));
+    if ImageStore::is_at(&of_server) {
+        config.root = of_server;
+        return Ok(());
+    }
     match &running_agents::stores(flags).await?[..] {
+        // A pull would create a store that the user takes for the cluster's.
+        [] if ClusterContext::select(flags).is_ok_and(|context| context.is_some()) => Err(failed(anyhow!(
+            "this machine has no image store, and each agent has its own; run this command as root on an agent, or \
+             give --work_dir or --store"
+        ))),
         [] => Ok(()),
         [store] => {
             config.root.clone_from(store);

@@ -67,6 +67,11 @@ impl Installer {
         Ok(Some(Installer { unit, installation: plan().map_err(failed)? }))
     }
 
+    /// Unless the service is running, its ports must be free: [`Installer::start`] can't tell who listens on them.
+    pub(super) fn is_running(&self) -> bool {
+        systemctl(&["is-active", &self.unit.service()]).is_ok()
+    }
+
     /// Writes the files, starts or restarts the service, and waits until it listens on `address`.
     pub(super) async fn start(&self, address: SocketAddr) -> anyhow::Result<()> {
         let service = self.unit.service();

@@ -1,12 +1,15 @@
-//! Checks a server's fixed ports before any component starts. The components' own errors would name flags that
+//! Checks a server's ports before any component starts. The components' own errors would name flags that
 //! `tepui server` doesn't have.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
+use anyhow::anyhow;
 use cluster::{CLUSTER_PORT, DNS_PORT, GATEWAY_PORT, MASTER_PORT};
 
+use super::flags::ServerFlags;
 use crate::commands::composition::{CHRONOS_PORT, DNS_HTTP_PORT, MARATHON_PORT};
+use crate::context::{CommandError, failed};
 
 #[derive(Debug, thiserror::Error)]
 #[error("failed to listen on {address} for {purpose}: {cause}; {}", remedy(.cause.kind()))]
@@ -24,7 +27,22 @@ fn remedy(kind: ErrorKind) -> &'static str {
     }
 }
 
-pub fn check(ip: IpAddr) -> Result<(), PortError> {
+pub(super) fn check(ip: IpAddr, flags: &ServerFlags) -> Result<(), CommandError> {
+    check_fixed(ip).map_err(failed)?;
+    if flags.agent.get()? {
+        check_tcp(SocketAddr::new(ip, agent::Flags::default().port.get()?), "the agent").map_err(failed)?;
+    }
+    let ingress = flags.for_gateway().ingress;
+    let ingress_ip = ingress.ingress_address.get()?;
+    for flag in [ingress.ingress_http_port, ingress.ingress_https_port] {
+        let Some(port) = flag.get()? else { continue };
+        let advise = |error| failed(anyhow!("{error}; or give another --{}", flag.name()));
+        check_tcp(SocketAddr::new(ingress_ip, port), "ingress").map_err(advise)?;
+    }
+    Ok(())
+}
+
+fn check_fixed(ip: IpAddr) -> Result<(), PortError> {
     let ports = [
         (CLUSTER_PORT, "the cluster service"),
         (MASTER_PORT, "the master"),
@@ -41,7 +59,7 @@ pub fn check(ip: IpAddr) -> Result<(), PortError> {
     UdpSocket::bind(address).map(drop).map_err(|cause| PortError { address, purpose: "DNS", cause })
 }
 
-fn check_tcp(address: SocketAddr, purpose: &'static str) -> Result<(), PortError> {
+pub fn check_tcp(address: SocketAddr, purpose: &'static str) -> Result<(), PortError> {
     TcpListener::bind(address).map(drop).map_err(|cause| PortError { address, purpose, cause })
 }
 

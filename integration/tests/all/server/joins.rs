@@ -31,6 +31,9 @@ fn each_failed_join_gives_one_message_with_the_cause() {
     assert_fails(&host, &former.agent, "has a different CA");
     assert_fails(&site.user, &former.login, "has a different CA");
 
+    // An unset variable must not create a second cluster.
+    assert_fails(&host, "tepui server --agent --join=", "invalid or incomplete");
+
     let clock = WallClock::new(host.path("clock"));
     clock.jump("+1h");
     let variables: String =
@@ -55,4 +58,11 @@ fn each_failed_join_gives_one_message_with_the_cause() {
     assert_eq!(site.user.run("tepui run --quiet -- hostname"), "h1");
     host.start(&printed.agent);
     site.wait_until_healthy(Size { servers: 1, agents: 2 });
+    server.run("tepui image list");
+    assert_fails(&site.user, "tepui image pull busybox", "each agent has its own");
+    assert_fails(&site.user, "tepui login", "has no single sign-on");
+
+    // systemd doesn't restart a service after this exit code.
+    site.user.run(&format!("tepui agents remove {}", host.network.ip));
+    eventually("the agent has exited", || (host.try_run("tepui agent").code == 3).then_some(()));
 }

@@ -184,8 +184,8 @@ impl State {
         }
         let Some(key) = self.host(address).map(|host| host.key.clone()).filter(has_signed) else {
             return Err(Reason::NotMember.because(format!(
-                "{address} was removed from the cluster; to add it again, give --join with a new token from `tepui token \
-                 create agent`"
+                "{address} was removed from the cluster; to add it again, move its --work_dir away, and give --join \
+                 with a new token from `tepui token create agent`"
             )));
         };
         self.extend_certificate(address, now + CERTIFICATE_LIFETIME);

@@ -30,6 +30,10 @@ impl Route<'_> {
             Route::Server(route) => match route.server {
                 // `tepui login --join` has no credentials yet. The cluster service checks its token.
                 ServerName::Cluster if matches!(route.path, "/ca.pem" | "/login") => Check::Open,
+                // Nor has `tepui login` with SSO.
+                ServerName::Master if matches!(route.path, "/ui/oidc/device" | "/ui/oidc/token") => {
+                    Check::Open
+                }
                 ServerName::Master | ServerName::Marathon | ServerName::Chronos | ServerName::Cluster => {
                     Check::PassedOn
                 }

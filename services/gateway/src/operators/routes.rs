@@ -245,6 +245,7 @@ mod tests {
             ]
         );
         assert!(is_public(find("/cluster/ca.pem")) && is_public(find("/cluster/login")));
+        assert!(is_public(find("/mesos/ui/oidc/token")) && !is_public(find("/mesos/ui/oidc/token/../..")));
         assert!(!is_public(find("/cluster/tokens")) && !is_public(find("/cluster/login/x")));
         assert!(!is_public(find("/mesos/health")) && !is_public(find("/service/x/")));
     }
