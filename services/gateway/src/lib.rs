@@ -30,8 +30,8 @@ use serving::body::Body;
 
 pub use config::Config;
 pub use flags::Flags;
-pub use operators::ClusterServer;
 pub use ingress::IngressFlags;
+pub use operators::ClusterServer;
 pub use service::{Gateway, GatewayError};
 
 /// Locks a mutex. No code in this crate panics while it holds one, so a poisoned mutex is still consistent.
