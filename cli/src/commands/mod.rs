@@ -4,10 +4,14 @@ mod access;
 mod agent;
 mod agents;
 mod app;
+mod backup;
 mod ca;
 mod chronos;
 mod claim;
+mod cluster_api;
 mod completion;
+mod composition;
+mod contexts;
 mod dev;
 mod dns;
 mod ensemble;
@@ -17,13 +21,16 @@ mod gateway;
 mod group;
 mod hold_tasks;
 mod image;
+mod install;
 mod job;
+mod join;
 mod login;
 mod logs;
 mod marathon;
 mod master;
 mod network;
 mod policy;
+mod prompt;
 mod quota;
 mod registry;
 mod reservation;
@@ -31,10 +38,14 @@ mod role;
 mod run;
 mod scheduler;
 mod secret;
+mod server;
+mod servers;
 mod service;
+mod status;
 mod supervise;
 mod task;
 mod team;
+mod token;
 mod volume;
 
 use std::ffi::OsString;
@@ -52,6 +63,7 @@ struct Entry {
 }
 
 const COMMANDS: &[Entry] = &[
+    Entry { name: "server", describe: server::describe, run: server::run },
     Entry { name: "master", describe: master::describe, run: master::run },
     Entry { name: "agent", describe: agent::describe, run: agent::run },
     Entry { name: "marathon", describe: marathon::describe, run: marathon::run },
@@ -65,7 +77,12 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "app", describe: app::describe, run: app::run },
     Entry { name: "job", describe: job::describe, run: job::run },
     Entry { name: "task", describe: task::describe, run: task::run },
+    Entry { name: "status", describe: status::describe, run: status::run },
     Entry { name: "agents", describe: agents::describe, run: agents::run },
+    Entry { name: "servers", describe: servers::describe, run: servers::run },
+    Entry { name: "token", describe: token::describe, run: token::run },
+    Entry { name: "backup", describe: backup::describe, run: backup::run },
+    Entry { name: "restore", describe: backup::restore::describe, run: backup::restore::run },
     Entry { name: "secret", describe: secret::describe, run: secret::run },
     Entry { name: "network", describe: network::describe, run: network::run },
     Entry { name: "access", describe: access::describe, run: access::run },
@@ -81,6 +98,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "image", describe: image::describe, run: image::run },
     Entry { name: "registry", describe: registry::describe, run: registry::run },
     Entry { name: "login", describe: login::describe, run: login::run },
+    Entry { name: "context", describe: contexts::describe, run: contexts::run },
     Entry { name: "completion", describe: completion::describe, run: completion::run },
     Entry { name: "complete", describe: completion::describe_complete, run: completion::run_complete },
     Entry { name: "hold-tasks", describe: hold_tasks::describe, run: hold_tasks::run },
@@ -91,6 +109,7 @@ pub use service::forbid_core_files;
 
 /// Parses the command line and runs the command.
 pub fn run(invocation: &Invocation) -> CommandResult {
+    join::refuse_stray_token(&invocation.arguments)?;
     let mut invocation = invocation.clone();
     run::docker_syntax::rewrite(&mut invocation.arguments);
     let mut matches = read(&invocation)?;

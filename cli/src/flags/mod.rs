@@ -16,6 +16,8 @@ use model::flags::{BadFlag, Flag, FlagGroup, FlagType, FlagValues};
 use model::text::nearest;
 use security::tls::flags::TlsFlags;
 
+use crate::cluster_context::{ClusterContext, ContextFlag};
+
 pub use spelling::normalise;
 
 model::flags! {
@@ -47,8 +49,13 @@ const ADDRESSES: [(&str, &str); 3] = [
 const VERBATIM: [&str; 3] = ["command", "ip_discovery_command", "name"];
 
 /// Flags whose value is or may contain a secret. ZooKeeper URLs are recognised by their credentials.
-const SECRETS: [&str; 4] =
-    ["docker_config", "http_credentials", "http_notification_credentials", "mesos_authentication_secret"];
+const SECRETS: [&str; 5] = [
+    "docker_config",
+    "http_credentials",
+    "http_notification_credentials",
+    "join",
+    "mesos_authentication_secret",
+];
 
 /// The flags that a command takes.
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +88,8 @@ pub struct Flags {
     pub values: FlagValues,
     /// Notes to log once logging has started.
     pub notes: Vec<Note>,
+    /// The cluster that the command reaches through its gateways.
+    pub context: Option<ClusterContext>,
 }
 
 /// A note about the flags for the log.
@@ -142,6 +151,11 @@ impl FlagSet {
     /// Whether the command has the flags about TLS.
     pub fn speaks_tls(&self) -> bool {
         self.row(TlsFlags::default().ssl_enabled.name()).is_some()
+    }
+
+    /// Whether the command is a client of a cluster.
+    pub fn takes_context(&self) -> bool {
+        self.row(ContextFlag::default().context.name()).is_some()
     }
 
     /// Flags without effect, without duplicates and without those that this command does use.
@@ -385,6 +399,8 @@ fn content(flag: &Flag, text: &str) -> Result<(String, Option<PathBuf>), BadUsag
     };
     let path = match text.strip_prefix("file://") {
         Some(path) if flag.form == FlagType::Path => return Ok((path.to_owned(), None)),
+        // A host that has joined no longer needs its token, so the file is read later, and may be gone.
+        Some(path) if flag.name == "join" => return Ok((text.to_owned(), Some(path.into()))),
         Some(path) => path,
         None if flag.form == FlagType::Json && text.starts_with('/') => text,
         None => return Ok((text.to_owned(), None)),
@@ -410,7 +426,7 @@ pub fn clean(text: &str) -> &str {
 }
 
 /// Removes surrounding quotes. A shell does this, but unit files, Docker's lists of variables and YAML don't.
-fn unquoted(text: &str) -> &str {
+pub fn unquoted(text: &str) -> &str {
     let inner =
         |quote: char| text.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote));
     inner('"').or_else(|| inner('\'')).unwrap_or(text)
@@ -452,7 +468,7 @@ fn arg(flag: &Flag) -> Arg {
 
 /// The help shows flags of all commands after those of the command.
 fn heading(flag: &str) -> Option<&'static str> {
-    let of_all = ["config_dir", "log_format", "credential", "token_file"];
+    let of_all = ["config_dir", "log_format", "context", "credential", "token_file"];
     (of_all.contains(&flag) || flag.starts_with("ssl_")).then_some("Connection, authentication and logging")
 }
 

@@ -14,7 +14,7 @@ const ISOLATION_PAGE: &str = "docs/isolation.md";
 
 #[track_caller]
 fn run_page(page: &str) {
-    needs!("docker-registry", "skopeo", "umoci", "ip", "curl", "jq", "openssl", "dig", "python3");
+    needs!("docker-registry", "skopeo", "umoci", "ip", "curl", "jq", "openssl", "dig", "python3", "promtool");
     run(page);
 }
 
@@ -60,9 +60,10 @@ pages! {
     teams: "docs/teams.md",
     single_sign_on: "docs/single-sign-on.md",
     high_availability: "docs/high-availability.md",
+    operations: "docs/operations.md",
     certificates: "docs/certificates.md",
     secrets: "docs/secrets.md",
-    secure_cluster: "docs/secure-cluster.md",
+    components: "docs/components.md",
     backup: "docs/backup.md",
     marathon: "docs/marathon.md",
     names: "docs/names.md",
@@ -81,6 +82,7 @@ const OTHERS: &[&str] = &["ARCHITECTURE.md", "BENCHMARKS.md", "CHANGELOG.md"];
 
 /// The commands that have flags.
 pub(crate) const COMMANDS: &[&str] = &[
+    "server",
     "master",
     "agent",
     "dev",
@@ -105,6 +107,8 @@ pub(crate) const COMMANDS: &[&str] = &[
     "logs",
     "exec",
     "stop",
+    "backup",
+    "restore",
     "completion",
     "secret set",
     "secret list",
@@ -152,8 +156,19 @@ pub(crate) const COMMANDS: &[&str] = &[
     "agents drain",
     "agents deactivate",
     "agents reactivate",
+    "agents remove",
+    "status",
     "frameworks list",
     "login",
+    "context list",
+    "context use",
+    "context remove",
+    "context token",
+    "token create",
+    "token list",
+    "token revoke",
+    "servers list",
+    "servers remove",
     "role list",
     "quota list",
     "quota set",

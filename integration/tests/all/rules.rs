@@ -43,6 +43,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "discovery",
             "web_console",
             "sso",
+            "authority",
         ],
     ),
     ("ensemble", &["model", "coordination", "serving", "security"]),
@@ -52,6 +53,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "agent",
         &["wire", "model", "coordination", "serving", "security", "libmesos", "images", "runtime", "network"],
     ),
+    ("cluster", &["wire", "model", "coordination", "sdk", "serving", "security", "authority"]),
     ("authority", &["model", "coordination", "sdk", "serving", "security"]),
     (
         "tepui",
@@ -78,6 +80,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "ensemble",
             "sso",
             "authority",
+            "cluster",
         ],
     ),
     (

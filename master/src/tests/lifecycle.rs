@@ -12,7 +12,7 @@ use wire::v1::scheduler::call::{self, Type};
 use wire::v1::scheduler::event;
 
 use super::agent::{self, Agent};
-use super::client::{eventually, get, post_json};
+use super::client::{eventually, get, post_json, send};
 use super::scheduler::{self, Scheduler, part, task};
 use super::{config, start, with_file, with_settings};
 
@@ -256,6 +256,42 @@ async fn a_task_that_is_in_a_report_twice_counts_once() {
         assert_eq!(row["used_resources"]["cpus"], used, "{second:?}");
     }
     master.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_type_of_an_operator_call_selects_its_action() {
+    let directory = tempfile::tempdir().unwrap();
+    let master = start(with_file(directory.path())).await;
+    let to = master.address();
+    let agent = Agent::registered(to, agent::register("a1")).await;
+    let call = serde_json::json!({
+        "type": "MARK_AGENT_GONE",
+        "mark_agent_gone": {"agent_id": {"value": agent.id.to_string()}},
+        "teardown": {"framework_id": {"value": "F"}},
+    });
+    assert_eq!(post_json(to, "/api/v1", &call.to_string()).await.status, StatusCode::OK);
+    assert_eq!(get(to, "/slaves").await.json()["slaves"], Value::Array(Vec::new()));
+    master.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_forwarded_request_cannot_open_an_agent_link() {
+    let master = start(config()).await;
+    let headers = [("content-type", "application/grpc"), ("te", "trailers")];
+    let path = "/tepui.link.v1.AgentLink/Attach";
+    let answer = send(master.address(), http::Method::POST, path, &headers, String::new()).await;
+    assert_eq!(answer.status, StatusCode::NOT_FOUND);
+    master.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_registry_that_starts_closed_stays_closed() {
+    let directory = tempfile::tempdir().unwrap();
+    for starts_closed in [true, false] {
+        let master = start(crate::Config { starts_closed, ..with_file(directory.path()) }).await;
+        assert_eq!(get(master.address(), "/state").await.status, StatusCode::FORBIDDEN);
+        master.stop().await.unwrap();
+    }
 }
 
 #[tokio::test]

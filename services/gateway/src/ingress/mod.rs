@@ -46,7 +46,7 @@ use tokio::task::JoinSet;
 
 use crate::proxy::ReverseProxy;
 use acme::{AcmeClient, AcmeSettings, Challenges};
-use certificates::{CertificateStore, DirError, server_config};
+use certificates::{CertificateStore, DirError, Issuer, server_config};
 use handler::{Counters, Handler};
 use login::LoginChecker;
 use routes::{RoutingTable, TableBuilder};
@@ -65,6 +65,7 @@ pub(crate) const METRICS: &Descriptions = &[
     ("gateway/visitors/routes", "Combinations of host names and paths that are routed to apps."),
     ("gateway/visitors/unknown_hosts", "Ingress requests for which there is no route."),
     ("gateway/visitors/unavailable", "Ingress requests whose app had no healthy instance."),
+    ("gateway/visitors/server_errors", "Ingress responses with a 5xx status, from apps or from the gateway."),
 ];
 
 /// Interval at which a drain checks for open WebSockets.
@@ -88,6 +89,8 @@ pub enum IngressError {
     Certificates(#[from] DirError),
     #[error("--acme_dir={}: can't be written; give a directory for account and certificates", .dir.display())]
     AcmeDir { dir: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Authority(#[from] authority::CaError),
     #[error("TLS for ingress can't be set up")]
     Tls(#[from] rustls::Error),
 }
@@ -119,6 +122,7 @@ impl IngressMetrics {
         all.gauge_count("gateway/visitors/routes", self.routes.borrow().len());
         all.counter("gateway/visitors/unknown_hosts", self.counters.unknown.load(Ordering::Relaxed));
         all.counter("gateway/visitors/unavailable", self.counters.unavailable.load(Ordering::Relaxed));
+        all.counter("gateway/visitors/server_errors", self.counters.server_errors.load(Ordering::Relaxed));
     }
 }
 
@@ -237,7 +241,8 @@ fn start_tls(
     let ordered = acme.iter().map(|acme| ("acme_dir", acme.certificates()));
     let store = CertificateStore::load(own.chain(ordered).collect())?;
     let challenges = acme.as_ref().map(|acme| acme.challenges.clone()).unwrap_or_default();
-    let server = ServerTls::with_config(server_config(store.clone(), challenges.clone())?);
+    let issuer = settings.ca_key.as_deref().map(|key| Issuer::load(key, routes.clone())).transpose()?;
+    let server = ServerTls::with_config(server_config(store.clone(), challenges.clone(), issuer)?);
     parts.spawn(store.clone().watch_files());
     if let Some(acme) = acme {
         if let Some(relay) = relay {

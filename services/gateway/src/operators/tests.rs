@@ -77,10 +77,15 @@ fn directory(leader: SocketAddr, app: SocketAddr) -> Directory {
 
 /// Starts the port for operators of a gateway before this master, with these flags.
 async fn start(master: SocketAddr, flags: &[(&str, &str)]) -> SocketAddr {
+    start_with(master, flags, None).await
+}
+
+async fn start_with(master: SocketAddr, flags: &[(&str, &str)], server: Option<ClusterServer>) -> SocketAddr {
     let mut values = FlagValues::default();
     values.set("master", master.to_string());
     flags.iter().for_each(|(name, value)| values.set(name, *value));
     let config = Config::from_flags(&crate::Flags::from(&values), HttpClient::new()).unwrap();
+    let config = Config { cluster_server: server, ..config };
     let watch = DirectoryWatch::start(
         Masters::detected(&config.master),
         HttpClient::new(),
@@ -136,6 +141,38 @@ async fn log_in(gateway: SocketAddr, password: &str) -> Result<(String, String),
         "{cookie}"
     );
     Ok((token, cookie.split(';').next().unwrap().to_owned()))
+}
+
+#[tokio::test]
+async fn a_server_gateway_reaches_the_cluster_service_and_the_schedulers_of_the_leader() {
+    let named = |name: &'static str| {
+        start_server(move |request, _| async move {
+            responses::text(StatusCode::OK, &format!("{name} {}", request.uri()))
+        })
+    };
+    let master = start_master(None);
+    let server = ClusterServer {
+        masters: Arc::new(coordination::Standalone::at(master.to_string().parse().unwrap())),
+        service: named("cluster"),
+        marathon_port: named("marathon").port(),
+        chronos_port: named("chronos").port(),
+    };
+    let gateway = start_with(master, &[("hostname", "gw.test")], Some(server)).await;
+    let get = async |gateway, path| send(gateway, &[&format!("GET {path} HTTP/1.1")], "").await;
+    for (path, expected) in [
+        ("/cluster/hosts?a=b", "cluster /cluster/hosts?a=b"),
+        ("/marathon/v2/apps", "marathon /v2/apps"),
+        ("/service/chronos/jobs", "chronos /jobs"),
+        ("/mesos/state", "/state of nobody"),
+    ] {
+        assert_eq!(body(&get(gateway, path).await), expected);
+    }
+    assert!(get(gateway, "/cluster/../internal/call").await.starts_with("HTTP/1.1 404 "));
+    assert!(
+        get(start(master, &[("hostname", "gw.test")]).await, "/cluster/view")
+            .await
+            .starts_with("HTTP/1.1 501 ")
+    );
 }
 
 #[tokio::test]
@@ -239,6 +276,39 @@ async fn logins_in_a_file_are_replaced_by_the_gateways_own() {
         let response = send(gateway, &["GET /service/web/ HTTP/1.1", wrong], "").await;
         assert!(response.starts_with("HTTP/1.1 401 "), "{wrong}: {response}");
     }
+}
+
+#[tokio::test]
+async fn basic_credentials_are_verified_by_the_master() {
+    let get = async |gateway, path, login| {
+        send(gateway, &[&format!("GET {path} HTTP/1.1"), &format!("Authorization: {login}")], "").await
+    };
+    let gateway = start(start_master(Some(BASIC)), &[("ip", "10.0.0.1")]).await;
+    assert_eq!(body(&get(gateway, "/mesos/state", BASIC).await), format!("/state of {BASIC}"));
+    assert!(get(gateway, "/metrics", BASIC).await.starts_with("HTTP/1.1 200 "));
+    assert!(!get(gateway, "/service/web/", BASIC).await.contains("authorization"));
+    assert!(get(gateway, "/metrics", "Basic bWU6d3Jvbmc=").await.starts_with("HTTP/1.1 401 "));
+    let gateway = start(start_master(None), &[("ip", "10.0.0.1")]).await;
+    assert!(get(gateway, "/metrics", BASIC).await.starts_with("HTTP/1.1 403 "));
+}
+
+#[tokio::test]
+async fn a_token_of_the_cluster_signs_a_browser_in() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), [7; 32]).unwrap();
+    let key = security::jwt::Key::new(&[7; 32]).unwrap();
+    let flags = [("ip", "10.0.0.1"), ("jwt_secret_key", file.path().to_str().unwrap())];
+    let gateway = start(start_master(None), &flags).await;
+    let sign_in = async |end| {
+        let form = format!("uid=&password={}", key.issue("anna", &Default::default(), end));
+        send(gateway, &["POST /login HTTP/1.1"], &form).await
+    };
+    assert!(sign_in(1).await.starts_with("HTTP/1.1 401 "));
+    let response = sign_in(1 << 40).await;
+    let cookie = response.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
+    let cookie = format!("Cookie: {}", cookie.split(';').next().unwrap());
+    let response = send(gateway, &["GET /mesos/state HTTP/1.1", &cookie], "").await;
+    assert!(body(&response).starts_with("/state of Bearer "), "{response}");
 }
 
 #[tokio::test]

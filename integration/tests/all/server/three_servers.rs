@@ -1,0 +1,95 @@
+//! Clusters with three servers and a real ZooKeeper ensemble. They run only in `make soak`.
+
+use std::time::Instant;
+
+use integration::{FreshHost, OrFail};
+
+use super::authentication::{assert_agent_is_closed, assert_server_is_closed};
+use super::shop::Shop;
+use super::site::{Site, Size, start_first_server};
+use super::traffic::Traffic;
+
+#[test]
+#[ignore = "needs root"]
+fn seven_commands_make_a_cluster_that_survives_the_loss_of_all_servers() {
+    let site = Site::new();
+    let start = Instant::now();
+    let mut first = site.host(1);
+    let printed = start_first_server(&mut first, "tepui server");
+    let servers = vec![first, site.host_with(2, &printed.server), site.host_with(3, &printed.server)];
+    let agents = [4, 5, 6].map(|number| site.host_with(number, &printed.agent));
+    site.user.run(&printed.login);
+    site.wait_until_healthy(Size { servers: 3, agents: 3 });
+    println!("ready after {:.1?}", start.elapsed());
+
+    let shop = Shop::deploy(&site, &servers[0]);
+    for server in &servers {
+        shop.assert_undisturbed(server);
+        assert_server_is_closed(&site, server);
+    }
+    agents.iter().for_each(|agent| assert_agent_is_closed(&site, agent));
+    printed.assert_not_logged(&servers.iter().chain(&agents).collect::<Vec<_>>());
+
+    let server = site.lose_and_restore(servers);
+    site.wait_until_healthy(Size { servers: 1, agents: 3 });
+    shop.assert_undisturbed(&server);
+
+    // The restored cluster grows again.
+    let others = [2, 3].map(|number| site.host_with(number, &site.join_command("server")));
+    site.wait_until_healthy(Size { servers: 3, agents: 3 });
+    let metrics = site.api(&others[0], "/cluster/metrics").send().text;
+    assert!(metrics.contains("\nmesos_ensemble_servers_serving 3\n"), "{metrics}");
+    shop.assert_undisturbed(&others[0]);
+    shop.assert_restarts_with_its_data(&others[0]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn one_server_grows_to_three_and_is_replaced_without_a_failed_request() {
+    let site = Site::new();
+    let mut first = site.host(1);
+    let printed = start_first_server(&mut first, "tepui server");
+    let _agent = site.host_with(5, &printed.agent);
+    site.user.run(&printed.login);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    let shop = Shop::deploy(&site, &first);
+
+    let traffic = shop.start_traffic(&first);
+    let mut servers = vec![first, site.host_with(2, &printed.server), site.host_with(3, &printed.server)];
+    site.wait_until_healthy(Size { servers: 3, agents: 1 });
+    traffic.into_iter().for_each(Traffic::assert_none_failed);
+
+    let first = servers.remove(0);
+    let replacement = replace(&site, &shop, first, &servers, 4);
+    servers.push(replacement);
+    // The first server may not have been the leader.
+    let leader = site.wait_for("tepui status --json | jq -er .leader", |output| output.code == 0).stdout;
+    let leader = servers.iter().position(|server| server.network.ip.to_string() == leader.trim());
+    let leader = servers.remove(leader.or_fail("the leader among the servers"));
+    let newest = replace(&site, &shop, leader, &servers, 6);
+
+    let _new_agent = site.host_with(7, &site.join_command("agent"));
+    site.wait_until_healthy(Size { servers: 3, agents: 2 });
+    shop.assert_undisturbed(&newest);
+    shop.assert_restarts_with_its_data(&newest);
+}
+
+/// Destroys a server and lets the host with this number replace it, under steady requests through the survivors.
+fn replace(
+    site: &Site,
+    shop: &Shop<'_>,
+    lost: FreshHost,
+    survivors: &[FreshHost],
+    number: usize,
+) -> FreshHost {
+    let traffic: Vec<Traffic> = survivors.iter().flat_map(|server| shop.start_traffic(server)).collect();
+    let address = lost.network.ip;
+    // Without its link, the host can't close its connections, as after a power failure.
+    lost.network.shell("ip link set eth0 down");
+    drop(lost);
+    site.wait_for(&format!("tepui servers remove {address}"), |output| output.code == 0);
+    let replacement = site.host_with(number, &site.join_command("server"));
+    site.wait_until_healthy(Size { servers: 3, agents: 1 });
+    traffic.into_iter().for_each(Traffic::assert_none_failed);
+    replacement
+}
