@@ -1,4 +1,5 @@
 #!/bin/busybox sh
+# shellcheck shell=dash
 # Runs in the virtual machine: installs `tepui server --agent` as a service and runs an app on it, before and after the
 # power fails. Prints a line "RESULT name value" for each result.
 # Usage: server.sh before|after
