@@ -257,7 +257,8 @@ fn command_line_environment_and_directory_take_precedence_in_this_order() {
     }
     assert_eq!(flags["port"], env.socket(0).port().to_string());
     assert_eq!(log.matches("--quorum").count(), 1, "{log}");
-    for warning in ["no credentials unless --authenticate_http_frameworks is given", "ignoring the argument 'true'"]
+    for warning in
+        ["no credentials unless --authenticate_http_frameworks is given", "ignoring the argument 'true'"]
     {
         assert!(log.contains(warning), "{warning}: {log}");
     }

@@ -233,11 +233,7 @@ fn exit_codes_signals_input_and_refused_commands() {
         (refuse(|request| request.argv = Vec::new()), FailureKind::Refused, "empty"),
         (refuse(|request| request.cwd = Some("/none".into())), FailureKind::WorkingDirectory, "/none"),
         (refuse(|request| request.user = Some("nobody-here".into())), FailureKind::User, "nobody-here"),
-        (
-            refuse(|request| request.env = vec![("A".into(), "a\0b".into())]),
-            FailureKind::Refused,
-            "NUL byte",
-        ),
+        (refuse(|request| request.env = vec![("A".into(), "a\0b".into())]), FailureKind::Refused, "NUL byte"),
     ] {
         assert!(failure.kind == kind && failure.message.contains(word), "{failure:?}");
     }
