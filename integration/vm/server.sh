@@ -30,6 +30,9 @@ if [ "$1" = before ]; then
     systemctl restart tepui-server
     retry tepui status
     touch /installed
+else
+    # This machine doesn't boot to multi-user.target.
+    systemctl start tepui-server
 fi
 retry page
 result "data_$1" "$(page | tr '\n' ' ')"
