@@ -21,7 +21,8 @@ dir=$1 name=$2
 mkdir -p "$dir"/{etc,lib}.{upper,work} "$dir"/{tepui,home,run}
 mount -t overlay overlay -o "lowerdir=/etc,upperdir=$dir/etc.upper,workdir=$dir/etc.work" /etc
 mount -t overlay overlay -o "lowerdir=/var/lib,upperdir=$dir/lib.upper,workdir=$dir/lib.work" /var/lib
-rm -rf /etc/mesos* /var/lib/mesos* /var/lib/docker-registry
+# Other tests write to skopeo's cache in /var/lib/containers, so a copy of it could be torn.
+rm -rf /etc/mesos* /var/lib/mesos* /var/lib/docker-registry /var/lib/containers
 mkdir -p /var/lib/tepui
 mount --bind "$dir/tepui" /var/lib/tepui
 mount -t tmpfs tmpfs /run

@@ -96,10 +96,11 @@ impl Hosts {
         ]);
         command.arg(&dir).arg(name).arg(layout).arg(if self.has_systemd { SYSTEMCTL } else { "" });
         command.env("TEPUI_CGROUPS_ROOT", self.cgroups_root(name));
-        let shell = Shell::start(&mut command, &dir.join("shell"));
+        let mut shell = Shell::start(&mut command, &dir.join("shell"));
         self.first.get_or_insert(shell.pid());
         self.hosts.push(name.to_owned());
         eventually(format!("the host {name} is ready, see {}", dir.display()), || {
+            assert!(!shell.has_exited(), "the setup of the host {name} failed{}", shell.errors());
             dir.join("ready").exists().then_some(())
         });
         shell

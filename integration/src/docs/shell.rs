@@ -58,7 +58,7 @@ impl Shell {
                 self.last_code = text.trim().parse().or_fail("an exit code");
                 return Ok(());
             }
-            if self.child.try_wait().or_fail("waiting for the shell").is_some() {
+            if self.has_exited() {
                 return Err("the shell has ended".to_owned());
             }
             if start.elapsed() > limit {
@@ -66,6 +66,10 @@ impl Shell {
             }
             pause(start);
         }
+    }
+
+    pub(super) fn has_exited(&mut self) -> bool {
+        self.child.try_wait().or_fail("waiting for the shell").is_some()
     }
 
     /// The output of the last command so far.

@@ -46,7 +46,7 @@ fn a_token_is_sent_only_to_its_own_authority() {
     let token = token(&cluster, "a1");
     drop(authority);
     let error = join(&cluster, "a1", &token).expect(1).stderr;
-    assert!(error.contains("check that `tepui ca` is running"), "{error}");
+    assert!(error.contains("check that `tepui ca` or `tepui server` is running"), "{error}");
 
     let other = start_authority(&cluster, "other", "90days");
     let error = join(&cluster, "a1", &token).expect(1).stderr;

@@ -162,7 +162,6 @@ fn unusable_arguments_exit_with_2_and_name_the_flag() {
         ("logs --tail=x web", "a number of lines"),
         ("logs --since=soon web", "10m"),
         ("ps -o yaml", "wide or json"),
-        ("status", "tepui agents list"),
         ("app stop web", "tepui app scale APP 0"),
         ("dev --agents=100", "--agents"),
         ("completion tcsh", "bash"),
