@@ -1,6 +1,7 @@
 //! Probes servers with ZooKeeper's four-letter commands, and tests whether the ensemble accepts writes.
 
 use std::io;
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset, InvalidData};
 use std::time::{Duration, Instant};
 
 use coordination::{HostPort, Session, ZooKeeperUrl};
@@ -45,14 +46,17 @@ impl Probe {
     pub(crate) async fn command(&self, server: &HostPort, word: &str) -> Option<String> {
         let ask = async {
             let stream = match TcpStream::connect((server.host.as_str(), server.port)).await {
-                // The reset can arrive before this task learns that the connection was established.
-                Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Some(String::new()),
+                // The reset can arrive before this task learns that the connection was established. If a FIN
+                // came first, Linux reports EPIPE.
+                Err(error) if matches!(error.kind(), ConnectionReset | BrokenPipe) => {
+                    return Some(String::new());
+                }
                 connected => connected.ok()?,
             };
             let mut answer = Vec::new();
             match self.exchange(stream, &server.host, word, &mut answer).await {
                 // The handshake failed, so this is not a member of the ensemble.
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
+                Err(error) if error.kind() == InvalidData => None,
                 _ => Some(String::from_utf8_lossy(&answer).into_owned()),
             }
         };
