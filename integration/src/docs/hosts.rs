@@ -39,6 +39,7 @@ if [ -n "$4" ]; then
 fi
 cd "$dir/home"
 export HOME=$dir/home
+unset TEPUI_CONTEXT
 touch "$dir/ready"
 # Without a terminal, a job that exited before a plain `wait` stays listed, and makes %NAME ambiguous after a restart.
 wait() { if [ $# -gt 0 ]; then builtin wait "$@"; else builtin wait; jobs >/dev/null; fi; }
@@ -48,6 +49,7 @@ exec bash --noprofile --norc -m
 
 /// Stands in for systemd on pages that use `--install`: it starts the command of a unit.
 const SYSTEMCTL: &str = r#"#!/bin/sh
+export JOURNAL_STREAM=0:0
 [ "$1" != restart ] || setsid -f sh -c "$(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$2")" >>~/service.log 2>&1
 "#;
 
@@ -94,10 +96,11 @@ impl Hosts {
         ]);
         command.arg(&dir).arg(name).arg(layout).arg(if self.has_systemd { SYSTEMCTL } else { "" });
         command.env("TEPUI_CGROUPS_ROOT", self.cgroups_root(name));
-        let shell = Shell::start(&mut command, &dir.join("shell"));
+        let mut shell = Shell::start(&mut command, &dir.join("shell"));
         self.first.get_or_insert(shell.pid());
         self.hosts.push(name.to_owned());
         eventually(format!("the host {name} is ready, see {}", dir.display()), || {
+            assert!(!shell.has_exited(), "the setup of the host {name} failed{}", shell.errors());
             dir.join("ready").exists().then_some(())
         });
         shell
