@@ -5,8 +5,15 @@
 pub enum DeviceOption {
     /// The qualified name of a CDI device, such as `vendor.com/fpga=0`.
     Cdi(String),
-    /// A device node of the host, or a directory with some. `permissions` has letters of `rwm`.
-    Node { host: String, container: String, permissions: String },
+    /// A device node of the host, or a directory with some.
+    Node {
+        /// Its path on the host.
+        host: String,
+        /// Its path in the container.
+        container: String,
+        /// Letters of `rwm`.
+        permissions: String,
+    },
 }
 
 impl DeviceOption {
