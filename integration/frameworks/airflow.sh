@@ -21,11 +21,10 @@ build_image() {
     cp /bin/busybox "$root/bin/"
     chroot "$root" /bin/busybox --install -s /bin
     echo 'root:x:0:0::/tmp:/bin/sh' >"$root/etc/passwd"
-    tar -c --exclude={test,site-packages,'config-*'} "$library" | tar -x -C "$root"
-    cp -a --parents "$VENV" "$root"
-    find "$python" "$library/lib-dynload" "$VENV" \( -path "$python" -o -name '*.so' \) -exec ldd {} + |
-        grep -oP '\s\K/\S+(?= \(0x)' | sort -u | xargs cp -Lu --parents -t "$root"
-    cp --parents "$python" "$root"
+    find "$python" "$library/lib-dynload" "$VENV" \( -path "$python" -o -name '*.so' \) -exec ldd {} + 2>/dev/null |
+        grep -oP '\s\K/\S+(?= \(0x)' | xargs realpath -s | sort -u >libraries
+    tar -cP "$python" "$VENV" --exclude={test,site-packages,'config-*'} "$library" | tar -x -C "$root"
+    tar -cPh --hard-dereference -T libraries | tar -x -C "$root"
     ln -sf "$python" "$root$VENV/bin/python"
     # The first task's volume is seeded from this directory.
     cp dags/* "$root/dags/"
@@ -35,7 +34,7 @@ build_image() {
 }
 mkdir dags host
 cp "$HERE/workloads/airflow_dag.py" dags/
-build_image 2>image.log
+build_image
 
 # The provider makes every task privileged, and mounts Docker's socket. An empty file stands in for that.
 touch host/docker.sock
