@@ -74,7 +74,7 @@ impl AgentClient {
         if !reply.status.is_success() {
             bail!("{path} at agent {self}: {} {}", reply.status, reply.message());
         }
-        parse(&reply.body).with_context(|| format!("{path} at agent {self}: not JSON"))
+        parse(&reply.body).with_context(|| format!("{path} at agent {self}: unexpected response"))
     }
 
     /// Sends a request and returns its response as soon as the headers have arrived.

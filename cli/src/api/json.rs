@@ -41,9 +41,10 @@ pub fn view<T: Response>(json: &Value) -> T {
     T::deserialize(json).unwrap_or_default()
 }
 
-/// Fails only if the body is not JSON.
+/// Fails if the body is not JSON or doesn't fit the type. An unreadable list must not pass for an empty one: commands
+/// conclude from a missing entry that it is gone.
 pub fn parse<T: Response>(body: &[u8]) -> serde_json::Result<T> {
-    serde_json::from_slice(body).map(|json| view(&json))
+    serde_json::from_value(serde_json::from_slice(body)?)
 }
 
 /// A POST request.
@@ -86,5 +87,12 @@ mod tests {
         let agent: WithJson<Agent> = view(&json);
         assert_eq!((agent.id.as_str(), agent.hostname.as_str(), agent.port), ("", "a1", None));
         assert_eq!(agent.json, json);
+    }
+
+    #[test]
+    fn an_unreadable_list_is_an_error() {
+        use model::overview::Agents;
+        assert!(parse::<Agents>(json!(Agents::default()).to_string().as_bytes()).is_ok());
+        assert!(parse::<Agents>(br#"{"agents": [7]}"#).is_err());
     }
 }

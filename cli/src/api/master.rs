@@ -14,7 +14,7 @@ use super::mesos::{Agent, AgentList, Framework, FrameworkList, Task, TaskList};
 use super::{AgentClient, LEADER_TIMEOUT, Response, WithJson, escape, json_request, parse};
 use crate::print::visible;
 
-const NETWORKS: &str = "named networks";
+const NETWORKS: &str = "overlay networks";
 
 /// The masters of a cluster, any of which may be the leader.
 pub struct Masters {
@@ -62,7 +62,7 @@ impl Master {
         if !reply.status.is_success() {
             bail!("{path} at {}: {} {}", reply.from, reply.status, reason(&reply));
         }
-        parse(&reply.body).with_context(|| format!("{path} at {}: not JSON", reply.from))
+        parse(&reply.body).with_context(|| format!("{path} at {}: unexpected response", reply.from))
     }
 
     /// Sends a request for a feature that older masters lack. A refusal becomes an error with the master's message.
@@ -97,7 +97,7 @@ impl Master {
 
     async fn send_to_networks<T: Response>(&self, request: &HttpRequest) -> anyhow::Result<T> {
         let reply = self.send(request, NETWORKS).await?;
-        parse(&reply.body).with_context(|| format!("/networks at {}: not JSON", reply.from))
+        parse(&reply.body).with_context(|| format!("/networks at {}: unexpected response", reply.from))
     }
 
     pub async fn state(&self) -> anyhow::Result<GetState> {

@@ -175,9 +175,8 @@ impl SchedulerClient {
     }
 
     pub fn parse<T: Response>(&self, answer: &HttpResponse) -> anyhow::Result<T> {
-        parse(&answer.body).with_context(|| {
-            format!("{} is not a {} server: its response is not JSON", answer.from, self.name)
-        })
+        parse(&answer.body)
+            .with_context(|| format!("{} is not a {} server: unexpected response", answer.from, self.name))
     }
 }
 

@@ -54,7 +54,7 @@ fn describe_list(command: Command) -> Command {
 fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let answer = send(flags, &HttpRequest::get(PATH))?;
-    let all: WithJson<ClaimList> = parse(&answer.body).context("the answer is not JSON").map_err(failed)?;
+    let all: WithJson<ClaimList> = parse(&answer.body).context("unexpected response").map_err(failed)?;
     let cells = |row: &ClaimRow| [row.name.clone(), row.path.clone(), row.source.clone()];
     let mut rows: Vec<_> = all.claims.iter().map(cells).collect();
     rows.sort();

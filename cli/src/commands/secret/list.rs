@@ -22,8 +22,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let answer = send(flags, &HttpRequest::get(PATH))?;
-    let all: WithJson<SecretList> =
-        parse(&answer.body).context("the response is not JSON").map_err(failed)?;
+    let all: WithJson<SecretList> = parse(&answer.body).context("unexpected response").map_err(failed)?;
     if as_json { print::json(&all.json) } else { table(&all).print() }.map_err(failed)?;
     let unreadable = all.secrets.iter().find_map(|one| Some((&one.path, one.problem.as_ref()?)));
     let Some((path, problem)) = unreadable else { return Ok(ExitCode::SUCCESS) };

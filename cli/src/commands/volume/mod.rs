@@ -116,7 +116,7 @@ async fn fetch_trash(agent: &AgentClient) -> anyhow::Result<Vec<TrashEntry>> {
         return Ok(Vec::new());
     }
     anyhow::ensure!(reply.status.is_success(), "{} {}", reply.status, reply.message());
-    Ok(parse::<Trash>(&reply.body).context("its answer is not JSON")?.volumes)
+    Ok(parse::<Trash>(&reply.body).context("unexpected response")?.volumes)
 }
 
 async fn change_trash(agent: &AgentClient, query: &str) -> anyhow::Result<()> {
