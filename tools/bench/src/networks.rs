@@ -1,4 +1,4 @@
-//! Benchmark of named networks: the time that one adds to the start of a task, and the throughput of a TCP stream between
+//! Benchmark of overlay networks: the time that one adds to the start of a task, and the throughput of a TCP stream between
 //! containers on two hosts. The hosts are network namespaces of this machine, each with an agent. Two more are connected
 //! by a bare veth, for comparison. The agents' hosts are connected by a switch at first, and then by such a veth, too.
 
@@ -17,7 +17,7 @@ use crate::figures::{Figures, millis, percentile};
 
 const ROUNDS: usize = 60;
 const WARM_UP: usize = 5;
-/// Maximum time that a named network adds to a start.
+/// Maximum time that an overlay network adds to a start.
 const MAX_DIFFERENCE_MS: f64 = 5.0;
 
 const STREAM_ROUNDS: usize = 15;
@@ -49,9 +49,9 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     }
     let [plain, named] = samples.map(|all| percentile(&all, 50));
     figures.note("ACCEPT to TASK_RUNNING in the host's network: p50", &millis(plain));
-    figures.note("the same in a named network: p50", &millis(named));
+    figures.note("the same in an overlay network: p50", &millis(named));
     let difference = (named.as_secs_f64() - plain.as_secs_f64()) * 1e3;
-    figures.at_most("a named network adds to a start", difference, " ms", MAX_DIFFERENCE_MS);
+    figures.at_most("an overlay network adds to a start", difference, " ms", MAX_DIFFERENCE_MS);
 
     let direct = [nodes.network.host(3), nodes.network.host(4)];
     direct[0].connect(&direct[1], DIRECT);
