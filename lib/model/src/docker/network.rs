@@ -15,11 +15,13 @@ use crate::networks::BUILT_IN_NETWORK;
 /// Error: the network settings of a container are invalid.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NetworkError {
+    /// The parameter `network` or `ip` is invalid.
     #[error("The task's docker.parameters can't be used: {0}")]
     Parameter(#[from] ParameterError),
     /// Mesos' message.
     #[error("Port mappings are only supported for bridge and user-defined networks")]
     PortMappings,
+    /// `ip` is given on the host's network or the bridge.
     #[error("The Docker parameter 'ip' needs an overlay or CNI network")]
     AddressWithoutNetwork,
 }

@@ -55,8 +55,11 @@ pub struct Parameters {
     pub network: Option<String>,
     /// `ip`, which the master resolves as well.
     pub ip: Option<IpAddr>,
+    /// Options for name resolution.
     pub names: NameResolution,
+    /// Options for cgroup limits.
     pub limits: LimitOptions,
+    /// Options for which `ContainerInfo` has fields.
     pub fields: ContainerFields,
     /// `device`.
     pub devices: Vec<DeviceOption>,
@@ -115,14 +118,36 @@ pub struct ContainerFields {
 /// Error: a Docker parameter is refused.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ParameterError {
+    /// The value doesn't parse.
     #[error("'{value}' is not a valid value for '{key}'; expected {expected}")]
-    Invalid { key: String, value: String, expected: &'static str },
+    Invalid {
+        /// The parameter as it was spelt.
+        key: String,
+        /// Its value.
+        value: String,
+        /// A description of valid values.
+        expected: &'static str,
+    },
+    /// The option exists in Docker, but has no meaning here.
     #[error("'{key}' is not supported: {reason}")]
-    Unsupported { key: String, reason: &'static str },
+    Unsupported {
+        /// The parameter as it was spelt.
+        key: String,
+        /// Why, or what to use instead.
+        reason: &'static str,
+    },
+    /// Docker has no such option.
     #[error("'{key}' is not supported: it is not an option of docker run")]
-    Unknown { key: String },
+    Unknown {
+        /// The parameter as it was spelt.
+        key: String,
+    },
+    /// The value is too long, or the option is repeated too often.
     #[error("'{key}' takes at most {MAX_REPEATS} values, each of at most {MAX_VALUE} bytes")]
-    TooLarge { key: String },
+    TooLarge {
+        /// The parameter as it was spelt.
+        key: String,
+    },
     /// The message of [`RunOptions::add`].
     #[error("{0}")]
     RunOption(String),
@@ -310,7 +335,7 @@ impl Parameters {
             "dns" => given.push(&mut names.servers, address()?)?,
             "dns-search" => given.push(&mut names.search, given.word("a domain such as example.com")?)?,
             "dns-option" | "dns-opt" => {
-                given.push(&mut names.options, given.word("an option such as ndots:2")?)?
+                given.push(&mut names.options, given.word("an option such as ndots:2")?)?;
             }
             "add-host" => {
                 let host = given
@@ -318,7 +343,7 @@ impl Parameters {
                 given.push(&mut names.hosts, host)?;
             }
             "network-alias" | "net-alias" => {
-                given.push(&mut names.aliases, given.word("a name such as db")?)?
+                given.push(&mut names.aliases, given.word("a name such as db")?)?;
             }
             _ => return Ok(false),
         }
@@ -355,10 +380,10 @@ impl LimitOptions {
             "cpu-period" => self.cpu_period = given.limit(number, "microseconds such as 100000")?,
             "pids-limit" => self.pids = given.limit(number, "a number such as 100")?,
             "cpuset-cpus" => {
-                self.cpuset_cpus = Some(given.expect(values::cpuset(value), "a list such as 0-3,5")?)
+                self.cpuset_cpus = Some(given.expect(values::cpuset(value), "a list such as 0-3,5")?);
             }
             "cpuset-mems" => {
-                self.cpuset_mems = Some(given.expect(values::cpuset(value), "a list such as 0,1")?)
+                self.cpuset_mems = Some(given.expect(values::cpuset(value), "a list such as 0,1")?);
             }
             _ => return Ok(false),
         }

@@ -22,6 +22,7 @@ const NAMESPACED_SYSCTLS: [&str; 5] = ["net.", "fs.mqueue.", "kernel.msg", "kern
 /// An entry of `/etc/hosts`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExtraHost {
+    /// The host name.
     pub name: String,
     /// `None` for `host-gateway`, the address of the agent's host.
     pub address: Option<IpAddr>,
