@@ -64,7 +64,7 @@ pub(super) async fn change(
                 let path = path.clone();
                 match blocking(move || store.delete(&path)).await? {
                     Err(NamedVolumeError::InUse(_)) if Instant::now() < deadline => {
-                        sleep(POLL_INTERVAL).await
+                        sleep(POLL_INTERVAL).await;
                     }
                     done => break done,
                 }

@@ -125,7 +125,7 @@ async fn serve(flags: &ServerFlags, options: Options, membership: &Membership) -
     let components = Components::new(flags, handle.clone())?;
     let mut edge = components.start_edge()?;
     let mut agent = match options.agent {
-        Some(own) => Some(start_agent(own, membership, &handle).await?),
+        Some(own) => Some(Box::pin(start_agent(own, membership, &handle)).await?),
         None => None,
     };
     // This comes last, since it completes the first start: after a failure above, the next one prints the tokens.
