@@ -19,6 +19,13 @@ use crate::logic::ContainerOwner;
 const STATE: Check =
     Check::Filter(&[Action::ViewFramework, Action::ViewTask, Action::ViewExecutor, Action::ViewRole]);
 const FILES: Check = Check::Objects(&[Action::AccessSandbox, Action::AccessMesosLog]);
+/// Port forwarding needs all that an interactive command in the container needs.
+pub(super) const FORWARD_ACTIONS: &[Action] = &[
+    Action::LaunchSessionUnderParent,
+    Action::LaunchSessionAsUser,
+    Action::AttachOutput,
+    Action::AttachInput,
+];
 
 impl Route {
     /// The permission that a request needs.
@@ -31,12 +38,15 @@ impl Route {
             Route::Audit => Check::Gate(&[Action::ViewRecord]),
             Route::Process(page) => page.check(uri, FILES),
             Route::Page(Page::State) => STATE,
-            Route::Page(Page::Containers | Page::Statistics) => Check::Filter(&[Action::ViewContainer]),
+            Route::Page(Page::Containers | Page::History | Page::Statistics) => {
+                Check::Filter(&[Action::ViewContainer])
+            }
             Route::Prometheus | Route::Page(Page::Containerizer) => Check::Gate(&[Action::GetEndpoint]),
             Route::Trash | Route::Volumes => Check::Filter(&[Action::ViewRole]),
             Route::ChangeTrash | Route::ChangeVolumes => {
                 Check::Objects(&[Action::DestroyVolume, Action::CreateVolume])
             }
+            Route::Forward => Check::Objects(FORWARD_ACTIONS),
             Route::Network { takes_name } => Check::Objects(network_actions(takes_name)),
         }
     }
@@ -47,7 +57,7 @@ impl Route {
             Route::Process(page) => page.endpoint(),
             Route::Prometheus => Some(METRICS_ENDPOINT),
             Route::Page(Page::Containers) => Some("/containers"),
-            Route::Page(Page::Statistics) => Some("/monitor/statistics"),
+            Route::Page(Page::History | Page::Statistics) => Some("/monitor/statistics"),
             Route::Page(Page::Containerizer) => Some("/containerizer/debug"),
             _ => None,
         }

@@ -55,7 +55,7 @@ use client::{ClientPages, ClientView};
 use drivers::Drivers;
 pub(crate) use drivers::NetworkPort;
 use routes::{PROCESS, Page, ROUTES, Route};
-use usage::RecentUsage;
+use usage::{History, RecentUsage};
 
 /// Facts about the agent process that the API shows.
 #[derive(Clone, Debug)]
@@ -127,6 +127,7 @@ pub(crate) struct Api {
     metrics_rate: RateLimiter,
     statistics_rate: RateLimiter,
     recent_usage: RecentUsage,
+    history: History,
     encoders: Encoders,
     budget: ResponseBudget,
     bodies: BodyReader,
@@ -151,6 +152,7 @@ impl Api {
             // Mesos: statistics also have a limit of two requests a second; requests above it wait.
             statistics_rate: RateLimiter::default(),
             recent_usage: RecentUsage::default(),
+            history: History::default(),
             encoders: Encoders::new(ENCODERS),
             budget: ResponseBudget::default(),
             bodies: BodyReader::new(MAX_BODY),
@@ -221,6 +223,10 @@ impl Api {
                     need_post(request.method())?;
                 }
                 network::handle(self, &query, takes_name, &caller).await
+            }
+            Route::Forward => {
+                need_post(request.method())?;
+                process_io::forward(self, &caller, &query, request.into_body(), connection).await
             }
             Route::Trash => trash::list(self, &caller).await,
             Route::ChangeTrash => {
@@ -302,6 +308,7 @@ impl Api {
                 return Ok(permit.held_by(jsonp::response(function.as_deref(), self.state(caller).await?)));
             }
             Page::Containers => usage::containers(self, query, caller).await?,
+            Page::History => usage::history(self, query, caller).await?,
             Page::Statistics => {
                 self.statistics_rate.acquire().await;
                 usage::statistics(self, caller).await?

@@ -25,6 +25,8 @@ pub(super) enum Route {
     Page(Page),
     /// `/network`, and `/api/network`, which also connects to a server that the client names.
     Network { takes_name: bool },
+    /// `/api/forward`
+    Forward,
     /// `/trash`
     Trash,
     /// `/api/trash`
@@ -44,6 +46,8 @@ pub(super) enum Page {
     Containers,
     /// `/containerizer/debug`
     Containerizer,
+    /// `/monitor/history`
+    History,
     /// `/monitor/statistics`
     Statistics,
 }
@@ -53,6 +57,7 @@ impl Route {
     pub(super) fn may_change(self, uri: &http::Uri) -> bool {
         match self {
             Route::Operator
+            | Route::Forward
             | Route::ChangeTrash
             | Route::ChangeVolumes
             | Route::Network { takes_name: true } => true,
@@ -73,6 +78,7 @@ impl Route {
             Route::Operator
             | Route::Process(ProcessPage::Logging)
             // The master recognises such requests by `api` in their path.
+            | Route::Forward
             | Route::ChangeTrash
             | Route::ChangeVolumes
             | Route::Network { takes_name: true } => Some(READWRITE),
@@ -87,6 +93,7 @@ pub(super) const PROCESS: &str = "slave(1)";
 
 pub(super) const ROUTES: &[(&str, Route)] = &[
     ("__processes__", Route::Process(ProcessPage::Processes)),
+    ("api/forward", Route::Forward),
     ("api/network", Route::Network { takes_name: true }),
     ("api/trash", Route::ChangeTrash),
     ("api/v1", Route::Operator),
@@ -105,6 +112,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("logging/toggle", Route::Process(ProcessPage::Logging)),
     ("metrics", Route::Prometheus),
     ("metrics/snapshot", Route::Process(ProcessPage::Metrics)),
+    ("monitor/history", Route::Page(Page::History)),
     ("monitor/statistics", Route::Page(Page::Statistics)),
     ("network", Route::Network { takes_name: false }),
     ("state", Route::Page(Page::State)),

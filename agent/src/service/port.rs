@@ -80,6 +80,7 @@ pub(super) fn open_api(
     helpers.push(Background::spawn(context.policy.save_changes()));
     let api = Arc::new(Api::new(config, about, context, guard)?);
     helpers.push(Background::spawn(api.clone().reconnect_drivers()));
+    helpers.push(Background::spawn(api.clone().record_usage()));
     link_options.tunnels = Some(Tunnels::new(api.clone()));
     if let Some(network) = network {
         if config.ip.is_loopback() {

@@ -1,11 +1,8 @@
 // Uses the web console in Debian's Chromium as a person would, and prints what the pages show as lines of JSON.
 // Usage: node console.js FOLDER MASTER-URL MARATHON-URL PAGES
 // FOLDER has playwright-core and axe-core, PAGES an index.html.
-const path = require("node:path");
-const fs = require("node:fs");
-const { report, until, withBrowser } = require("./session.js");
+const { report, reportPage, until, withBrowser } = require("./session.js");
 const [folder, master, marathon, pages] = process.argv.slice(2);
-const axe = fs.readFileSync(path.join(folder, "node_modules/axe-core/axe.min.js"), "utf8");
 
 withBrowser(folder, [], async newPage => {
   // The pages' content security policy would block the injected axe script.
@@ -17,10 +14,7 @@ withBrowser(folder, [], async newPage => {
   page.on("dialog", dialog => { report("dialog", { text: dialog.message() }); dialog.dismiss() });
   const checkPage = async (name, url) => {
     if (url) await page.goto(url, { waitUntil: "load" });
-    await page.evaluate(axe);
-    const { violations } = await page.evaluate(() => axe.run(document, { runOnly: ["wcag2a", "wcag2aa"] }));
-    const faults = violations.map(one => `${one.id}: ${one.nodes[0].html}`);
-    report("page", { name, title: await page.title(), text: await page.innerText("main"), faults });
+    await reportPage(folder, page, name);
   };
 
   // Clicks a button that sends a form, and waits until the next page has loaded with its script.
@@ -30,7 +24,7 @@ withBrowser(folder, [], async newPage => {
   };
   const instancesRun = count => until(`${count} instances run`, async () => {
     if (await page.isVisible("#new-rows")) await submit("#new-rows");
-    return await page.locator("tr[data-live] td .ok").count() === count;
+    return await page.locator("[aria-labelledby=instances] td .ok").count() === count;
   });
   // Uses separate requests, since the shown page gets no new sections.
   const deploymentEnds = async () => {
@@ -58,7 +52,7 @@ withBrowser(folder, [], async newPage => {
   await fill({ mem: "32" });
   // The JSON tab shows the same values. Changes there appear in the form.
   await submit("button[value=json]");
-  await fill({ json: (await value("json")).replaceAll("8000", "8080") });
+  await fill({ json: JSON.stringify({ ...JSON.parse((await value("json")).replaceAll("8000", "8080")), labels: { "tepui.stack": "shop" } }) });
   await submit("button[value=form]");
   check("the container's port", await value("ports.0.inside"), "8080");
   // The form has an empty row at the end of each list.
@@ -77,7 +71,12 @@ withBrowser(folder, [], async newPage => {
   await instancesRun(1);
   await page.locator("tr[data-live]", { hasText: "Healthy" }).waitFor();
   await deploymentEnds();
+  await until("the app has charts", async () => { await page.reload(); return await page.locator(".chart").count() === 2 });
+  await page.locator("#merged-log", { hasText: "<script>alert(1)</script>" }).waitFor();
   await checkPage("app");
+  await submit(".crumbs a[href='/ui/stack/shop']");
+  await checkPage("stack");
+  await submit("tbody th a");
   await page.click("text=Change");
   await page.waitForURL("**/ui/edit/shop/web");
   await fill({ env: "COLOUR=blue" });

@@ -1,4 +1,5 @@
 // Starts Debian's Chromium for the tests' scripts, and prints their results as lines of JSON.
+const fs = require("node:fs");
 const path = require("node:path");
 
 // Timeout of one step in milliseconds. The Rust test gives up after TEST_TIMEOUT_MS without output, so each step
@@ -14,6 +15,14 @@ const until = async (what, condition) => {
     await new Promise(resume => setTimeout(resume, 250));
   }
   report("reached", { what });
+};
+
+// Reports the text of a page, and what makes it inaccessible. `folder` has axe-core.
+const reportPage = async (folder, page, name) => {
+  await page.evaluate(fs.readFileSync(path.join(folder, "node_modules/axe-core/axe.min.js"), "utf8"));
+  const { violations } = await page.evaluate(() => axe.run(document, { runOnly: ["wcag2a", "wcag2aa"] }));
+  const faults = violations.map(one => `${one.id}: ${one.nodes[0].html}`);
+  report("page", { name, title: await page.title(), text: await page.innerText("main"), faults });
 };
 
 // Calls `steps` with a function that opens a page without cookies. `folder` has playwright-core. The last line is the
@@ -42,4 +51,4 @@ const withBrowser = async (folder, args, steps) => {
   }
 };
 
-module.exports = { report, until, withBrowser };
+module.exports = { report, reportPage, until, withBrowser };

@@ -8,6 +8,32 @@ use integration::process::pdeathsig_command;
 use integration::third_party::{ThirdPartyClient, installed, script};
 use integration::{Chronos, Cluster, Marathon, Options, OrFail, Proxy, eventually, needs};
 
+/// Follows a browser's script until it is done, and requires that its pages are accessible.
+pub fn follow_to_end(browser: &mut ThirdPartyClient) {
+    // Each step has its own timeout, since a busy machine needs long for all of them.
+    let mut line = serde_json::Value::Null;
+    while line["event"] != "done" {
+        line = browser.wait_for(&format!("the step after {line}"), |line| Some(line.clone()));
+        let event = line["event"].as_str().unwrap_or_default();
+        let is_bad = ["foreign request", "dialog", "page error", "failed"].contains(&event);
+        assert!(!is_bad, "{line}\n{}", browser.transcript());
+        if event == "page" {
+            assert_eq!(
+                line["faults"],
+                serde_json::json!([]),
+                "{} is hard to use for some people",
+                line["name"]
+            );
+        }
+    }
+}
+
+/// The text of a page that the script has reported.
+pub fn page_text(browser: &ThirdPartyClient, name: &str) -> String {
+    let page = browser.events.iter().find(|line| line["name"] == name).or_fail(name);
+    page["text"].as_str().unwrap_or_default().to_owned()
+}
+
 #[test]
 #[ignore = "needs root, chromium"]
 fn people_see_and_change_a_cluster_in_a_browser() {
@@ -31,28 +57,15 @@ fn people_see_and_change_a_cluster_in_a_browser() {
     fs::write(site.join("index.html"), "hello").or_fail("a page in it");
     command.arg(site);
     let mut browser = ThirdPartyClient::start(&mut command, &cluster);
-    // Each step has its own timeout, since a busy machine needs long for all of them.
-    let mut line = serde_json::Value::Null;
-    while line["event"] != "done" {
-        line = browser.wait_for(&format!("the step after {line}"), |line| Some(line.clone()));
-        let event = line["event"].as_str().unwrap_or_default();
-        let is_bad = ["foreign request", "dialog", "page error", "failed"].contains(&event);
-        assert!(!is_bad, "{line}\n{}", browser.transcript());
-        if event == "page" {
-            assert_eq!(
-                line["faults"],
-                serde_json::json!([]),
-                "{} is hard to use for some people",
-                line["name"]
-            );
-        }
-    }
-    let text = |name: &str| {
-        let page = browser.events.iter().find(|line| line["name"] == name).or_fail(name);
-        page["text"].as_str().unwrap_or_default().to_owned()
-    };
+    follow_to_end(&mut browser);
+    let text = |name: &str| page_text(&browser, name);
     assert!(text("cluster").contains("Everything runs as it should"), "{}", text("cluster"));
     assert!(text("task").contains("TASK_RUNNING") && text("task").contains("<script>"), "{}", text("task"));
+    assert!(
+        text("stack").contains("1 of 1 instance") && text("stack").contains("/shop/web"),
+        "{}",
+        text("stack")
+    );
     browser.end();
     // Rules for the ports of containers outlive a killed agent, and this one shares its network with other tests.
     marathon.send("DELETE", "/v2/apps/shop/web?force=true", &serde_json::Value::Null).expect(200);

@@ -35,6 +35,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/__processes__", "for tools that expect libprocess"),
     ("/access", "[grants, teams, workload policies and tokens](permissions.md)"),
     ("/acme/challenges", "recent ACME challenges of the [gateways](gateway.md#several-gateways)"),
+    ("/api/forward", "a TCP connection to a port of a container, for `tepui port-forward`"),
     ("/api/network", "as `/network`, and probes a server that the client names"),
     ("/api/trash", "restores and purges [destroyed volumes](reservations.md#the-trash)"),
     (
@@ -65,6 +66,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/maintenance", "the [maintenance schedule](maintenance.md#schedule-maintenance) and its status"),
     ("/metrics", "[metrics](monitoring.md#metrics) for Prometheus"),
     ("/metrics/snapshot", "metrics as JSON, with Mesos' keys"),
+    ("/monitor/history", "CPU and memory of executors over the [last hour](console.md#for-scripts)"),
     ("/monitor/statistics", "resource usage of executors"),
     ("/network", "a container's network with connectivity checks, for `tepui network explain`"),
     ("/networks", "[overlay networks](networks.md)"),

@@ -1,4 +1,4 @@
-//! Virtual paths of sandboxes, under which agents serve the files of tasks.
+//! Sandboxes: the virtual paths under which agents serve them, and the files with a task's output.
 
 /// The ids of executors that run the containers of Marathon's pods begin like this.
 const POD_EXECUTOR: &str = "instance-";
@@ -9,6 +9,32 @@ pub fn sandbox_path(framework: &str, executor: &str, task: &str) -> String {
     let run = format!("/frameworks/{framework}/executors/{executor}/runs/latest");
     let has_dir = executor != task && executor.starts_with(POD_EXECUTOR);
     if has_dir { format!("{run}/tasks/{task}") } else { run }
+}
+
+/// The file in a sandbox in which the keeper records when output was written.
+pub const OUTPUT_TIMES: &str = ".output_times";
+/// The files with a task's output.
+pub const FILES: [&str; 2] = ["stdout", "stderr"];
+
+/// A line of [`OUTPUT_TIMES`]: output from an offset on was written at this time, or less than a second later.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Mark {
+    /// Milliseconds since 1970.
+    pub millis: i64,
+    /// Position in the file, in bytes.
+    pub offset: u64,
+    /// Index in [`FILES`].
+    pub file: usize,
+}
+
+impl Mark {
+    /// Parses a line. None if it is damaged, for example by a full disk.
+    pub fn parse(line: &str) -> Option<Mark> {
+        let mut words = line.split(' ');
+        let (millis, offset) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let file = words.next()?;
+        Some(Mark { millis, offset, file: FILES.iter().position(|name| *name == file)? })
+    }
 }
 
 #[cfg(test)]

@@ -72,7 +72,9 @@
     for (const time of $$("time", copy)) { time.textContent = time.dateTime; time.removeAttribute("title") }
     return copy.innerHTML;
   };
-  const isInUse = el => el.contains(document.activeElement) || (!getSelection().isCollapsed && getSelection().containsNode(el, true));
+  // A log changes while it has the focus, but only while it is followed and not searched.
+  const isHeld = el => el.matches(".log") ? !$("[data-follow]").checked || $("[data-find]").value : el.contains(document.activeElement);
+  const isInUse = el => isHeld(el) || (!getSelection().isCollapsed && getSelection().containsNode(el, true));
   const put = fresh => {
     for (const old of $$("[data-live]")) {
       const next = fresh.getElementById(old.id);
@@ -176,7 +178,7 @@
     if (await isReady()) location.href = link.href;
   };
 
-  const pages = { c: "cluster", a: "apps", j: "jobs", n: "agents", w: "networks", f: "frameworks", r: "roles" };
+  const pages = { c: "cluster", s: "stacks", a: "apps", j: "jobs", n: "agents", w: "networks", f: "frameworks", r: "roles" };
   let going = 0;
   const keysOn = () => store.get("keys") !== "off";
   addEventListener("keydown", event => {
@@ -213,7 +215,8 @@
     tick();
     setInterval(tick, 10_000);
     const keys = $("[data-keys-on]");
-    for (const log of $$("[data-log]")) { followLog(log); repeat(1000, () => readLog(log)) }
+    $$(".log").forEach(followLog);
+    for (const log of $$("[data-log]")) { repeat(1000, () => readLog(log)) }
     $("[data-find]")?.addEventListener("input", event => mark(event.target));
     if (document.body.hasAttribute("data-live-page")) repeat(5000, refresh);
     keys.checked = keysOn();

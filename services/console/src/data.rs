@@ -50,6 +50,17 @@ answers! {
         avg300: f64,
     }
 
+    /// An agent's `/volumes`.
+    struct NamedVolumes {
+        volumes: Vec<NamedVolume>,
+    }
+
+    struct NamedVolume {
+        volume: String,
+        /// Number of containers that mount it.
+        containers: usize,
+    }
+
     /// A row of `/files/browse`.
     struct File {
         path: String,
@@ -82,12 +93,27 @@ answers! {
         constraints: Vec<Vec<String>>,
         labels: BTreeMap<String, String>,
         version: String,
+        version_info: VersionInfo,
         tasks: Vec<Instance>,
         last_task_failure: Option<Failure>,
     }
 
+    #[serde(rename_all = "camelCase")]
+    struct VersionInfo {
+        /// The version that instances of the current definition have.
+        last_config_change_at: String,
+    }
+
     struct AppContainer {
         docker: Option<AppImage>,
+        volumes: Vec<AppVolume>,
+    }
+
+    #[serde(rename_all = "camelCase")]
+    struct AppVolume {
+        container_path: String,
+        mode: String,
+        external: Option<Named>,
     }
 
     struct AppImage {
@@ -115,6 +141,8 @@ answers! {
         ports: Vec<u16>,
         state: String,
         staged_at: String,
+        started_at: String,
+        version: String,
         health_check_results: Vec<Health>,
         /// The tasks of a pod's instance.
         containers: Vec<InstanceContainer>,
@@ -142,13 +170,14 @@ answers! {
 
     /// Marathon's `/v2/apps/{id}/versions?embed=changes`.
     struct Versions {
-        versions: Vec<String>,
         changes: Vec<VersionChanges>,
     }
 
     /// `/overview/addresses`
     struct Addresses {
         addresses: Vec<Address>,
+        /// DNS names.
+        names: Vec<String>,
     }
 
     /// An address of an app that doesn't depend on where its instances run.

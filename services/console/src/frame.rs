@@ -29,6 +29,7 @@ const COUNTS_TIMEOUT: Duration = Duration::from_millis(300);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NavItem {
     Cluster,
+    Stacks,
     Apps,
     Jobs,
     Agents,
@@ -175,7 +176,7 @@ pub struct MessagePage {
 /// Redirects to the sign-in page of the server that has the requested data.
 pub fn sign_in(request: &PageRequest, nav_item: NavItem) -> Response {
     let server = match nav_item {
-        NavItem::Apps => "marathon",
+        NavItem::Stacks | NavItem::Apps => "marathon",
         NavItem::Jobs => "chronos",
         _ => "",
     };

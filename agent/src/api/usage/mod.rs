@@ -1,5 +1,6 @@
 //! Resource usage of containers: `/containers`, `/monitor/statistics` and GET_CONTAINERS.
 
+mod history;
 mod measure;
 mod statistics;
 
@@ -19,6 +20,7 @@ use wire::v1::agent::{call, response};
 
 use super::{Api, ErrorResponse, pressure};
 use crate::logic::{Container, Executor, RunId, View, disk_quota, to_bytes};
+pub(super) use history::{History, history};
 pub(super) use measure::RecentUsage;
 use measure::{Measured, measure, measure_all};
 use statistics::of_cgroups;

@@ -2,27 +2,7 @@
 
 use std::collections::VecDeque;
 
-pub const FILES: [&str; 2] = ["stdout", "stderr"];
-
-/// A line of [`runtime::OUTPUT_TIMES`]: output from an offset on was written at this time, or less than a second later.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Mark {
-    /// Milliseconds since 1970.
-    pub millis: i64,
-    pub offset: u64,
-    /// Index in [`FILES`].
-    pub file: usize,
-}
-
-impl Mark {
-    /// Parses a line. None if it is damaged, for example by a full disk.
-    pub fn parse(line: &str) -> Option<Mark> {
-        let mut words = line.split(' ');
-        let (millis, offset) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        let file = words.next()?;
-        Some(Mark { millis, offset, file: FILES.iter().position(|name| *name == file)? })
-    }
-}
+pub use model::sandbox::{FILES, Mark};
 
 /// A part of the output.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -32,7 +32,7 @@ impl Api {
 }
 
 impl ApiRequest {
-    /// `GET /overview/apps`: `q`, `state`, `id`, `offset`, `limit`.
+    /// `GET /overview/apps`: `q`, `state`, `stack`, `id`, `offset`, `limit`.
     pub(super) fn overview(&self) -> Response {
         let query = ListQuery::new(|name| self.parameters.get(name));
         let id = self.parameters.get("id").map(str::trim).filter(|id| !id.is_empty()).map(PathId::new);

@@ -18,6 +18,9 @@ use super::state::{
 };
 use super::{Accepted, Effect, RequestError};
 
+/// Maximum number of characters of a failure that is stored with a version.
+const MAX_FAILURE_LENGTH: usize = 200;
+
 /// New goals of apps; `None` deletes the app.
 pub(super) type Goals = BTreeMap<PathId, Option<Goal>>;
 /// New or earlier settings of groups; `None` for a group without settings of its own.
@@ -183,6 +186,11 @@ impl State {
             if unfinished.contains(&app) {
                 self.mark_unfinished(&app);
             }
+            if let Some(state) = self.apps.get_mut(&app).filter(|state| state.is_crash_looping(now))
+                && state.record.desired.as_ref().map(|old| old.config) != goal.as_ref().map(|new| new.config)
+            {
+                state.record_failure();
+            }
             self.set_desired(&app, goal, out);
         }
         self.deployments.insert(id, Deployment { version, ..Deployment::default() });
@@ -223,6 +231,9 @@ impl State {
         let Some(config) = app.record.desired.as_ref().map(|goal| goal.config) else { return };
         let same = app.record.versions.iter_mut().filter(|past| past.config == config);
         same.for_each(|past| past.unfinished = reached != Some(config));
+        if reached != Some(config) {
+            app.record_failure();
+        }
     }
 
     fn set_desired(&mut self, id: &PathId, goal: Option<Goal>, out: &mut Vec<Effect>) {
@@ -236,9 +247,16 @@ impl State {
                 out.push(Effect::Store(RecordChange::Spec(id.clone(), *config, Some(spec.clone()))));
             }
             app.record.versions.retain(|past| past.version != *version);
-            app.record
-                .versions
-                .insert(0, PastGoal { version: *version, config: *config, count: *count, unfinished: false });
+            app.record.versions.insert(
+                0,
+                PastGoal {
+                    version: *version,
+                    config: *config,
+                    count: *count,
+                    unfinished: false,
+                    failure: None,
+                },
+            );
             app.record.versions.truncate(MAX_VERSIONS);
         }
         let previous = std::mem::replace(&mut app.record.desired, goal.clone());
@@ -309,6 +327,16 @@ impl State {
         let is_used = self.apps.range(group.below()).any(|(_, app)| app.record.desired.is_some());
         if !is_used && !self.groups.contains(&group) {
             self.set_group(group, Some(Group::default()), out);
+        }
+    }
+}
+
+impl AppState {
+    /// Keeps the last failure of the current definition with its newest version.
+    fn record_failure(&mut self) {
+        let Some(newest) = self.record.versions.first_mut() else { return };
+        if let Some(failure) = self.last_failure.as_ref().filter(|failure| failure.config == newest.config) {
+            newest.failure = Some(failure.message.chars().take(MAX_FAILURE_LENGTH).collect());
         }
     }
 }

@@ -24,6 +24,7 @@ use super::moves::Moves;
 use super::orphans::Orphans;
 use super::progress::{DeploymentPlan, Progress};
 use super::reservations::{ReservationId, Reservations, ReservedLaunches};
+use super::restarts::{EndedInstance, Restarts};
 use super::restore::DiskRoots;
 use super::roles::Quotas;
 use super::spec::{Count, SharedSpec, Spec};
@@ -113,6 +114,9 @@ pub struct App {
     pub rollout: Option<Rollout>,
     /// Its last versions, the newest first.
     pub versions: Vec<PastGoal>,
+    /// The instance that terminated last when the app was last suspended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_instance: Option<Box<EndedInstance>>,
 }
 
 impl App {
@@ -132,6 +136,9 @@ pub struct PastGoal {
     /// The app never reached this goal, so its definition may not work.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfinished: bool,
+    /// Why an instance of this definition failed, if the definition was given up after that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
 }
 
 /// An app's part in a deployment. Deployments have no record of their own.
@@ -310,6 +317,10 @@ pub struct AppState {
     /// The agent of each running instance that is newer than the restored backup.
     pub(super) survivors: Vec<AgentId>,
     pub last_failure: Option<Failure>,
+    /// The failures of its current definition.
+    pub restarts: Restarts,
+    /// Its last terminated instances, newest first.
+    pub(super) ended: Vec<Arc<EndedInstance>>,
     /// The agent on which its last reservation failed.
     pub(super) failed_reservation: Option<Arc<Agent>>,
 }

@@ -50,6 +50,21 @@ fn apps_that_need_attention_are_found() {
 }
 
 #[test]
+fn apps_are_found_and_counted_by_stack() {
+    let mut scheduler = scheduler();
+    for (id, stack) in [("/a/one", "a"), ("/a/two", "a"), ("/b/one", "b")] {
+        scheduler.put(id, json!({"cmd": "run 1", "instances": 2, "labels": {"tepui.stack": stack}}));
+    }
+    let of = |stack: &str| {
+        overview(&scheduler, ListQuery { stack: stack.to_owned(), ..ListQuery::default() }, None)
+    };
+    let counts = json!({"a": {"all": 2, "attention": 0, "deploying": 2, "instances": 4, "running": 0}});
+    assert_eq!((&of("a")["found"], &of("a")["stacks"]), (&json!(2), &counts));
+    assert_eq!((&of("*")["found"], &of("*")["stacks"]["b"]["all"]), (&json!(3), &json!(1)));
+    assert_eq!((&of("")["found"], of("").get("stacks")), (&json!(7), None));
+}
+
+#[test]
 fn lists_come_in_parts_and_count_everything() {
     let scheduler = scheduler();
     let words = vec!["shop".to_owned(), "postgres".to_owned()];

@@ -102,7 +102,25 @@ fn an_app_can_limit_the_failures_of_its_deployments() {
         }
         assert_eq!(reason(&effects).as_deref(), Some("2 launches of /web failed"));
         assert_eq!(cmd(&scheduler, "/web").as_deref(), Some(expected));
+        let versions = scheduler.view().version_changes(&PathId::new("/web")).unwrap();
+        let has_failed: Vec<bool> = versions.iter().rev().map(|one| one.failure.is_some()).collect();
+        assert_eq!(has_failed[..2], [false, true], "{then}");
     }
+}
+
+#[test]
+fn a_version_that_is_replaced_in_a_crash_loop_has_failed() {
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/web", json!({"cmd": "run 1"}));
+    for _ in 0..3 {
+        let launched = scheduler.run_all();
+        scheduler.report(&launched[0].id, TaskState::Failed);
+        scheduler.wait(10);
+    }
+    assert!(!scheduler.is_deploying());
+    scheduler.put("/web", json!({"cmd": "run 2"}));
+    let versions = scheduler.view().version_changes(&PathId::new("/web")).unwrap();
+    assert_eq!(versions.iter().map(|one| one.failure.is_some()).collect::<Vec<_>>(), [false, true]);
 }
 
 #[test]

@@ -27,7 +27,7 @@ const MARATHON: &[(&str, &str)] = &[
     // The stream has a test of its own.
     ("Events", ""),
     ("Logging", "/logging"),
-    ("Overview", "/overview/apps /overview/apps?id=/{G}/web"),
+    ("Overview", "/overview/apps /overview/apps?stack=* /overview/apps?id=/{G}/web"),
     ("Addresses", "/overview/addresses?id=/{G}/web"),
     ("Plugins", "/v2/plugins"),
     ("Apps", "/v2/apps?embed=apps.tasks&embed=apps.deployments"),
@@ -81,7 +81,7 @@ const CHRONOS: &[(&str, &str)] = &[
 ];
 const GATEWAY: &[(&str, &str)] = &[
     ("Home", "/"),
-    ("Console", "/ui/ /ui/apps /ui/jobs /ui/app/{G}/web /ui/job/{J} /ui/edit/{G}/web"),
+    ("Console", "/ui/ /ui/stacks /ui/apps /ui/jobs /ui/app/{G}/web /ui/job/{J} /ui/edit/{G}/web"),
     ("ConsoleFile", "/ui/console.css"),
     ("SignInPage", "/login"),
     ("SingleSignOn", "/ui/sign-in/oidc"),

@@ -1,5 +1,7 @@
 //! Marathon's answers that only tepui has: `/overview/apps`, and the changes between versions of an app.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 
 use super::or_default;
@@ -20,6 +22,9 @@ answers! {
         found: usize,
         offset: usize,
         apps: Vec<AppRow>,
+        /// The apps that were found, counted by stack; only with the parameter `stack`.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        stacks: BTreeMap<String, StackCounts>,
         #[serde(flatten)]
         details: Option<AppDetails>,
     }
@@ -31,14 +36,31 @@ answers! {
         suspended: usize,
     }
 
+    /// The apps or the jobs of a stack. Jobs have only `all` and `attention`.
+    struct StackCounts {
+        all: usize,
+        attention: usize,
+        deploying: usize,
+        instances: usize,
+        running: usize,
+    }
+
     struct AppRow {
         id: String,
+        #[serde(skip_serializing_if = "String::is_empty")]
+        stack: String,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        named_volumes: Vec<String>,
         /// Its instances have several containers, see Marathon's `/v2/pods`.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         is_pod: bool,
-        /// `unhealthy`, `delayed`, `waiting`, `deploying`, `suspended`, `starting`, `healthy` or `running`.
+        /// `unhealthy`, `delayed`, `crashing`, `waiting`, `deploying`, `suspended`, `starting`, `healthy` or `running`.
         state: String,
         is_deploying: bool,
+        /// Its instances have failed repeatedly in the last minutes, whether or not one runs now.
+        is_crash_looping: bool,
+        /// Instances of the current definition that have failed, since this Marathon leads.
+        restarts: usize,
         instances: usize,
         staged: usize,
         running: usize,
@@ -64,6 +86,35 @@ answers! {
         why: Value,
         #[serde(skip_serializing_if = "Vec::is_empty")]
         volumes: Vec<VolumeRow>,
+        /// The last instances that have terminated, newest first.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        ended: Vec<EndedInstance>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        expected_ports: Option<ExpectedPorts>,
+    }
+
+    /// An instance that has terminated. Its agent keeps its output until garbage collection.
+    struct EndedInstance {
+        /// The ids of its tasks: one for each container of a pod.
+        tasks: Vec<String>,
+        agent_id: String,
+        host: String,
+        /// The version of its definition.
+        version: String,
+        /// Such as `TASK_FAILED`.
+        state: String,
+        message: String,
+        /// It exited or was killed as unhealthy, as opposed to being stopped or lost.
+        is_failure: bool,
+        /// It terminated in the last minutes, or during the current rollout.
+        is_recent: bool,
+        at: f64,
+    }
+
+    /// The TCP ports on which a running task of the current definition should listen, in its own network.
+    struct ExpectedPorts {
+        task: String,
+        ports: Vec<u16>,
     }
 
     /// A persistent volume of an instance.
@@ -141,6 +192,9 @@ answers! {
         changes: Vec<FieldChange>,
         replaces_instances: bool,
         finished: bool,
+        /// Why an instance failed, if the version was given up after that.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        failure: Option<String>,
     }
 
     /// A changed field of a definition.
@@ -155,6 +209,14 @@ impl AppRow {
     /// Whether no instance is running, though the app should have some.
     pub fn is_outage(&self) -> bool {
         self.running == 0 && self.instances > 0 && ["delayed", "waiting"].contains(&self.state.as_str())
+    }
+}
+
+impl AppDetails {
+    /// The terminated instance whose output belongs to the app's logs: the last one if none runs, or else the last
+    /// recent failure.
+    pub fn ended_to_show(&self, has_running: bool) -> Option<&EndedInstance> {
+        self.ended.iter().find(|one| !has_running || one.is_failure && one.is_recent)
     }
 }
 

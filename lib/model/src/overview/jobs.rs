@@ -1,6 +1,8 @@
 //! Chronos' answers that only tepui has: `/overview/jobs` and `/job/history/{name}`.
 
-use super::or_default;
+use std::collections::BTreeMap;
+
+use super::{StackCounts, or_default};
 
 answers! {
     /// `/overview/jobs`
@@ -13,6 +15,9 @@ answers! {
         found: usize,
         offset: usize,
         jobs: Vec<JobRow>,
+        /// The jobs that were found, counted by stack; only with the parameter `stack`.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        stacks: BTreeMap<String, StackCounts>,
         failure: Option<JobFailure>,
         chain: Vec<ChainedJob>,
     }

@@ -27,6 +27,7 @@ mod jobs;
 mod networks;
 mod reservations;
 mod roles;
+mod usage;
 mod virtual_addresses;
 
 pub use apps::*;
@@ -37,24 +38,32 @@ pub use jobs::*;
 pub use networks::*;
 pub use reservations::*;
 pub use roles::*;
+pub use usage::*;
 pub use virtual_addresses::*;
 
 /// Default and largest number of rows in an answer.
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1000;
 
+/// The label by which apps, pods, jobs and networks belong to a stack of `tepui apply`.
+pub const STACK_LABEL: &str = "tepui.stack";
+/// The value of the parameter `stack` that selects the members of all stacks.
+pub const ALL_STACKS: &str = "*";
+
 /// Reads `null` like a missing field.
 pub fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// The parameters `q`, `state`, `offset` and `limit` of a list.
+/// The parameters `q`, `state`, `stack`, `offset` and `limit` of a list.
 #[derive(Clone, Debug, Default)]
 pub struct ListQuery {
     /// Words in lower case that must all occur in a row.
     pub words: Vec<String>,
     /// State of the rows; empty for all.
     pub state: String,
+    /// The stack of the rows, or [`ALL_STACKS`]; empty for all rows.
+    pub stack: String,
     /// Number of rows before the first one in the answer.
     pub offset: usize,
     /// Maximum number of rows in the answer.
@@ -69,6 +78,7 @@ impl ListQuery {
         ListQuery {
             words: text("q").to_lowercase().split_whitespace().map(str::to_owned).collect(),
             state: text("state").to_owned(),
+            stack: text("stack").to_owned(),
             offset: number("offset", 0),
             limit: number("limit", DEFAULT_LIMIT).min(MAX_LIMIT),
         }
@@ -80,6 +90,11 @@ impl ListQuery {
             let text = text().to_lowercase();
             self.words.iter().all(|word| text.contains(word.as_str()))
         }
+    }
+
+    /// Whether a row of this stack is wanted. Rows outside of stacks have an empty name.
+    pub fn has_stack(&self, stack: &str) -> bool {
+        self.stack.is_empty() || self.stack == stack || self.stack == ALL_STACKS && !stack.is_empty()
     }
 
     /// The requested part of a list, and its offset.

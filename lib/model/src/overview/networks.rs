@@ -1,5 +1,7 @@
 //! The response of the master's `/networks`.
 
+use std::collections::BTreeMap;
+
 use super::or_default;
 
 answers! {
@@ -21,6 +23,9 @@ answers! {
         range: String,
         /// Number of the network in VXLAN packets.
         vni: u32,
+        /// Notes of whoever created the network, such as the stack that it belongs to.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        labels: BTreeMap<String, String>,
         /// Agents with containers in the network.
         agents: Vec<NetworkAgent>,
     }

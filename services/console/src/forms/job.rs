@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::fields::{Field, Kind, Section};
 use super::values::{self, Reader, Typed, Values, env_text, list, number, object, set, text, word};
+use super::{secrets, volumes};
 
 pub const SECTIONS: &[Section] = &[
     Section {
@@ -38,8 +39,10 @@ pub const SECTIONS: &[Section] = &[
         ]],
         list: None,
     },
-    values::VOLUMES,
+    volumes::NAMED,
+    volumes::HOST,
     values::ENVIRONMENT,
+    secrets::SECTION,
 ];
 
 /// Inputs that each correspond to one field.
@@ -59,7 +62,8 @@ pub fn read(job: &Value) -> Values {
         if parents.is_empty() { text(job, "/schedule") } else { format!("after {}", parents.join(", ")) };
     values.set("starts", starts);
     values.set("image", text(job, "/container/image"));
-    values::read_volumes(job, &mut values);
+    volumes::read(job, &mut values);
+    secrets::read_job(job, &mut values);
     let env = list(job, "/environmentVariables").iter();
     values.set("env", env_text(env.map(|one| (one["name"].as_str().unwrap_or_default(), &one["value"]))));
     values
@@ -86,7 +90,10 @@ pub fn write(job: &mut Value, typed: &Typed<'_>) -> Vec<String> {
     if let Some(image) = typed.changed("image") {
         set(object(job, "container"), "image", word(image).unwrap_or_default());
     }
-    values::write_volumes(job, typed);
+    errors.extend(volumes::write(job, typed).err());
+    if let Err(why) = secrets::write_job(job, typed) {
+        errors.push(format!("Secrets: {why}"));
+    }
     if let Some(text) = typed.changed("env") {
         let old = list(job, "/environmentVariables").iter();
         let old = old.map(|one| (one["name"].as_str().unwrap_or_default().to_owned(), one["value"].clone()));
@@ -136,5 +143,13 @@ mod tests {
         let errors = write(&new, "mem=y&env=x").unwrap_err();
         assert_eq!(errors.len(), 3, "{errors:?}");
         assert!(errors[0].starts_with("Memory, MiB: ") && errors[1].starts_with("Name: "), "{errors:?}");
+    }
+
+    #[test]
+    fn secrets_keep_what_the_form_does_not_show() {
+        let job = json!({"name": "a", "secrets": [{"source": "/key", "file": "key", "fileMode": "0400"}]});
+        let form = "secrets.0.source=/new&secrets.1.source=/pull&secrets.1.kind=pullConfig";
+        let expected = json!([{"source": "/new", "file": "key", "fileMode": "0400"}, {"source": "/pull", "pullConfig": true}]);
+        assert_eq!(Subject::Job.write(&job, &Query::parse(form)).unwrap()["secrets"], expected);
     }
 }

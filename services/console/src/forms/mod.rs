@@ -6,7 +6,9 @@
 mod app;
 mod fields;
 mod job;
+mod secrets;
 mod values;
+mod volumes;
 
 use serde_json::{Value, json};
 use wire::query::Query;

@@ -242,17 +242,6 @@ pub fn write_fields(
     errors
 }
 
-/// The section for volumes, which apps and jobs have in common.
-pub const VOLUMES: Section = Section {
-    legend: "Volumes",
-    hint: "Directories of the host in the container.",
-    rows: &[&[
-        Field::line("inside", "Path in the container"),
-        Field::line("host", "Path on the host"),
-        Field::new("mode", "Access", Kind::Choice(&[("RW", "Read and write"), ("RO", "Read only")])),
-    ]],
-    list: Some(("volumes", "volume")),
-};
 /// The section for environment variables.
 pub const ENVIRONMENT: Section = Section {
     legend: "Environment",
@@ -261,35 +250,6 @@ pub const ENVIRONMENT: Section = Section {
         .hint("One NAME=value per line, visible to all users. Multi-line values appear only in the JSON.")]],
     list: None,
 };
-
-/// The texts of `container.volumes`.
-pub fn read_volumes(definition: &Value, values: &mut Values) {
-    for (at, volume) in list(definition, "/container/volumes").iter().enumerate() {
-        for (name, field) in [("inside", "/containerPath"), ("host", "/hostPath"), ("mode", "/mode")] {
-            values.set(format!("volumes.{at}.{name}"), text(volume, field));
-        }
-    }
-}
-
-/// Writes `container.volumes`.
-pub fn write_volumes(definition: &mut Value, typed: &Typed<'_>) {
-    let old = list(definition, "/container/volumes").to_vec();
-    let has_new_mode = (0..old.len()).any(|at| typed.changed(&format!("volumes.{at}.mode")).is_some());
-    if !has_new_mode && !typed.is_changed("volumes", ["inside", "host"]) {
-        return;
-    }
-    let volumes = typed.items("volumes", ["inside", "host"]).into_iter().map(|item| {
-        let mut volume = old.get(item.at).cloned().unwrap_or_else(|| json!({}));
-        let mode = typed.text(&format!("volumes.{}.mode", item.at));
-        let [inside, host] = item.texts;
-        for (name, text) in [("containerPath", inside), ("hostPath", host), ("mode", mode)] {
-            set(&mut volume, name, (!text.is_empty()).then(|| text.into()));
-        }
-        volume
-    });
-    let volumes = volumes.collect();
-    object(definition, "container")["volumes"] = volumes;
-}
 
 #[cfg(test)]
 mod tests {

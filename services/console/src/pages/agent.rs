@@ -11,7 +11,10 @@ use sdk::http::HttpResponse;
 use super::task::{STATISTICS_TIMEOUT, TaskRow, memory_use};
 use super::{Pager, agent_link, agents, link};
 use crate::amounts::number;
-use crate::data::{Agent, AgentMoves, Agents, Container, InstanceMove, Pressure, Reservations, Tasks};
+use crate::data::{
+    Agent, AgentMoves, Agents, Container, InstanceMove, NamedVolume, NamedVolumes, Pressure, Reservations,
+    Tasks,
+};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Status, Time, UsageBar};
 use crate::servers::{RequestError, encode};
@@ -19,6 +22,8 @@ use crate::session::PageRequest;
 use crate::time;
 
 const RESERVATIONS: &str = "/overview/reservations";
+/// Maximum number of named volumes listed.
+const MAX_VOLUMES: usize = 200;
 
 struct PressureRow {
     what: &'static str,
@@ -37,6 +42,7 @@ pub struct AgentPage {
     pager: Pager,
     pressure: Vec<PressureRow>,
     reserved: Reservations,
+    volumes: Vec<NamedVolume>,
     /// `deactivated`, the phase of a drain, or empty.
     maintenance: String,
     /// App instances that a drain is moving away.
@@ -52,21 +58,27 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     let of_tasks = link("/overview/tasks", &[("agent_id", &id), ("offset", offset)]);
     let containers = format!("/agent/{}/containers", encode(&id));
     let of_reservations = link(RESERVATIONS, &[("agent_id", &id)]);
-    let (reserved, agent, tasks, containers) = tokio::join!(
+    let volumes = format!("/agent/{}/volumes", encode(&id));
+    let (reserved, agent, tasks, containers, volumes) = tokio::join!(
         master.get::<Reservations>(&of_reservations),
         master.get::<Agents>(&of_agent),
         master.get::<Tasks>(&of_tasks),
         master.get_within::<Vec<Container>>(&containers, STATISTICS_TIMEOUT),
+        master.get_within::<NamedVolumes>(&volumes, STATISTICS_TIMEOUT),
     );
     let found = agent.and_then(|found| found.agents.into_iter().next().ok_or_else(unknown));
     match found.and_then(|agent| Ok((agent, tasks?))) {
         Ok((agent, tasks)) => {
             let frame =
                 Frame::load(&request, NavItem::Agents, &agent.hostname, format!("GET {of_agent}")).await;
-            // Older masters have no such list.
+            // Older masters and agents have no such lists.
+            let volumes = volumes.unwrap_or_default().volumes;
             let reserved = reserved.unwrap_or_default();
-            let mut shown =
-                AgentPage { reserved, ..AgentPage::new(frame, agent, &tasks, containers, time::now()) };
+            let mut shown = AgentPage {
+                reserved,
+                volumes,
+                ..AgentPage::new(frame, agent, &tasks, containers, time::now())
+            };
             if shown.maintenance == "moving" {
                 let path = format!("/v2/agents/{}/moves", encode(&id));
                 match async { request.marathon()?.get::<AgentMoves>(&path).await }.await {
@@ -130,6 +142,7 @@ impl AgentPage {
             pager: Pager::new(tasks.offset, tasks.tasks.len(), tasks.found, &agent_link(&agent.id)),
             pressure: pressure(&containers),
             reserved: Reservations::default(),
+            volumes: Vec::new(),
             maintenance: agent.maintenance.clone().unwrap_or_default(),
             moves: Vec::new(),
             audit: link("/ui/audit", &[("agent", &agent.id)]),

@@ -1,4 +1,5 @@
-//! `/ui/app/{id}`: an app with its deployment, instances and versions, and the reason why instances wait or fail.
+//! `/ui/app/{id}`: an app with its deployment, instances, usage, log and versions, and the reason why instances wait
+//! or fail.
 
 use std::time::Duration;
 
@@ -9,11 +10,14 @@ use http::StatusCode;
 use model::overview::VolumeRow;
 use serde_json::Value;
 
+use super::app_log::{self, MergedLog};
 use super::app_state::{self, ticks};
-use super::{agent_link, edit_link, is_web_url, link, short_id, task_link};
+use super::app_usage::{self, Usage};
+use super::{agent_link, edit_link, is_web_url, link, review, short_id, shortened, stack_link, task_link};
 use crate::amounts::{count, counted, megabytes, number};
 use crate::data::{
-    Address, Addresses, App, AppRow, Apps, Deployment, Explanation, Instance, OneApp, Versions,
+    Addresses, App, AppRow, AppVolume, Apps, Deployment, EndedInstance, Explanation, Instance, OneApp,
+    VersionChanges, Versions,
 };
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Time};
@@ -24,6 +28,9 @@ use crate::time;
 /// Maximum number of versions and instances listed.
 const MAX_VERSIONS: usize = 20;
 const MAX_INSTANCES: usize = 200;
+/// Maximum number of changes listed per version, and of characters per value.
+const MAX_CHANGES: usize = 10;
+const MAX_VALUE_LENGTH: usize = 120;
 /// Timeout for the addresses, which older Marathon versions don't report.
 const ADDRESSES_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -39,7 +46,10 @@ pub struct AppPage {
     why: Option<Explanation>,
     volumes: Vec<VolumeRow>,
     versions: Versions,
-    addresses: Vec<Address>,
+    addresses: Addresses,
+    ended: Vec<EndedInstance>,
+    log: MergedLog,
+    usage: Usage,
     now: f64,
 }
 
@@ -84,8 +94,14 @@ pub async fn show(request: PageRequest, Path(path): Path<String>) -> Response {
                 Some(_) => format!("GET {}::status", pod_path(&id)),
                 None => format!("GET {}?embed=app.tasks", api_path(&id)),
             };
-            let frame = Frame::load(&request, NavItem::Apps, id, as_data).await;
-            page(StatusCode::OK, &AppPage::new(frame, data, time::now()))
+            let framework = data.overview.framework_id.as_deref().unwrap_or_default();
+            let details = data.overview.details.clone().unwrap_or_default();
+            let (frame, log, usage) = tokio::join!(
+                Frame::load(&request, NavItem::Apps, id, as_data),
+                Box::pin(app_log::read(&request, framework, &data.app, &details)),
+                Box::pin(app_usage::read(&request, framework, &data.app)),
+            );
+            page(StatusCode::OK, &AppPage { log, usage, ..AppPage::new(frame, data, time::now()) })
         }
         Err(why) => error_page(&request, NavItem::Apps, "app", &why),
     }
@@ -113,7 +129,8 @@ impl AppPage {
         let details = details.unwrap_or_default();
         // The app may have been deleted since the other response.
         let row = apps.into_iter().next().unwrap_or_default();
-        let needs_reason = row.waiting > 0 || row.unhealthy > 0 || problem.is_some();
+        let needs_reason =
+            row.waiting > 0 || row.unhealthy > 0 || !row.headline.is_empty() || problem.is_some();
         AppPage {
             frame,
             app: data.app,
@@ -123,7 +140,10 @@ impl AppPage {
             why: needs_reason.then_some(details.explanation),
             volumes: details.volumes,
             versions: data.versions,
-            addresses: data.addresses.addresses,
+            addresses: data.addresses,
+            ended: details.ended,
+            log: MergedLog::default(),
+            usage: Usage::default(),
             now,
         }
     }
@@ -133,11 +153,43 @@ impl AppPage {
         link(&edit_link(&self.app.id), &[("version", version)])
     }
 
-    fn changed_fields(&self, version: &str) -> String {
-        let found = self.versions.changes.iter().find(|change| change.version == version);
-        let changes = found.into_iter().flat_map(|found| &found.changes);
-        changes.map(|change| change.field.as_str()).collect::<Vec<_>>().join(", ")
+    fn is_current(&self, instance: &Instance) -> bool {
+        instance.version == self.app.version_info.last_config_change_at
     }
+
+    /// The progress of a rollout; empty if no instance is old.
+    fn rollout(&self) -> String {
+        let current = self.app.tasks.iter().filter(|instance| self.is_current(instance)).count();
+        match self.app.tasks.len() - current {
+            0 => String::new(),
+            old => format!("Instances: {} new, {} old.", count(current), count(old)),
+        }
+    }
+
+    fn version_status(&self, version: &VersionChanges) -> Status {
+        let is_current = version.version == self.app.version;
+        match (is_current, version.finished) {
+            (true, _) if self.row.is_crash_looping || self.row.state == "delayed" => {
+                Status::new(Look::Bad, "Failing")
+            }
+            (true, _) if self.row.is_deploying => Status::new(Look::Run, "Deploying"),
+            _ if version.failure.is_some() => Status::new(Look::Bad, "Failed"),
+            (_, false) => Status::new(Look::Warn, "Not completed"),
+            (true, true) => Status::new(Look::Ok, "Deployed"),
+            (false, true) => Status::new(Look::Off, "Replaced"),
+        }
+    }
+
+    /// The named volumes, each with its mount.
+    fn named_volumes(&self) -> Vec<(&str, &AppVolume)> {
+        let volumes = self.app.container.iter().flat_map(|container| &container.volumes);
+        volumes.filter_map(|volume| Some((volume.external.as_ref()?.name.as_str(), volume))).collect()
+    }
+}
+
+/// A value of a field in the list of versions.
+fn short_value(value: &Value) -> String {
+    shortened(&review::text(value), MAX_VALUE_LENGTH)
 }
 
 fn describe_step(deployment: &Deployment) -> String {
@@ -201,6 +253,7 @@ mod tests {
         let app = json!({
             "id": "/shop/search", "instances": 2, "cpus": 4, "mem": 24576, "cmd": evil,
             "labels": {evil: evil}, "constraints": [["hostname", evil]], "version": "v",
+            "versionInfo": {"lastConfigChangeAt": "v"}, "container": {"volumes": [{"external": {"name": evil}}]},
             "tasks": [{"id": evil, "host": evil, "state": "TASK_RUNNING",
                 "healthCheckResults": [{"alive": false, "lastFailureCause": evil}]}],
             "lastTaskFailure": {"message": evil, "state": "TASK_FAILED", "taskId": evil, "host": evil},
@@ -219,8 +272,10 @@ mod tests {
             app: serde_json::from_value(app).unwrap(),
             overview: serde_json::from_value(overview).unwrap(),
             versions: serde_json::from_value(json!({
-                "versions": ["v", evil],
-                "changes": [{"version": "v", "changes": [{"field": "env.A"}, {"field": evil}]}],
+                "changes": [
+                    {"version": "v", "finished": true, "changes": [{"field": "env.A", "old": "1", "new": evil}]},
+                    {"version": evil, "failure": evil, "changes": [{"field": evil}]},
+                ],
             }))
             .unwrap(),
             addresses: serde_json::from_value(json!({"addresses": [
@@ -237,7 +292,12 @@ mod tests {
                 && html.contains("<td>kept</td>")
                 && html.contains("volumes are destroyed")
         );
-        assert!(html.contains("Step 1 of 2: updating"));
+        assert!(html.contains("Step 1 of 2: updating") && html.contains("Instances: 0 new, 1 old."));
+        assert!(
+            html.contains(">Deployed<")
+                && html.contains("env.A</code> 1 → ")
+                && html.contains("bad\">Failed</span><br>")
+        );
         assert!(html.contains("href=\"http://shop.example/\"") && !html.contains("javascript:"));
     }
 

@@ -25,6 +25,8 @@ pub async fn read(request: &PageRequest, parameters: &[(&str, &str)]) -> Result<
 pub fn status(app: &AppRow, now: f64) -> Status {
     let status = match app.state.as_str() {
         "unhealthy" => Status::new(Look::Bad, format!("{} unhealthy", count(app.unhealthy))),
+        "crashing" => Status::new(Look::Bad, "Crash loop"),
+        "delayed" if app.is_crash_looping => Status::new(Look::Bad, "Crash loop"),
         "delayed" => Status::new(Look::Warn, "Delayed after failures"),
         "waiting" => Status::new(Look::Wait, format!("Waiting, {}", time::words(now - app.since))),
         "deploying" => Status::new(Look::Run, "Deploying"),
@@ -59,6 +61,10 @@ mod tests {
         assert_eq!((waits.look, waits.text.as_str()), (Look::Wait, "Waiting, 7 min"));
         for name in ["delayed", "waiting"] {
             assert_eq!(state(json!({"state": name, "instances": 4, "waiting": 4})).look, Look::Bad);
+        }
+        for name in ["crashing", "delayed"] {
+            let looping = state(json!({"state": name, "is_crash_looping": true, "running": 1}));
+            assert_eq!((looping.look, looping.text.as_str()), (Look::Bad, "Crash loop"));
         }
         assert_eq!(state(json!({"state": "starting", "instances": 4})).look, Look::Run);
         assert_eq!(state(json!({"state": "of a later version"})).look, Look::Unknown);

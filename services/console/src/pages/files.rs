@@ -62,7 +62,8 @@ impl Log {
     }
 }
 
-fn level(line: &str) -> &'static str {
+/// The CSS class of a line's log level; empty for ordinary lines.
+pub fn level(line: &str) -> &'static str {
     let beginning: String = line.chars().take(80).collect();
     if ["ERROR", "FATAL", "PANIC"].iter().any(|word| beginning.contains(word)) {
         "e"
@@ -143,6 +144,14 @@ async fn read(
     let chunk: Chunk = master.get(&path).await?;
     let end = end_in_file(&chunk, length);
     Ok((chunk, end))
+}
+
+/// Reads the end of a file. A missing file counts as empty.
+pub async fn end(request: &PageRequest, task: &Task, file: &str) -> Result<Chunk, RequestError> {
+    match read(request, task, file, None).await {
+        Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => Ok(Chunk::default()),
+        other => other.map(|(chunk, _)| chunk),
+    }
 }
 
 /// The offset in the file after a chunk. If a character is cut at the end, the next chunk begins with it. Invalid UTF-8

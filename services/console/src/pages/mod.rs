@@ -8,7 +8,9 @@ pub mod agent_actions;
 pub mod agents;
 pub mod app;
 pub mod app_actions;
+mod app_log;
 mod app_state;
+mod app_usage;
 pub mod apps;
 pub mod audit;
 pub mod cluster;
@@ -21,6 +23,7 @@ pub mod networks;
 mod review;
 pub mod roles;
 pub mod sign_in;
+pub mod stacks;
 pub mod task;
 pub mod terminal;
 
@@ -140,8 +143,17 @@ pub fn is_web_url(url: &str) -> bool {
     url.starts_with("http://") || url.starts_with("https://")
 }
 
+pub fn stack_link(name: &str) -> String {
+    format!("/ui/stack/{}", encode(name))
+}
+
 pub fn job_link(name: &str) -> String {
     format!("/ui/job/{}", encode(name))
+}
+
+/// Cuts a text after a number of characters.
+pub fn shortened(text: &str, length: usize) -> String {
+    text.char_indices().nth(length).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
 /// Beginning of the random part of a task's id, which distinguishes instances of an app.

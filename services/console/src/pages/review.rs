@@ -40,7 +40,7 @@ impl ReviewPage {
 }
 
 /// Formats a field's value for the table.
-fn text(value: &Value) -> String {
+pub fn text(value: &Value) -> String {
     match value {
         Value::Null => "none".to_owned(),
         Value::String(text) => text.clone(),

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::Timestamp;
-use model::overview::{ChainedJob, JobCounts, JobFailure, JobRow, Jobs, ListQuery, NextJob};
+use model::overview::{
+    ChainedJob, JobCounts, JobFailure, JobRow, Jobs, ListQuery, NextJob, STACK_LABEL, StackCounts,
+};
 
 use super::history::{job_task, outcome_words};
 use super::stats::Figure;
@@ -23,6 +25,11 @@ fn seconds(time: Time) -> f64 {
 }
 
 impl JobState {
+    /// The name of its stack; empty if it belongs to none.
+    fn stack(&self) -> &str {
+        self.spec.about.labels.get(STACK_LABEL).map_or("", String::as_str)
+    }
+
     fn is_off(&self) -> bool {
         self.record.disabled || self.is_finished()
     }
@@ -81,7 +88,13 @@ impl View {
         let count = |state: &str| self.jobs.iter().filter(|(name, job)| is(state, name, job)).count();
         let found =
             self.jobs.iter().filter(|(name, job)| is(&query.state, name, job) && has_words(name, job));
-        let found: Vec<_> = found.collect();
+        let found: Vec<_> = found.filter(|(_, job)| query.has_stack(job.stack())).collect();
+        let mut stacks = BTreeMap::<String, StackCounts>::new();
+        for (name, job) in found.iter().filter(|_| !query.stack.is_empty()) {
+            let counts = stacks.entry(job.stack().to_owned()).or_default();
+            counts.all += 1;
+            counts.attention += usize::from(self.needs_attention(now, name, job));
+        }
         let (offset, shown) = query.page(&found);
         let next = self.jobs.iter().filter_map(|(name, job)| Some((job.next_due()?, name))).min();
         Jobs {
@@ -96,6 +109,7 @@ impl View {
             found: found.len(),
             offset,
             jobs: shown.iter().map(|(name, job)| self.row(name, job)).collect(),
+            stacks,
             failure: self.last_failure(),
             chain: self.chain(),
             ..Jobs::default()

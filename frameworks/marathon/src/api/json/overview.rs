@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::Timestamp;
-use model::overview::{Action, AppCounts, AppDetails, AppRow, Apps, Deployment, ListQuery};
+use model::overview::{
+    Action, AppCounts, AppDetails, AppRow, Apps, Deployment, ListQuery, STACK_LABEL, StackCounts,
+};
 use serde_json::{Value, json};
 
 use crate::logic::{AppState, Goal, InstanceState, LastOffer, PathId, Unfit, View};
@@ -18,7 +20,7 @@ const OFFER_DELAY: Duration = Duration::from_secs(10);
 const MAX_AGENTS: usize = 60;
 /// Maximum number of apps in the current step of a deployment.
 const MAX_ACTIONS: usize = 10;
-const PROBLEM_STATES: [&str; 3] = ["unhealthy", "delayed", "waiting"];
+const PROBLEM_STATES: [&str; 4] = ["unhealthy", "delayed", "crashing", "waiting"];
 
 fn needs_attention(app: &AppRow) -> bool {
     PROBLEM_STATES.contains(&app.state.as_str())
@@ -34,6 +36,19 @@ fn has_state(app: &AppRow, state: &str) -> bool {
     }
 }
 
+fn count_by_stack(apps: &[&AppRow]) -> BTreeMap<String, StackCounts> {
+    let mut stacks = BTreeMap::<String, StackCounts>::new();
+    for app in apps {
+        let counts = stacks.entry(app.stack.clone()).or_default();
+        counts.all += 1;
+        counts.attention += usize::from(needs_attention(app));
+        counts.deploying += usize::from(app.is_deploying);
+        counts.instances += app.instances;
+        counts.running += app.running.min(app.instances);
+    }
+    stacks
+}
+
 impl View {
     /// `GET /overview/apps`. With an id, only this app or pod with all details.
     pub fn overview(&self, now: Timestamp, query: &ListQuery, id: Option<&PathId>) -> Apps {
@@ -42,7 +57,7 @@ impl View {
         let count = |state: &str| rows.iter().filter(|app| has_state(app, state)).count();
         let text = |app: &AppRow| format!("{}\n{}\n{}", app.id, app.image, app.state);
         let found = rows.iter().filter(|app| has_state(app, &query.state) && query.matches(|| text(app)));
-        let mut found: Vec<&AppRow> = found.collect();
+        let mut found: Vec<&AppRow> = found.filter(|app| query.has_stack(&app.stack)).collect();
         if query.state == "attention" {
             // Apps without running instances come first, since clients may request the first rows only.
             found.sort_by_key(|app| app.running > 0);
@@ -65,10 +80,13 @@ impl View {
             found: found.len(),
             offset,
             apps: shown.collect(),
+            stacks: if query.stack.is_empty() { BTreeMap::new() } else { count_by_stack(&found) },
             details: id.map(|id| AppDetails {
                 deployment: self.deployment_of(id),
                 why: self.why(now, id),
                 volumes: self.volumes(id),
+                ended: self.ended_rows(now, id),
+                expected_ports: self.expected_ports(id),
                 ..AppDetails::default()
             }),
             ..Apps::default()
@@ -93,6 +111,8 @@ impl View {
             "delayed"
         } else if lost > 0 || waiting > 0 && now.since(since) > OFFER_DELAY {
             "waiting"
+        } else if app.is_crash_looping(now) {
+            "crashing"
         } else if is_deploying {
             "deploying"
         } else if instances == 0 && counts.tasks_running == 0 {
@@ -106,9 +126,13 @@ impl View {
         };
         AppRow {
             id: id.to_string(),
+            stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+            named_volumes: spec.external_volumes().map(|volume| volume.name.clone()).collect(),
             is_pod: spec.is_pod(),
             state: state.to_owned(),
             is_deploying,
+            is_crash_looping: app.is_crash_looping(now),
+            restarts: app.restarts.count as usize,
             instances: instances as usize,
             staged: counts.tasks_staged as usize,
             running: counts.tasks_running as usize,

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::fields::{Field, Kind, Section};
 use super::values::{self, Reader, Typed, Values, env_text, list, number, object, port, set, text, word};
+use super::{secrets, volumes};
 
 const PROTOCOLS: Kind = Kind::Choice(&[
     ("", "None"),
@@ -64,7 +65,17 @@ pub const SECTIONS: &[Section] = &[
         )]],
         list: None,
     },
-    values::VOLUMES,
+    volumes::NAMED,
+    volumes::PERSISTENT,
+    volumes::HOST,
+    Section {
+        legend: "Placement",
+        hint: "",
+        rows: &[&[Field::line("agent", "Agent").hint(
+            "The host name of the agent that runs all instances, which named volumes need. Leave empty for any agent.",
+        )]],
+        list: None,
+    },
     Section {
         legend: "Health check",
         hint: "It uses the first port. An instance counts as started once its check succeeds.",
@@ -77,6 +88,7 @@ pub const SECTIONS: &[Section] = &[
         list: None,
     },
     values::ENVIRONMENT,
+    secrets::SECTION,
 ];
 
 /// The labels with the first port's host names and with the app's load balancer group.
@@ -113,7 +125,10 @@ pub fn read(app: &Value) -> Values {
         values.set(format!("ports.{at}.host"), if is_fixed { filled(host) } else { String::new() });
     }
     values.set("hosts", text(&app["labels"], &format!("/{HOSTS_LABEL}")));
-    values::read_volumes(app, &mut values);
+    volumes::read(app, &mut values);
+    secrets::read_app(app, &mut values);
+    let pin = list(app, "/constraints").iter().find(|constraint| is_pin(constraint));
+    values.set("agent", pin.map(|pin| text(pin, "/2")).unwrap_or_default());
     if let Some(check) = list(app, "/healthChecks").first() {
         let protocol = text(check, "/protocol");
         let target = if protocol == "COMMAND" { "/command/value" } else { "/path" };
@@ -126,6 +141,11 @@ pub fn read(app: &Value) -> Values {
     let env = app["env"].as_object().into_iter().flatten();
     values.set("env", env_text(env.map(|(name, value)| (name.as_str(), value))));
     values
+}
+
+/// Whether a constraint names the one agent of an app.
+fn is_pin(constraint: &Value) -> bool {
+    constraint[0] == "hostname" && constraint[1] == "IS"
 }
 
 /// Whether the instances use the host's network, which is the default.
@@ -171,7 +191,12 @@ pub fn write(app: &mut Value, typed: &Typed<'_>) -> Vec<String> {
             labels[GROUP_LABEL] = "external".into();
         }
     }
-    values::write_volumes(app, typed);
+    errors.extend(volumes::write(app, typed).err());
+    if let Some(agent) = typed.changed("agent") {
+        let others = list(app, "/constraints").iter().filter(|constraint| !is_pin(constraint)).cloned();
+        app["constraints"] =
+            others.chain((!agent.is_empty()).then(|| json!(["hostname", "IS", agent]))).collect();
+    }
     if let Err(why) = write_check(app, typed) {
         errors.push(format!("Health check: {why}"));
     }
@@ -181,6 +206,9 @@ pub fn write(app: &mut Value, typed: &Typed<'_>) -> Vec<String> {
             Ok(env) => app["env"] = Value::Object(env.into_iter().collect()),
             Err(why) => errors.push(format!("Variables: {why}")),
         }
+    }
+    if let Err(why) = secrets::write_app(app, typed) {
+        errors.push(format!("Secrets: {why}"));
     }
     // Only containers of type MESOS need no image.
     if let Some(container) = app.get_mut("container").filter(|container| container.is_object())

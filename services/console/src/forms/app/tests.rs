@@ -142,3 +142,60 @@ fn each_input_that_cannot_be_used_is_named() {
     let fields: Vec<&str> = errors.iter().filter_map(|error| Some(error.split_once(':')?.0)).collect();
     assert_eq!(fields, ["Cpus each", "Path", "Ports", "Health check", "Variables"]);
 }
+
+#[test]
+fn each_kind_of_volume_has_its_own_inputs() {
+    let form = "named.0.name=shop/files&named.0.inside=/files&named.0.mode=RO&agent=node-1\
+        &persistent.0.name=data&persistent.0.inside=/var/lib/db&persistent.0.size=100";
+    let image = json!({"containerPath": "/tools", "image": "tools", "mode": "RO"});
+    let app = written(&json!({"id": "/shop/db", "container": {"volumes": [image]}}), form);
+    let mut volumes = json!([
+        image,
+        {"containerPath": "/files", "mode": "RO", "external": {"name": "shop/files"}},
+        {"containerPath": "data", "mode": "RW", "persistent": {"size": 100}},
+        {"containerPath": "/var/lib/db", "mode": "RW", "hostPath": "data"},
+    ]);
+    assert_eq!(app["container"]["volumes"], volumes);
+    assert_eq!(app["constraints"], json!([["hostname", "IS", "node-1"]]));
+    assert_eq!((sent_back(&app, &[]), read(&app).items("volumes")), (app.clone(), 0));
+    let changed =
+        sent_back(&app, &[("persistent.0.size", "200"), ("named.0.name", ""), ("named.0.inside", "")]);
+    volumes[2]["persistent"]["size"] = 200.into();
+    volumes.as_array_mut().unwrap().remove(1);
+    assert_eq!(changed["container"]["volumes"], volumes);
+    let errors = Subject::App.write(&app, &Query::parse("persistent.0.size=1GB")).unwrap_err();
+    assert_eq!(errors, ["Persistent volumes: the size of data must be a whole number of MiB"]);
+}
+
+#[test]
+fn secrets_are_added_changed_and_removed() {
+    let file = |secret: &str| json!([{"containerPath": "/key", "secret": secret, "fileMode": "0400"}]);
+    let app = json!({
+        "id": "/a", "env": {"A": "1", "PASSWORD": {"secret": "db"}},
+        "secrets": {"db": {"source": "/db"}, "secret0": {"source": "/key"}},
+        "container": {"docker": {"image": "a"}, "volumes": file("secret0")},
+    });
+    assert_eq!(sent_back(&app, &[]), app);
+    let changes =
+        [("secrets.1.source", "/key2"), ("secrets.2.source", "/pull"), ("secrets.2.kind", "pullConfig")];
+    let expected = json!({
+        "id": "/a", "env": app["env"],
+        "secrets": {"db": {"source": "/db"}, "secret1": {"source": "/key2"}, "secret2": {"source": "/pull"}},
+        "container": {"docker": {"image": "a", "pullConfig": {"secret": "secret2"}}, "volumes": file("secret1")},
+    });
+    assert_eq!(sent_back(&app, &changes), expected);
+    let removed = sent_back(&app, &[("secrets.0.source", ""), ("secrets.0.target", "")]);
+    assert_eq!(
+        (&removed["env"], &removed["secrets"]),
+        (&json!({"A": "1"}), &json!({"secret0": {"source": "/key"}}))
+    );
+    for form in [
+        "secrets.0.target=A",
+        "env=PASSWORD=x",
+        "secrets.0.target=",
+        "secrets.0.kind=file&secrets.0.target=/key",
+    ] {
+        let errors = Subject::App.write(&app, &Query::parse(form)).unwrap_err();
+        assert!(errors.len() == 1 && errors[0].starts_with("Secrets: "), "{form}: {errors:?}");
+    }
+}

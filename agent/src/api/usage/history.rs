@@ -1,0 +1,174 @@
+//! `/monitor/history`: CPU and memory of each executor over the last hour, for the console's charts.
+//!
+//! The samples are only in memory: at most 4 KB for each running or completed executor that the agent lists.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use model::ContainerId;
+use model::overview::{ExecutorHistory, HISTORY_POINTS, HISTORY_STEP, UsageHistory, UsagePoint};
+use runtime::Statistics;
+use security::Caller;
+use serde_json::json;
+use wire::query::Query;
+
+use super::super::{Api, ErrorResponse};
+use super::measure::measure;
+use super::statistics::seconds;
+use crate::logic::{RunId, View};
+
+/// Seconds between samples, and the length of a history.
+const STEP: f64 = HISTORY_STEP as f64;
+const SPAN: f64 = (HISTORY_STEP * HISTORY_POINTS) as f64;
+/// Minimum seconds between two samples. Over a shorter time the CPU usage is mostly noise.
+const MIN_INTERVAL: f64 = 1.0;
+
+#[derive(Clone, Copy)]
+struct Sample {
+    /// Seconds since the start of the agent.
+    at: f64,
+    cpu_seconds: f64,
+    /// In MB.
+    mem: f64,
+}
+
+impl Sample {
+    #[allow(clippy::cast_precision_loss)]
+    fn new(at: f64, measured: &Statistics) -> Option<Sample> {
+        let cpu_seconds = seconds(measured.cpu_user_us)? + seconds(measured.cpu_system_us)?;
+        Some(Sample { at, cpu_seconds, mem: measured.memory_current_bytes? as f64 / f64::from(1 << 20) })
+    }
+}
+
+/// The samples of one executor, oldest first. All but the newest are at least a step apart.
+#[derive(Default)]
+struct Series(VecDeque<Sample>);
+
+impl Series {
+    fn add(&mut self, sample: Sample) {
+        let mut newest = self.0.iter().rev().map(|known| known.at);
+        match (newest.next(), newest.next()) {
+            (Some(last), _) if sample.at - last < MIN_INTERVAL => return,
+            (Some(last), Some(before)) if last - before < STEP => drop(self.0.pop_back()),
+            _ => {}
+        }
+        if self.0.len() > HISTORY_POINTS as usize + 1 {
+            self.0.pop_front();
+        }
+        self.0.push_back(sample);
+    }
+
+    /// The usage at each step before `now`, from the two samples around that time.
+    fn points(&self, now: f64) -> Vec<UsagePoint> {
+        let rounded = |value: f64| (value * 1000.0).round() / 1000.0;
+        let point = |age: u32| {
+            // A running executor's newest sample may be slightly older than `now`.
+            let at = now - f64::from(age) - if age == 0 { 2.0 * MIN_INTERVAL } else { 0.0 };
+            let after = self.0.partition_point(|sample| sample.at < at);
+            let after = if age == 0 && after < self.0.len() { self.0.len() - 1 } else { after };
+            let end = self.0.get(after)?;
+            let start = self.0.get(after.checked_sub(1)?)?;
+            // The CPU time of a pod shrinks when one of its containers exits.
+            let cpus = (end.cpu_seconds - start.cpu_seconds).max(0.0) / (end.at - start.at);
+            Some(UsagePoint { age, cpus: rounded(cpus), mem: rounded(end.mem) })
+        };
+        (0..HISTORY_POINTS).filter_map(|step| point(step * HISTORY_STEP)).collect()
+    }
+}
+
+/// The samples of all executors, by their containers.
+#[derive(Default)]
+pub(in crate::api) struct History(Mutex<BTreeMap<ContainerId, Series>>);
+
+impl History {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Series>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The runs of all running and completed executors.
+fn runs(view: &View) -> impl Iterator<Item = &RunId> {
+    let frameworks = view.frameworks.values().chain(&view.completed_frameworks);
+    let executors = frameworks.flat_map(|framework| framework.executors.values().chain(&framework.completed));
+    executors.map(|executor| &*executor.run)
+}
+
+/// Adds a sample of each wanted executor, and returns its time.
+async fn sample(api: &Api, view: &View, is_wanted: impl Fn(&RunId) -> bool) -> f64 {
+    let all = measure(api, view, is_wanted).await;
+    let now = api.about.since.elapsed().as_secs_f64();
+    let mut history = api.history.lock();
+    for measured in all {
+        if let Some(sample) = measured.total().and_then(|total| Sample::new(now, &total)) {
+            history.entry(measured.executor.run.container.clone()).or_default().add(sample);
+        }
+    }
+    now
+}
+
+impl Api {
+    /// Samples all executors at each step, and forgets those that are no longer listed or exited an hour ago.
+    pub(crate) async fn record_usage(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(Duration::from_secs(HISTORY_STEP.into())).await;
+            let Some(view) = self.context.reader.view().await else { return };
+            let now = sample(&self, &view, |_| true).await;
+            let mut history = self.history.lock();
+            let listed = runs(&view).filter_map(|run| history.remove_entry(&run.container));
+            let recent =
+                listed.filter(|(_, series)| series.0.back().is_some_and(|last| now - last.at < SPAN));
+            *history = recent.collect();
+        }
+    }
+}
+
+/// The histories of the executors that match `framework_id` and `executor_prefix`, up to the present moment.
+pub(in crate::api) async fn history(
+    api: &Api,
+    query: &Query,
+    caller: &Caller,
+) -> Result<Vec<u8>, ErrorResponse> {
+    let view = api.view(caller).await?.visible(View::containers_visible_to);
+    let is_wanted = |run: &RunId| {
+        query.get("framework_id").is_none_or(|id| run.framework.as_str() == id)
+            && run.executor.as_str().starts_with(query.get("executor_prefix").unwrap_or_default())
+    };
+    let now = sample(api, &view, is_wanted).await;
+    let history = api.history.lock();
+    let executors = runs(&view).filter(|run| is_wanted(run)).filter_map(|run| {
+        let points = history.get(&run.container)?.points(now);
+        Some(ExecutorHistory { executor_id: run.executor.as_str().to_owned(), points })
+    });
+    Ok(json!(UsageHistory { executors: executors.collect() }).to_string().into_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An executor that uses half a CPU, and 1 MB more each second.
+    fn series(seconds: impl Iterator<Item = u32>) -> Series {
+        let mut series = Series::default();
+        seconds.map(f64::from).for_each(|at| series.add(Sample { at, cpu_seconds: at / 2.0, mem: at }));
+        series
+    }
+
+    #[test]
+    fn frequent_requests_neither_grow_nor_shorten_the_history() {
+        let series = series(0..=10_000);
+        assert!(series.0.len() <= HISTORY_POINTS as usize + 2);
+        let points = series.points(10_000.5);
+        assert_eq!(points.len(), HISTORY_POINTS as usize);
+        assert_eq!(points[0], UsagePoint { age: 0, cpus: 0.5, mem: 10_000.0 });
+        assert_eq!(points[119], UsagePoint { age: 3570, cpus: 0.5, mem: 6450.0 });
+    }
+
+    #[test]
+    fn points_cover_only_the_time_in_which_the_executor_ran() {
+        let ages = |series: Series, now| series.points(now).iter().map(|point| point.age).collect::<Vec<_>>();
+        assert_eq!(ages(series([100, 130, 160].into_iter()), 235.0), [90, 120]);
+        assert_eq!(ages(series([100, 101].into_iter()), 101.0), [0]);
+        assert!(ages(series([100, 100].into_iter()), 100.0).is_empty());
+    }
+}

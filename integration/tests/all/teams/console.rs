@@ -1,0 +1,65 @@
+//! The console's pages about stacks and apps in a real browser, through the gateway. Runs only in `make soak`.
+
+use integration::process::pdeathsig_command;
+use integration::third_party::{ThirdPartyClient, installed, script};
+use integration::{OrFail, needs};
+use serde_json::{Value, json};
+
+use super::{SECRET, TeamCluster, gateway_addresses, get, request, send};
+use crate::console::{follow_to_end, page_text};
+
+/// The stack `shop` with a healthy app, a crashing one and a job, and the stack `vault` of another team.
+fn deploy(teams: &TeamCluster) {
+    let ticks = "i=0; while sleep 1; do echo tick $((i += 1)); done";
+    for (id, stack, cmd, instances) in [
+        ("/shop/web", "shop", ticks, 2),
+        ("/shop/worker", "shop", "echo no database >&2; exit 1", 1),
+        ("/vault/db", "vault", "exec sleep 1000", 1),
+    ] {
+        let labels = json!({"tepui.stack": stack});
+        let app =
+            json!({"id": id, "cmd": cmd, "instances": instances, "cpus": 0.1, "mem": 32, "labels": labels});
+        send("ops", teams.marathon.address(), "POST", "/v2/apps", &app).expect(201);
+    }
+    let labels = json!({"tepui.stack": "shop"});
+    let job = json!({"name": "report", "group": "/shop", "command": "true", "schedule": "30 2 * * *", "labels": labels});
+    send("ops", teams.chronos.address(), "POST", "/v1/scheduler/iso8601", &job).expect(204);
+    let secret = request("ops", "PUT", "/secrets/shop/password", &Value::Null).body("hunter2");
+    let reply = secret.send(teams.cluster.master()).or_fail("set a secret");
+    assert!(reply.status < 300, "{}", reply.text());
+}
+
+#[test]
+#[ignore = "needs root, chromium"]
+fn admins_and_team_members_operate_stacks_in_both_themes() {
+    needs!("node", "chromium");
+    let clients = installed();
+    let teams = TeamCluster::start(gateway_addresses(), &[]);
+    deploy(&teams);
+    let agents = get("ops", teams.cluster.master(), "/overview/agents").expect(200).json();
+    let mut command = pdeathsig_command("node");
+    command.arg(script("browser/stack.js")).arg(clients.join("browser"));
+    command.arg(format!("http://{}", teams.gateway.address())).arg(SECRET);
+    command.arg(agents["agents"][0]["hostname"].as_str().or_fail("the agent's name"));
+    let mut browser = ThirdPartyClient::start(&mut command, &teams.cluster);
+    follow_to_end(&mut browser);
+    for (page, expected) in [
+        ("stacks-ops-dark", "vault"),
+        ("stack-ben-dark", "report"),
+        ("crash-loop-ben-light", "Crash loop"),
+        ("database", "shop/files"),
+        ("agent", "/shop/files"),
+        ("rollout", "2 old"),
+        ("rolled-back", "→ echo ERROR broken"),
+    ] {
+        assert!(page_text(&browser, page).contains(expected), "{page}: {}", page_text(&browser, page));
+    }
+    assert!(!page_text(&browser, "stacks-ben-dark").contains("vault"));
+    assert!(browser.events.contains(&json!({"event": "instances in the log", "count": 2})));
+    browser.end();
+    let path = format!("/agent/{}/monitor/history", agents["agents"][0]["id"].as_str().or_fail("its id"));
+    let history = |user| get(user, teams.cluster.master(), &path).expect(200).text();
+    assert!(history("ops").contains("vault_db.") && history("ben").contains("shop_web."));
+    assert!(!history("ben").contains("vault"));
+    get("ben", teams.gateway.address(), "/ui/stack/vault").expect(404);
+}

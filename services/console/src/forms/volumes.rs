@@ -1,0 +1,177 @@
+//! Form fields for volumes. Each kind has its own section, but all are entries of `container.volumes`.
+
+use serde_json::{Value, json};
+
+use super::fields::{Field, Kind, Section};
+use super::values::{Typed, Values, list, object, set, text};
+
+const INSIDE: Field = Field::line("inside", "Path in the container");
+const MODE: Field =
+    Field::new("mode", "Access", Kind::Choice(&[("RW", "Read and write"), ("RO", "Read only")]));
+
+pub const NAMED: Section = Section {
+    legend: "Named volumes",
+    hint: "Directories on an agent that tasks find by name, such as data. They stay when their users are deleted.",
+    rows: &[&[Field::line("name", "Name"), INSIDE, MODE]],
+    list: Some(("named", "named volume")),
+};
+pub const PERSISTENT: Section = Section {
+    legend: "Persistent volumes",
+    hint: "Each instance gets its own, and stays on that agent. After the app is created they can grow, but can't be \
+           added or removed. Without a path, a volume is in the sandbox under its name.",
+    rows: &[&[Field::line("name", "Name"), INSIDE, Field::line("size", "Size, MiB")]],
+    list: Some(("persistent", "persistent volume")),
+};
+pub const HOST: Section = Section {
+    legend: "Host directories",
+    hint: "",
+    rows: &[&[Field::line("host", "Path on the host"), INSIDE, MODE]],
+    list: Some(("volumes", "directory")),
+};
+
+/// A section in which each row is one entry: its list, the input with the source, and where that is in an entry.
+struct Mounts {
+    list: &'static str,
+    source: &'static str,
+    pointer: &'static str,
+}
+
+const NAMED_MOUNTS: Mounts = Mounts { list: "named", source: "name", pointer: "/external/name" };
+const HOST_MOUNTS: Mounts = Mounts { list: "volumes", source: "host", pointer: "/hostPath" };
+
+/// The positions of the entries of each section. Secrets and images are in none.
+#[derive(Default)]
+struct Positions {
+    named: Vec<usize>,
+    host: Vec<usize>,
+    /// Marathon: a second entry, with the volume's name as its `hostPath`, mounts it outside the sandbox.
+    persistent: Vec<(usize, Option<usize>)>,
+}
+
+impl Positions {
+    fn of(volumes: &[Value]) -> Positions {
+        let mut found = Positions::default();
+        for (at, volume) in volumes.iter().enumerate().filter(|(_, volume)| volume.is_object()) {
+            if volume["persistent"].is_object() {
+                let name = volume["containerPath"].as_str();
+                let mount =
+                    volumes.iter().position(|other| name.is_some() && other["hostPath"].as_str() == name);
+                found.persistent.push((at, mount));
+            } else if volume["external"].is_object() {
+                found.named.push(at);
+            } else if volume["secret"].is_null() && volume["image"].is_null() {
+                found.host.push(at);
+            }
+        }
+        found.host.retain(|at| found.persistent.iter().all(|(_, mount)| *mount != Some(*at)));
+        found
+    }
+}
+
+pub fn read(definition: &Value, values: &mut Values) {
+    let volumes = list(definition, "/container/volumes");
+    let positions = Positions::of(volumes);
+    for (mounts, positions) in [(NAMED_MOUNTS, &positions.named), (HOST_MOUNTS, &positions.host)] {
+        for (row, at) in positions.iter().enumerate() {
+            for (name, field) in
+                [(mounts.source, mounts.pointer), ("inside", "/containerPath"), ("mode", "/mode")]
+            {
+                values.set(format!("{}.{row}.{name}", mounts.list), text(&volumes[*at], field));
+            }
+        }
+    }
+    for (row, (at, mount)) in positions.persistent.into_iter().enumerate() {
+        let inside = mount.map(|at| text(&volumes[at], "/containerPath"));
+        values.set(format!("persistent.{row}.name"), text(&volumes[at], "/containerPath"));
+        values.set(format!("persistent.{row}.inside"), inside.unwrap_or_default());
+        values.set(format!("persistent.{row}.size"), text(&volumes[at], "/persistent/size"));
+    }
+}
+
+/// The entries while they are edited. They keep their order, since another one would restart the instances.
+struct Entries<'a> {
+    old: &'a [Value],
+    new: Vec<Option<Value>>,
+}
+
+impl Entries<'_> {
+    /// Restores the entry at a position, or appends one.
+    fn keep(&mut self, at: Option<usize>) -> &mut Value {
+        let Some(at) = at else {
+            self.new.push(None);
+            let last = self.new.len() - 1;
+            return self.new[last].insert(json!({"mode": "RW"}));
+        };
+        self.new[at].insert(self.old[at].clone())
+    }
+
+    fn write_mounts(&mut self, typed: &Typed<'_>, mounts: &Mounts, positions: &[usize]) {
+        positions.iter().for_each(|at| self.new[*at] = None);
+        for item in typed.items(mounts.list, [mounts.source, "inside"]) {
+            let at = positions.get(item.at).copied();
+            let volume = self.keep(at);
+            let changed = |name: &str| typed.changed(&format!("{}.{}.{name}", mounts.list, item.at));
+            let given = |text: &str| (!text.is_empty()).then(|| text.into());
+            for (name, field) in [("inside", "containerPath"), ("mode", "mode")] {
+                changed(name).into_iter().for_each(|text| set(volume, field, given(text)));
+            }
+            match changed(mounts.source) {
+                Some(path) if mounts.list == HOST_MOUNTS.list => set(volume, "hostPath", given(path)),
+                Some(name) => object(volume, "external")["name"] = name.into(),
+                None => {}
+            }
+        }
+    }
+
+    fn write_persistent(
+        &mut self,
+        typed: &Typed<'_>,
+        positions: &[(usize, Option<usize>)],
+    ) -> Result<(), String> {
+        const NAMES: [&str; 3] = ["name", "inside", "size"];
+        if !typed.is_changed("persistent", NAMES) {
+            return Ok(());
+        }
+        for (volume, mount) in positions {
+            mount.iter().chain([volume]).for_each(|at| self.new[*at] = None);
+        }
+        for item in typed.items("persistent", NAMES) {
+            let [name, inside, size] = item.texts;
+            if name.is_empty() {
+                return Err("each needs a name, such as data".to_owned());
+            }
+            let size: u32 =
+                size.parse().map_err(|_| format!("the size of {name} must be a whole number of MiB"))?;
+            let known = positions.get(item.at);
+            let volume = self.keep(known.map(|(volume, _)| *volume));
+            volume["containerPath"] = name.into();
+            object(volume, "persistent")["size"] = size.into();
+            if !inside.is_empty() {
+                let mount = self.keep(known.and_then(|(_, mount)| *mount));
+                mount["containerPath"] = inside.into();
+                mount["hostPath"] = name.into();
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Applies the changes of all sections.
+pub fn write(definition: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
+    let old = list(definition, "/container/volumes").to_vec();
+    let positions = Positions::of(&old);
+    let mut entries = Entries { old: &old, new: old.iter().cloned().map(Some).collect() };
+    if typed.items("named", ["name", "inside"]).iter().any(|item| item.texts.contains(&"")) {
+        return Err("Named volumes: each needs a name and a path in the container".to_owned());
+    }
+    entries.write_mounts(typed, &NAMED_MOUNTS, &positions.named);
+    entries
+        .write_persistent(typed, &positions.persistent)
+        .map_err(|why| format!("Persistent volumes: {why}"))?;
+    entries.write_mounts(typed, &HOST_MOUNTS, &positions.host);
+    let new: Vec<Value> = entries.new.into_iter().flatten().collect();
+    if new != old {
+        object(definition, "container")["volumes"] = new.into();
+    }
+    Ok(())
+}

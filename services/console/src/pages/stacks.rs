@@ -1,0 +1,184 @@
+//! `/ui/stacks` and `/ui/stack/{name}`: the stacks of `tepui apply`. A stack consists of all that has its label.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use axum::extract::Path;
+use axum::response::Response;
+use http::StatusCode;
+
+use super::app_state::{self, ticks};
+use super::{Pager, ROWS, app_link, job_link, jobs, link, stack_link};
+use crate::amounts::{count, counted, megabytes, number};
+use crate::data::{ALL_STACKS, Apps, Jobs, NamedNetwork, Networks, STACK_LABEL, StackCounts};
+use crate::frame::{Frame, NavItem, error_page, page};
+use crate::parts::{Look, Status, Ticks, Time};
+use crate::servers::RequestError;
+use crate::session::PageRequest;
+use crate::time;
+
+/// Maximum number of apps, and of jobs, on a stack's page.
+const MAX_MEMBERS: &str = "300";
+
+/// The numbers of a stack's members.
+#[derive(Default)]
+struct Summary {
+    apps: StackCounts,
+    jobs: StackCounts,
+}
+
+impl Summary {
+    fn status(&self) -> Status {
+        match self.apps.attention + self.jobs.attention {
+            0 if self.apps.deploying > 0 => Status::new(Look::Run, "Deploying"),
+            0 if self.apps.all == 0 => Status::new(Look::Off, "No apps"),
+            0 if self.apps.instances == 0 => Status::new(Look::Off, "Suspended"),
+            0 if self.apps.running < self.apps.instances => Status::new(Look::Run, "Starting"),
+            0 => Status::new(Look::Ok, "Running"),
+            problems => Status::new(Look::Bad, counted(problems, "needs attention", "need attention")),
+        }
+    }
+}
+
+/// The apps and jobs of one stack or of all.
+struct Members {
+    apps: Apps,
+    jobs: Jobs,
+}
+
+impl Members {
+    /// Reads them with the page's layout, which notes if the jobs are missing.
+    async fn read(request: &PageRequest, stack: &str, limit: &str) -> Result<(Frame, Members), RequestError> {
+        let filter = [("stack", stack), ("limit", limit)];
+        let title = if stack == ALL_STACKS { "Stacks" } else { stack };
+        let as_data = format!("GET {}", link("/overview/apps", &filter));
+        let (mut frame, apps, jobs) = tokio::join!(
+            Frame::load(request, NavItem::Stacks, title, as_data),
+            app_state::read(request, &filter),
+            jobs::read(request, &filter),
+        );
+        if let Some(why) = jobs.as_ref().err().filter(|_| frame.has_jobs) {
+            frame.add_missing("The jobs can't be shown", why);
+        }
+        // A scheduler of an earlier version ignores the filter, and counts no stacks.
+        let apps = Some(apps?).filter(|apps| !apps.stacks.is_empty()).unwrap_or_default();
+        let jobs = jobs.ok().filter(|jobs| !jobs.stacks.is_empty()).unwrap_or_default();
+        Ok((frame, Members { apps, jobs }))
+    }
+
+    fn summaries(&self) -> BTreeMap<String, Summary> {
+        let mut all = BTreeMap::<String, Summary>::new();
+        for (name, counts) in &self.apps.stacks {
+            all.entry(name.clone()).or_default().apps = counts.clone();
+        }
+        for (name, counts) in &self.jobs.stacks {
+            all.entry(name.clone()).or_default().jobs = counts.clone();
+        }
+        all
+    }
+}
+
+#[derive(Template)]
+#[template(path = "stacks.html")]
+struct StacksPage {
+    frame: Frame,
+    stacks: Vec<(String, Summary)>,
+    pager: Pager,
+}
+
+pub async fn list(request: PageRequest) -> Response {
+    match Members::read(&request, ALL_STACKS, "0").await {
+        Ok((frame, members)) => {
+            let all = members.summaries();
+            let found = all.len();
+            let offset =
+                request.parameter("offset").and_then(|text| text.parse().ok()).unwrap_or(0).min(found);
+            let stacks: Vec<_> = all.into_iter().skip(offset).take(ROWS).collect();
+            let pager = Pager::new(offset, stacks.len(), found, "/ui/stacks");
+            page(StatusCode::OK, &StacksPage { frame, stacks, pager })
+        }
+        Err(why) => error_page(&request, NavItem::Stacks, "list of stacks", &why),
+    }
+}
+
+#[derive(Template)]
+#[template(path = "stack.html")]
+struct StackPage {
+    frame: Frame,
+    summary: Summary,
+    members: Members,
+    networks: Vec<NamedNetwork>,
+    now: f64,
+}
+
+impl StackPage {
+    /// The named volumes, each with the apps that mount it.
+    fn volumes(&self) -> BTreeMap<&str, Vec<&str>> {
+        let mut volumes = BTreeMap::<&str, Vec<&str>>::new();
+        for app in &self.members.apps.apps {
+            for name in &app.named_volumes {
+                let users = volumes.entry(name).or_default();
+                users.push(&app.id);
+                users.dedup();
+            }
+        }
+        volumes
+    }
+
+    /// The number of members that are not listed.
+    fn unlisted(&self) -> usize {
+        let Members { apps, jobs } = &self.members;
+        (apps.found + jobs.found).saturating_sub(apps.apps.len() + jobs.jobs.len())
+    }
+}
+
+async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestError> {
+    let master = request.master();
+    let (members, networks) =
+        tokio::join!(Members::read(request, name, MAX_MEMBERS), master.get::<Networks>("/networks"));
+    let (mut frame, members) = members?;
+    let networks = networks.inspect_err(|why| frame.add_missing("The networks can't be shown", why));
+    let mut networks = networks.unwrap_or_default().networks;
+    networks.retain(|network| network.labels.get(STACK_LABEL).is_some_and(|stack| stack == name));
+    let Some(summary) = members.summaries().remove(name) else {
+        let why = format!("No app or job that you may see has the label {STACK_LABEL}={name}.");
+        return Err(RequestError::Refused(StatusCode::NOT_FOUND, why));
+    };
+    Ok(StackPage { frame, summary, members, networks, now: time::now() })
+}
+
+pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
+    match read(&request, &name).await {
+        Ok(shown) => page(StatusCode::OK, &shown),
+        Err(why) => error_page(&request, NavItem::Stacks, "stack", &why),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::frame::tests::frame;
+
+    #[test]
+    fn a_stack_shows_its_members_and_their_problems_as_text() {
+        let evil = "\"><script>alert(1)</script>";
+        let db =
+            json!({"id": "/shop/db", "state": "crashing", "headline": evil, "named_volumes": [evil, evil]});
+        let stacks = json!({evil: {"all": 1, "attention": 1}});
+        let members = Members {
+            apps: from_value(json!({"apps": [db], "found": 3, "stacks": stacks})).unwrap(),
+            jobs: from_value(json!({"jobs": [{"name": evil}], "found": 1, "stacks": stacks})).unwrap(),
+        };
+        let stacks = members.summaries().into_iter().collect();
+        let list = StacksPage { frame: frame(), stacks, pager: Pager::default() }.render().unwrap();
+        assert!(list.contains("2 need attention") && list.contains("/ui/stack/%22%3E"), "{list}");
+        let summary = members.summaries().remove(evil).unwrap();
+        let page = StackPage { frame: frame(), summary, members, networks: Vec::new(), now: 0.0 };
+        assert_eq!(page.volumes()[evil], ["/shop/db"]);
+        let html = page.render().unwrap();
+        assert!(html.contains("Crash loop") && html.contains("2 more"), "{html}");
+        assert!(!html.contains("<script>") && !list.contains("<script>"));
+    }
+}
