@@ -30,6 +30,7 @@ mod marathon;
 mod master;
 mod network;
 mod policy;
+mod port_forward;
 mod prompt;
 mod quota;
 mod registry;
@@ -37,6 +38,7 @@ mod reservation;
 mod role;
 mod run;
 mod scheduler;
+mod schema;
 mod secret;
 mod server;
 mod servers;
@@ -77,6 +79,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "app", describe: app::describe, run: app::run },
     Entry { name: "job", describe: job::describe, run: job::run },
     Entry { name: "task", describe: task::describe, run: task::run },
+    Entry { name: "port-forward", describe: port_forward::describe, run: port_forward::run },
     Entry { name: "status", describe: status::describe, run: status::run },
     Entry { name: "agents", describe: agents::describe, run: agents::run },
     Entry { name: "servers", describe: servers::describe, run: servers::run },
@@ -99,6 +102,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "registry", describe: registry::describe, run: registry::run },
     Entry { name: "login", describe: login::describe, run: login::run },
     Entry { name: "context", describe: contexts::describe, run: contexts::run },
+    Entry { name: "schema", describe: schema::describe, run: schema::run },
     Entry { name: "completion", describe: completion::describe, run: completion::run },
     Entry { name: "complete", describe: completion::describe_complete, run: completion::run_complete },
     Entry { name: "hold-tasks", describe: hold_tasks::describe, run: hold_tasks::run },

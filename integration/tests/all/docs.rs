@@ -45,6 +45,7 @@ pages! {
     running_tasks: "docs/running-tasks.md",
     apps: "docs/apps.md",
     jobs: "docs/jobs.md",
+    compose: "docs/compose.md",
     images: "docs/images.md",
     devices: "docs/devices.md",
     networks: "docs/networks.md",
@@ -112,6 +113,7 @@ pub(crate) const COMMANDS: &[&str] = &[
     "backup",
     "restore",
     "completion",
+    "schema",
     "secret set",
     "secret list",
     "secret delete",
@@ -235,8 +237,8 @@ fn every_page_is_run() {
     let mut found = vec!["README.md".to_owned()];
     for entry in fs::read_dir(repository().join("docs")).unwrap() {
         let name = entry.unwrap().file_name().to_string_lossy().into_owned();
-        // These two pages are generated and checked by parity.rs and flags_page.rs.
-        if name.ends_with(".md") && !["parity.md", "flags.md"].contains(&name.as_str()) {
+        // These pages are generated and checked by parity.rs, flags_page.rs and the tests of `tepui schema`.
+        if name.ends_with(".md") && !["parity.md", "flags.md", "fields.md"].contains(&name.as_str()) {
             found.push(format!("docs/{name}"));
         }
     }
@@ -362,7 +364,7 @@ fn flags_in_the_documents_exist() {
         let variables = page.text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let variables = variables.filter_map(|word| word.strip_prefix("TEPUI_")).map(str::to_lowercase);
         // Labels of apps, tasks and frameworks have the same prefix.
-        let labels = ["deployment_", "moves_tasks", "service_ports"];
+        let labels = ["deployment_", "moves_tasks", "port_variables", "service_ports"];
         let variables = variables.filter(|name| !labels.iter().any(|label| name.starts_with(label)));
         for flag in named.flat_map(|(_, code)| flags_in(code)).chain(variables) {
             if !cache.any_command_has(&flag) {

@@ -15,6 +15,8 @@ pub const ENDPOINT_LABEL: &str = "tepui.endpoint";
 /// Label of a task that gets traffic only while its scheduler reports it as ready. It is also the executor id of the
 /// MESSAGE calls with these reports, which the master handles itself.
 pub const READINESS_GATE: &str = "tepui.readiness_gate";
+/// Label of an app, pod or job. With `false` its tasks don't get `HOST` and `PORT`, which many servers bind to.
+pub const PORT_VARIABLES_LABEL: &str = "TEPUI_PORT_VARIABLES";
 
 /// How well the master reaches a task's agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,24 @@
 /// Longest label in bytes.
 pub const MAX_LABEL: usize = 63;
 
+/// Label of a task with further DNS names in its group, separated by commas.
+pub const ALIASES_LABEL: &str = "tepui.aliases";
+/// Maximum number of aliases of a task.
+const MAX_ALIASES: usize = 32;
+
+/// Error: the value of [`ALIASES_LABEL`] is invalid.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum AliasError {
+    /// An alias can't be queried.
+    #[error(
+        "'{0}' is not a valid alias: use letters, digits, '-' and '_', at most {MAX_LABEL} between two dots"
+    )]
+    Name(String),
+    /// There are too many.
+    #[error("a task has at most {MAX_ALIASES} aliases")]
+    TooMany,
+}
+
 /// The standard that labels follow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LabelRule {
@@ -45,6 +63,28 @@ impl LabelRule {
         names.dedup();
         names
     }
+}
+
+/// Parses the value of [`ALIASES_LABEL`]. Unlike other names, aliases keep their underscores, as in Docker.
+pub fn parse_aliases(value: &str) -> Result<Vec<String>, AliasError> {
+    let given = value.split(',').map(str::trim).filter(|alias| !alias.is_empty());
+    if given.clone().nth(MAX_ALIASES).is_some() {
+        return Err(AliasError::TooMany);
+    }
+    let fits = |alias: &String| alias.split('.').all(|label| (1..=MAX_LABEL).contains(&label.len()));
+    let invalid = |alias: &str| AliasError::Name(alias.escape_debug().take(2 * MAX_LABEL).collect());
+    given.map(|alias| verbatim(alias).filter(fits).ok_or_else(|| invalid(alias))).collect()
+}
+
+/// The parts of a task's aliases before its framework's name: `my_db.shop` for `my_db` and the path `/shop/db`. An
+/// invalid label yields none.
+pub fn alias_names(path: &str, value: &str) -> Vec<String> {
+    let group = path.rsplit('/').filter(|name| !name.is_empty()).skip(1);
+    let name = |alias: &String| {
+        let parts: Vec<&str> = [alias.as_str()].into_iter().chain(group.clone()).collect();
+        verbatim(&parts.join("."))
+    };
+    parse_aliases(value).unwrap_or_default().iter().filter_map(name).collect()
 }
 
 /// Whether a label names the cluster's own servers: `leader`, `master`, `master0`, `slave` or `ns1`.
@@ -105,6 +145,17 @@ mod tests {
             assert_eq!(LabelRule::Rfc1123.label(name), rfc1123, "{name}");
             assert_eq!(LabelRule::Rfc952.label(name), rfc952, "{name}");
         }
+    }
+
+    #[test]
+    fn aliases_are_names_in_the_group() {
+        assert_eq!(alias_names("/prod/shop/db", " My_DB ,, a.b"), ["my_db.shop.prod", "a.b.shop.prod"]);
+        assert_eq!(alias_names("/db", "pg"), ["pg"]);
+        for bad in ["a b", "a..b", "*", &"a".repeat(64)] {
+            assert_eq!(parse_aliases(&format!("good,{bad}")), Err(AliasError::Name(bad.to_owned())));
+        }
+        assert_eq!(parse_aliases(&"a,".repeat(MAX_ALIASES)).unwrap().len(), MAX_ALIASES);
+        assert_eq!(parse_aliases(&"a,".repeat(MAX_ALIASES + 1)), Err(AliasError::TooMany));
     }
 
     #[test]

@@ -17,6 +17,8 @@ use crate::login_token::{create, decrypt, encrypt, random_bytes};
 const FLAG: &str = "secrets_key_file";
 /// Random bytes of a new key, and fewest characters of a key in a file.
 const KEY_LENGTH: usize = 32;
+/// Bytes of a digest.
+const DIGEST_LENGTH: usize = 10;
 
 /// An encrypted value.
 #[derive(Clone, PartialEq, Eq)]
@@ -34,7 +36,13 @@ impl fmt::Debug for Sealed {
 }
 
 /// One or more keys with their ids. The first one encrypts, and all decrypt.
-pub struct SecretsKeys(Vec<(String, LessSafeKey)>);
+pub struct SecretsKeys(Vec<Key>);
+
+struct Key {
+    id: String,
+    encryption: LessSafeKey,
+    digests: hmac::Key,
+}
 
 impl fmt::Debug for SecretsKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -42,11 +50,15 @@ impl fmt::Debug for SecretsKeys {
     }
 }
 
-fn derive(text: &[u8]) -> (String, LessSafeKey) {
+fn derive(text: &[u8]) -> Key {
     let secret = hmac::Key::new(hmac::HMAC_SHA256, text);
     let id = hex::encode(&hmac::sign(&secret, b"id of secrets").as_ref()[..6]);
     let key = UnboundKey::new(&CHACHA20_POLY1305, hmac::sign(&secret, b"encrypt secrets").as_ref());
-    (id, LessSafeKey::new(key.expect("a hash has the length of a key")))
+    Key {
+        id,
+        encryption: LessSafeKey::new(key.expect("a hash has the length of a key")),
+        digests: hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&secret, b"digests of secrets").as_ref()),
+    }
 }
 
 impl SecretsKeys {
@@ -85,22 +97,29 @@ impl SecretsKeys {
 
     /// The ids of all keys, for messages.
     pub fn ids(&self) -> String {
-        self.0.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>().join(", ")
+        self.0.iter().map(|key| key.id.as_str()).collect::<Vec<_>>().join(", ")
     }
 
     pub fn has(&self, key_id: &str) -> bool {
-        self.0.iter().any(|(id, _)| id == key_id)
+        self.0.iter().any(|key| key.id == key_id)
     }
 
     pub fn seal(&self, path: &str, value: &[u8]) -> Result<Sealed, SecretError> {
-        let (key_id, key) = &self.0[0];
-        Ok(Sealed { key_id: key_id.clone(), bytes: encrypt(key, path, value)? })
+        let key = &self.0[0];
+        Ok(Sealed { key_id: key.id.clone(), bytes: encrypt(&key.encryption, path, value)? })
+    }
+
+    /// A short name for the value with this hash, which may be shown: without the key, guesses can't be tested against
+    /// it. It differs between directories, so that one team can't test guesses for another.
+    pub fn digest(&self, directory: &str, hash: &str) -> String {
+        let tag = hmac::sign(&self.0[0].digests, format!("{directory}\0{hash}").as_bytes());
+        hex::encode(&tag.as_ref()[..DIGEST_LENGTH])
     }
 
     /// The value; none if its key is missing, or it was changed or moved.
     pub fn open(&self, path: &str, sealed: &Sealed) -> Option<Vec<u8>> {
-        let (_, key) = self.0.iter().find(|(id, _)| *id == sealed.key_id)?;
-        decrypt(key, path, &sealed.bytes)
+        let key = self.0.iter().find(|key| key.id == sealed.key_id)?;
+        decrypt(&key.encryption, path, &sealed.bytes)
     }
 }
 
@@ -123,6 +142,14 @@ mod tests {
         let both = SecretsKeys::parse(&format!("\u{feff}{NEW}\r\n\r\n {OLD} \r\n")).unwrap();
         assert_eq!(both.open("/a", &sealed).unwrap(), b"hush");
         assert!(!old.has(&both.seal("/a", b"").unwrap().key_id));
+    }
+
+    #[test]
+    fn digests_depend_on_key_directory_and_value() {
+        let digest = |key, directory, hash| SecretsKeys::parse(key).unwrap().digest(directory, hash);
+        let one = digest(OLD, "/a", "1");
+        assert_eq!(one, digest(OLD, "/a", "1"));
+        assert!(![digest(NEW, "/a", "1"), digest(OLD, "/b", "1"), digest(OLD, "/a", "2")].contains(&one));
     }
 
     #[test]

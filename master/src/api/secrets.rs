@@ -1,4 +1,4 @@
-//! `/secrets`: lists, sets and deletes secrets. No request returns a value.
+//! `/secrets`: lists, sets and deletes secrets, and computes digests of values. No request returns a value.
 
 use std::sync::Arc;
 
@@ -6,14 +6,27 @@ use http::{Method, Response, StatusCode};
 use model::secrets::{MAX_SECRET_BYTES, SecretPath};
 use security::Caller;
 use security::access::{Action, Object, Path};
+use serde::Deserialize;
 use serde_json::json;
 
 use super::{
     Api, Body, ErrorResponse, HttpRequest, HttpResult, bad_request, is_read, json_response, not_allowed,
-    operator, routes, stopped,
+    operator, query_of, routes, stopped,
 };
 use crate::logic::{OperatorAction, SecretChange, StoredSecret};
 use crate::view::ClientView;
+
+/// Maximum number of hashes in one request.
+const MAX_HASHES: usize = 10_000;
+/// Number of hex digits of a SHA-256.
+const HASH_LENGTH: usize = 64;
+
+/// The body of `POST /secrets`.
+#[derive(Deserialize)]
+struct DigestRequest {
+    directory: String,
+    hashes: Vec<String>,
+}
 
 /// Handles a request for all secrets, or for the one in its path.
 pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
@@ -23,7 +36,8 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     if names.is_empty() {
         return match is_read(&method) {
             true => api.encode(&api.encoders, caller, |_, view| list(view)).await,
-            false => Err(not_allowed(&method, "GET")),
+            false if method == Method::POST => digests(api, request, caller).await,
+            false => Err(not_allowed(&method, "GET, POST")),
         };
     }
     let path: SecretPath = names.join("/").parse().map_err(bad_request)?;
@@ -42,13 +56,14 @@ async fn seal(
     request: HttpRequest,
     caller: &Caller,
 ) -> Result<Arc<StoredSecret>, ErrorResponse> {
+    let may_be_empty = query_of(request.uri()).get("allow_empty") == Some("true");
     let value = api.bodies.read(request).await?;
     if value.len() > MAX_SECRET_BYTES {
         let why = format!("a secret has at most {} kB", MAX_SECRET_BYTES >> 10);
         return Err(ErrorResponse::new(StatusCode::PAYLOAD_TOO_LARGE, &why));
     }
     // Often the result of a command that has failed, which must not replace a good value.
-    if value.is_empty() {
+    if value.is_empty() && !may_be_empty {
         return Err(bad_request("the value is empty"));
     }
     let keys = api.handle.view().await.map_err(stopped)?.secrets.keys.clone();
@@ -58,6 +73,31 @@ async fn seal(
         sealed.map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()))?;
     let changed_by = caller.principal.clone().unwrap_or_default();
     Ok(Arc::new(StoredSecret { sealed, changed: api.handle.clock().now(), changed_by }))
+}
+
+/// Computes keyed digests, by which `tepui apply` names the secrets of files. Whoever may ask can test guesses, so
+/// this needs the same permission as setting secrets.
+async fn digests(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
+    serving::audit::set_is_change(false);
+    let body = api.bodies.read(request).await?;
+    let DigestRequest { directory, hashes } = serde_json::from_slice(&body)
+        .map_err(|why| bad_request(format!("Expecting a directory and hashes in JSON: {why}")))?;
+    let is_hash =
+        |hash: &String| hash.len() == HASH_LENGTH && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if hashes.len() > MAX_HASHES || !hashes.iter().all(is_hash) {
+        return Err(bad_request(format!(
+            "Expecting at most {MAX_HASHES} hashes of {HASH_LENGTH} hex digits"
+        )));
+    }
+    let directory = Path::parse(&directory).map_err(bad_request)?;
+    let respond = move |view: &ClientView<'_>| -> HttpResult {
+        view.rights.require(Action::ChangeSecret, &Object::at(directory.clone()))?;
+        let keys =
+            view.secrets.keys.as_deref().map_err(|why| ErrorResponse::new(StatusCode::CONFLICT, why))?;
+        let digest = |hash: &String| keys.digest(directory.as_str(), &hash.to_ascii_lowercase());
+        Ok(json_response(&json!({"digests": hashes.iter().map(digest).collect::<Vec<_>>()})))
+    };
+    api.encode(&api.encoders, caller, move |_, view| respond(view).unwrap_or_else(Into::into)).await
 }
 
 fn list(view: &ClientView<'_>) -> Response<Body> {

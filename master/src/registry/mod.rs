@@ -280,6 +280,7 @@ mod tests {
             (AgentId::from("c"), member("10.0.0.239-10.0.0.246", &[])),
         ];
         Network {
+            labels: [("tepui.stack".to_owned(), "shop".to_owned())].into(),
             vni: 7_700_000,
             subnet: "10.0.0.0/24".parse().unwrap(),
             gateway: "10.0.0.1".parse().unwrap(),

@@ -20,14 +20,18 @@ fn network_json(name: &str, network: &Network) -> Value {
             "chosen": texts(&member.chosen),
         })
     };
-    json!({
+    let mut entry = json!({
         "name": name,
         "vni": network.vni,
         "subnet": network.subnet.to_string(),
         "gateway": network.gateway.to_string(),
         "range": network.range.to_string(),
         "agents": network.agents.iter().map(agent).collect::<Vec<_>>(),
-    })
+    });
+    if !network.labels.is_empty() {
+        entry["labels"] = json!(network.labels);
+    }
+    entry
 }
 
 fn texts<T: ToString>(all: impl IntoIterator<Item = T>) -> Vec<String> {
@@ -53,11 +57,14 @@ fn network(entry: &Value) -> Result<Network, String> {
     let text = |key: &str| entry[key].as_str().ok_or_else(|| format!("it has no {key}"));
     let vni = entry["vni"].as_u64().and_then(|vni| u32::try_from(vni).ok());
     let agents = entry["agents"].as_array().into_iter().flatten();
+    let labels: Option<_> =
+        serde_json::from_value(entry["labels"].clone()).map_err(|_| "its labels are invalid")?;
     Ok(Network {
         vni: vni.ok_or("it has no vni")?,
         subnet: text("subnet")?.parse()?,
         gateway: text("gateway")?.parse().map_err(|_| "its gateway is not a valid address")?,
         range: text("range")?.parse()?,
+        labels: labels.unwrap_or_default(),
         agents: agents.map(member).collect::<Result<_, _>>()?,
     })
 }

@@ -3,6 +3,7 @@
 //! They are beside those of agents, under keys that no agent id can have. Earlier versions read each record as one of
 //! an agent, ignore the field that they don't know, and keep the record.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -33,6 +34,8 @@ pub(super) struct NetworkRecord {
     range: Option<RangeRecord>,
     #[prost(message, repeated, tag = "6")]
     agents: Vec<MemberRecord>,
+    #[prost(btree_map = "string, string", tag = "7")]
+    labels: BTreeMap<String, String>,
 }
 
 /// Addresses from first to last.
@@ -98,6 +101,7 @@ fn record_of(network: &Network) -> NetworkRecord {
         prefix: network.subnet.prefix().into(),
         gateway: network.gateway.to_bits(),
         range: Some(range(&network.range)),
+        labels: network.labels.clone(),
         agents: network.agents.iter().map(member).collect(),
     }
 }
@@ -117,6 +121,7 @@ impl From<NetworkRecord> for Network {
             subnet: Subnet::around(address(record.subnet), u8::try_from(record.prefix).unwrap_or(32)),
             gateway: address(record.gateway),
             range: range(record.range.unwrap_or_default()),
+            labels: record.labels,
             agents: record.agents.into_iter().map(member).collect(),
         }
     }

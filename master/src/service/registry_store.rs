@@ -337,6 +337,7 @@ mod tests {
             (AgentId::from(*agent), member)
         });
         Arc::new(Network {
+            labels: [("tepui.stack".to_owned(), "shop".to_owned())].into(),
             vni,
             subnet: "10.0.0.0/24".parse().unwrap(),
             gateway: "10.0.0.1".parse().unwrap(),

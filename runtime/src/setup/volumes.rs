@@ -124,7 +124,7 @@ impl VolumeMounter<'_> {
             (VolumeSource::Sandbox(path), None) => self.of_sandbox(path)?,
             (VolumeSource::Memory(directory), None) => self.memory(*directory).map_err(failed)?,
             (VolumeSource::Secret(secret), None) => {
-                self.secret(number, secret.content(), volume.read_only).map_err(failed)?
+                self.secret(number, secret.content(), volume).map_err(failed)?
             }
             (VolumeSource::Image(files), None) => {
                 let mounter = RootfsMounter {
@@ -196,16 +196,19 @@ impl VolumeMounter<'_> {
         self.mounts.filesystem("tmpfs", &options, forbidden)
     }
 
-    /// A file in memory that is never swapped out. Every user in the container may read it: a command that starts as
-    /// root often switches to another user.
-    fn secret(&self, number: usize, content: &[u8], read_only: bool) -> io::Result<OwnedFd> {
+    /// A file in memory that is never swapped out. By default every user in the container may read it: a command that
+    /// starts as root often switches to another user.
+    fn secret(&self, number: usize, content: &[u8], volume: &Volume) -> io::Result<OwnedFd> {
+        let default = if volume.read_only { 0o444 } else { 0o644 };
+        let mode = self.spec.secret_modes.get(&volume.target).map_or(default, |mode| mode & 0o777);
+        let forbidden = if mode & 0o111 == 0 { NODEV_NOSUID_NOEXEC } else { NODEV | NOSUID };
         let directory = self.directory.join(format!("secret{number}"));
         fs::create_dir(&directory)?;
-        let memory = self.mounts.filesystem("ramfs", &[("mode", "0700")], NODEV_NOSUID_NOEXEC)?;
+        let memory = self.mounts.filesystem("ramfs", &[("mode", "0700")], forbidden)?;
         self.mounts.attach(memory.as_fd(), open_dir(&directory)?.as_fd())?;
         let file = directory.join("content");
         fs::write(&file, content)?;
-        fs::set_permissions(&file, Permissions::from_mode(if read_only { 0o444 } else { 0o644 }))?;
+        fs::set_permissions(&file, Permissions::from_mode(mode))?;
         chown(CWD, &file, stdio::on_host(self.spec, self.identity))?;
         self.mounts.clone_mount(&file)
     }

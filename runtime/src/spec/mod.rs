@@ -181,6 +181,9 @@ pub struct ContainerSpec {
     /// host's root owns there are given to the container's root. In other volumes they have no owner in the container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_volumes: Vec<PathBuf>,
+    /// Permission bits of secret volumes, by their [`Volume::target`]. Others are readable by all users.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_modes: BTreeMap<PathBuf, u32>,
     /// The bounding set of capabilities. As root the command starts with all of them, as another user with none.
     pub capabilities: BTreeSet<Capability>,
     /// The capabilities that the command starts with instead, whatever its user is. Without `no_new_privileges` the
@@ -268,6 +271,7 @@ impl ContainerSpec {
             user_namespace: None,
             remaps_root: false,
             data_volumes: Vec::new(),
+            secret_modes: BTreeMap::new(),
             capabilities: Capability::defaults(),
             effective: None,
             exposes_host: false,

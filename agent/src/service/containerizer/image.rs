@@ -65,7 +65,7 @@ pub(crate) fn wanted_image(task: &v1::TaskInfo) -> Result<Option<WantedImage>, S
         ContainerType::Docker => {
             let docker = container.docker.as_ref().ok_or("A container of type DOCKER needs 'docker'")?;
             let force = docker.force_pull_image();
-            // `DockerInfo` has no field for this secret, so `tepui run` puts it where other containers have it.
+            // `DockerInfo` has no field for this secret, so it is where other containers have it.
             let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref()?.docker.as_ref());
             let secret = image.and_then(|image| image.config.as_ref()).map(config_of).transpose()?;
             Ok(Some(WantedImage { name: docker.image.clone(), force, secret }))

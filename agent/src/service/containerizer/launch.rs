@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::secrets::FileMode;
 use runtime::{LaunchError, Network, Runtime};
 
 use super::keeper::KeeperConnection;
@@ -36,6 +37,7 @@ pub(super) async fn launch(
     spec.volumes = mounts.volumes;
     spec.owned_volumes = mounts.owned;
     spec.data_volumes = mounts.managed;
+    spec.secret_modes = FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
     start.reports.send(Event::ContainerPrepared { container: start.container().clone() });
     let handle = blocking(move || runtime.launch(&spec)).await?.map_err(|error| match error {
         LaunchError::Failed { failure, .. } => failure_of(&failure),

@@ -25,7 +25,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
 
 fn table(networks: &Networks) -> TextTable {
     let mut table = TextTable::new(&["NAME", "SUBNET", "GATEWAY", "RANGE", "VNI", "AGENTS"]);
-    for NamedNetwork { name, subnet, gateway, range, vni, agents } in networks.networks.iter().cloned() {
+    for NamedNetwork { name, subnet, gateway, range, vni, agents, .. } in networks.networks.iter().cloned() {
         table.row([name, subnet, gateway, range, vni.to_string(), agents.len().to_string()]);
     }
     for name in &networks.cni {

@@ -265,12 +265,8 @@ fn read_secrets(
     image: Option<&str>,
 ) -> Result<Vec<SecretUse>, CommandError> {
     let secrets = uses::read(matches)?;
-    if uses::has_pull_secret(&secrets) {
-        let name = image.ok_or_else(|| usage("--pull_secret needs an image"))?.to_owned();
-        // The place of the secret, which a container of type DOCKER doesn't have otherwise.
-        let docker = Some(v1::image::Docker { name, ..Default::default() });
-        let image = Some(v1::Image { r#type: v1::image::Type::Docker.into(), docker, ..Default::default() });
-        task.container_mut().mesos = Some(v1::container_info::MesosInfo { image });
+    if uses::has_pull_secret(&secrets) && image.is_none() {
+        return Err(usage("--pull_secret needs an image"));
     }
     if task.labels.iter().all(|(key, _)| key != PATH_LABEL) {
         task.labels.extend(uses::deepest_dir(&secrets).map(|directory| (PATH_LABEL.to_owned(), directory)));

@@ -1,12 +1,13 @@
 //! Requests about jobs. Chronos: accepted changes get status 204 without a body, and unknown jobs 400.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use model::overview::{Jobs, ListQuery};
 use model::text::shell_word;
-use scheduling::{ChangedItem, with_warnings};
+use scheduling::{ChangedItem, DryRunResponse, with_warnings};
 use serde_json::{Value, json};
 
 use super::Refusal;
@@ -15,7 +16,7 @@ use super::json::Figure;
 use super::routes::Route;
 use super::schema::{ignored, read_body, read_job, read_name};
 use super::server::{Api, ApiRequest, ok, text};
-use crate::logic::{JobName, JobState, Request, RequestError, View};
+use crate::logic::{JobName, JobState, Request, RequestError, Trigger, View};
 
 /// Default number of jobs that a search returns.
 const SEARCH_LIMIT: usize = 10;
@@ -35,8 +36,15 @@ fn job_name(name: &str) -> Result<JobName, Refusal> {
 
 impl Api {
     pub(super) async fn change(&self, request: &ApiRequest, route: Route) -> Result<Response, Refusal> {
+        let is_only =
+            |word: &str| request.parameters.all("dryRun").all(|value| value.eq_ignore_ascii_case(word));
+        let is_dry_run = !is_only("false");
+        if is_dry_run && !is_only("true") {
+            return Err(Refusal::bad("dryRun must be true or false; nothing was changed"));
+        }
         match (request.method.as_str(), &route) {
-            ("POST" | "PUT", Route::Create) => return self.put_job(request).await,
+            ("POST" | "PUT", Route::Create) => return self.put_job(request, is_dry_run).await,
+            _ if is_dry_run => return Err(Refusal::bad("this request has no dry run; nothing was changed")),
             ("DELETE", Route::Job(name)) => request.submit(Request::Delete(job_name(name)?)).await?,
             ("PUT" | "POST", Route::Job(name)) => {
                 let name = job_name(name)?;
@@ -60,8 +68,8 @@ impl Api {
         Ok(StatusCode::NO_CONTENT.into_response())
     }
 
-    /// Creates or replaces a job.
-    async fn put_job(&self, request: &ApiRequest) -> Result<Response, Refusal> {
+    /// Creates or replaces a job, or only reports what that would change.
+    async fn put_job(&self, request: &ApiRequest, is_dry_run: bool) -> Result<Response, Refusal> {
         let mut body = read_body(&request.body)?;
         let view = request.leader.view();
         let admission = request.admission(&view);
@@ -74,15 +82,30 @@ impl Api {
         }
         let (name, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
         // A client that may not make the change learns nothing about the policy there.
-        request.check_request(&Request::Put(name.clone(), Box::new(definition.clone())))?;
+        let mut checked = definition.clone();
+        if is_dry_run {
+            // The client may be about to create the parents.
+            checked.spec.trigger = Trigger::Parents(BTreeSet::new());
+        }
+        request.check_request(&Request::Put(name.clone(), Box::new(checked)))?;
         if let Some(role) = admission.team_role(&name, &definition.spec) {
             let is_in_use = || view.jobs.values().any(|job| job.spec.role.as_ref() == Some(&role));
             definition.spec.role = self.has_quota(&role).await.unwrap_or_else(is_in_use).then_some(role);
         }
         admission.admit(&name, &mut definition, &body)?;
+        let warnings = ignored(&body, &self.config.defaults, request.now);
+        if is_dry_run {
+            let mut response = ok(&json!({
+                "name": name.as_str(),
+                "isNew": !view.jobs.contains(&name),
+                "changes": view.job_changes(&name, definition),
+                "warnings": warnings,
+            }));
+            response.extensions_mut().insert(DryRunResponse);
+            return Ok(response);
+        }
         let item = ChangedItem(name.to_string());
         request.submit(Request::Put(name, Box::new(definition))).await?;
-        let warnings = ignored(&body, &self.config.defaults, request.now);
         let mut response = with_warnings(StatusCode::NO_CONTENT.into_response(), warnings);
         response.extensions_mut().insert(item);
         Ok(response)

@@ -93,9 +93,6 @@ impl Api {
             now: self.clock.now().into(),
         };
         if request.method != Method::GET && request.method != Method::HEAD {
-            if request.parameters.all("dryRun").any(|value| !value.eq_ignore_ascii_case("false")) {
-                return Err(Refusal::new(400, "jobs have no dry runs; nothing was changed"));
-            }
             return self.change(&request, route).await;
         }
         self.context.build_large_response(move || request.show(&route)).await

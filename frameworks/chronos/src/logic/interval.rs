@@ -198,9 +198,7 @@ impl Interval {
     /// Whether `other` means the same interval: either it is equal, or a client sent back the API's response, which
     /// begins with the next run.
     pub(super) fn is_continued_by(&self, other: &Interval) -> bool {
-        // Chronos: a job that is to run once and immediately runs each time that it is sent.
-        let runs_again = other.starts_now && other.wanted == Some(1);
-        if runs_again || self.period != other.period || self.zone != other.zone {
+        if other.runs_when_sent() || self.period != other.period || self.zone != other.zone {
             return false;
         }
         let has_same_start = self.start == other.start || self.starts_now && other.starts_now;
@@ -210,6 +208,11 @@ impl Interval {
         let Some(begin) = other.time(0).filter(|_| !other.starts_now) else { return false };
         let done = self.endless_count(begin).saturating_sub(1);
         self.time(done) == Some(begin) && other.count == self.count.map(|count| count.saturating_sub(done))
+    }
+
+    /// Chronos: a job that is to run once and immediately runs each time that it is sent.
+    pub fn runs_when_sent(&self) -> bool {
+        self.starts_now && self.wanted == Some(1)
     }
 
     /// The interval in ISO 8601, starting with run `n`.

@@ -69,12 +69,8 @@ impl State {
             spec: Arc::new(spec.clone()),
             older: Arc::default(),
         });
-        // The API shows the schedule from the next run on. Sending that back doesn't change it.
-        if let (false, Trigger::Schedule(own), Trigger::Schedule(given)) =
-            (is_new, &job.spec.trigger, &spec.trigger)
-            && own.is_continued_by(given)
-        {
-            spec.trigger = job.spec.trigger.clone();
+        if !is_new {
+            spec.continue_schedule(&job.spec);
         }
         if !is_new && job.spec.trigger == spec.trigger {
             self.continue_series(now, &mut job, spec, disabled);

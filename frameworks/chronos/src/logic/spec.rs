@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use model::Milli;
 use model::resources::Ranges;
-use scheduling::{Agent, Expression, ExternalVolume, milli, number_text};
+use model::secrets::FileMode;
+use scheduling::{Agent, Expression, ExternalVolume, ResourceLimits, milli, number_text};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::names::JobName;
@@ -58,6 +59,16 @@ impl Spec {
         format!("{}/{name}", self.group)
     }
 
+    /// Keeps the schedule of the previous definition if this one continues it. The API shows a schedule from the next run
+    /// on, and sending that back doesn't change it.
+    pub fn continue_schedule(&mut self, previous: &Spec) {
+        if let (Trigger::Schedule(own), Trigger::Schedule(given)) = (&previous.trigger, &self.trigger)
+            && own.is_continued_by(given)
+        {
+            self.trigger = previous.trigger.clone();
+        }
+    }
+
     pub fn parents(&self) -> impl Iterator<Item = &JobName> {
         let parents = match &self.trigger {
             Trigger::Parents(parents) => Some(parents),
@@ -78,6 +89,9 @@ pub struct About {
     pub owner_name: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub description: String,
+    /// Labels of the job. Its tasks don't get them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
     /// Stored for clients; without effect.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub data_processing: bool,
@@ -108,6 +122,8 @@ pub struct TaskSpec {
     /// Disk in MB.
     #[serde(with = "milli")]
     pub disk: Milli,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resource_limits: Option<ResourceLimits>,
     /// The user that runs it; `None` uses the scheduler's setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
@@ -137,6 +153,8 @@ pub struct JobSecret {
     pub variable: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_mode: Option<FileMode>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pull_config: bool,
 }

@@ -1,10 +1,8 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
-use std::collections::BTreeMap;
-
 use model::secrets::{SecretTarget, SecretUse};
 use scheduling::milli::decimal;
-use scheduling::task_labels;
+use scheduling::{has_port_variables, task_labels};
 use sdk::launch::{Command, CommandTask, TaskDescription};
 use wire::v1;
 use wire::v1::command_info::Uri;
@@ -30,6 +28,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         extract: Some(false),
         ..Uri::default()
     });
+    let modes = task.secrets.iter().filter_map(|secret| Some(secret.file_mode?.label(secret.file.as_ref()?)));
     let described = TaskDescription {
         base: CommandTask {
             id: launch.task.to_string(),
@@ -39,13 +38,14 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
             pull: own.is_some_and(|container| container.force_pull_image),
             environment: variables(launch, task),
             user: task.user.clone(),
+            limits: task.resource_limits.unwrap_or_default().to_wire(),
             max_completion: task.max_completion_time,
             ..CommandTask::default()
         },
         uris: download.into_iter().chain(task.fetch.iter().map(uri)).collect(),
         options,
         container: own.map(|own| container(own, &launch.resources.ports(), for_agent)),
-        labels: task_labels(&BTreeMap::new(), &launch.spec.path(&launch.job)),
+        labels: task_labels(&modes.collect(), &launch.spec.path(&launch.job)),
         ..TaskDescription::default()
     };
     let mut info = described.into_task_info(&(&launch.agent.id).into(), &launch.resources);
@@ -98,7 +98,7 @@ fn uri(fetch: &Fetch) -> Uri {
 /// Variables of the job and of Chronos; the latter take precedence.
 fn variables(launch: &Launch, task: &TaskSpec) -> Vec<(String, String)> {
     let id = launch.task.as_str();
-    let own = [
+    let mut own = vec![
         ("mesos_task_id", id.to_owned()),
         ("MESOS_TASK_ID", id.to_owned()),
         ("CHRONOS_JOB_OWNER", launch.spec.about.owner.clone()),
@@ -110,6 +110,7 @@ fn variables(launch: &Launch, task: &TaskSpec) -> Vec<(String, String)> {
         ("CHRONOS_JOB_RUN_TIME", launch.due.millis().to_string()),
         ("CHRONOS_JOB_RUN_ATTEMPT", launch.attempt.to_string()),
     ];
+    own.retain(|(name, _)| *name != "HOST" || has_port_variables(&launch.spec.about.labels));
     let is_free = |name: &&String| own.iter().all(|(reserved, _)| reserved != name);
     let given = task.env.iter().filter(|(name, _)| is_free(name));
     let given = given.map(|(name, value)| (name.clone(), value.clone()));

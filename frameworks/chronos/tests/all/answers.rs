@@ -1,7 +1,7 @@
 //! Tests the JSON and text of responses.
 
 use chronos::api::json::Figure;
-use chronos::api::schema::JOB;
+use chronos::api::schema::{Defaults, JOB, read_job};
 use chronos::logic::Time;
 use expect_test::expect;
 use model::TaskState;
@@ -146,4 +146,31 @@ fn the_overview_counts_jobs_and_shows_what_follows_what() {
     let failing = &overview("attention")["jobs"];
     assert_eq!((&failing[0]["name"], &failing[0]["state"]), (&json!("clean"), &json!("failing")));
     assert_eq!((&failing[0]["runs"], failing.as_array().unwrap().len()), (&json!(["failed"]), 1));
+}
+
+#[test]
+fn a_dry_run_shows_changes_of_the_definition_but_not_of_progress() {
+    for schedule in ["R/2026-07-01T10:00:00Z/PT1M", "R//PT1M", "R1//PT24H"] {
+        let mut chronos = Scheduler::new();
+        let mut body = json!({
+            "name": "a", "command": "run", "schedule": schedule, "labels": {"TEPUI_PORT_VARIABLES": "false"},
+            "resourceLimits": {"mem": "unlimited"}, "secrets": [{"source": "/a", "file": "a", "fileMode": "0500"}],
+        });
+        chronos.send(&body).unwrap();
+        let launch = chronos.launch();
+        let task = chronos::messages::task_info(&launch);
+        assert_eq!(model::secrets::FileMode::of_task(&task).collect::<Vec<_>>(), [("a", 0o500)]);
+        assert_eq!(task.limits.len(), 1);
+        assert!(task.command.unwrap().environment.unwrap().variables.iter().all(|one| one.name != "HOST"));
+        chronos.report(&launch.task, TaskState::Finished);
+        chronos.fail_over();
+        let changes = |body: &Value| {
+            let later = Time::from_millis(launch.due.millis() + 5000);
+            let (name, definition) = read_job(body, &Defaults::default(), later).unwrap();
+            json!(chronos.view().job_changes(&name, definition))
+        };
+        assert_eq!(changes(&body), json!([]), "{schedule}");
+        body["labels"]["tier"] = "1".into();
+        assert_eq!(changes(&body), json!([{"field": "labels.tier", "old": null, "new": "1"}]));
+    }
 }

@@ -123,12 +123,24 @@ pub fn update_apps(view: &View, cluster: &Cluster, body: &Value, update: Update)
         if change.apps.contains_key(&id) {
             return Err(Refusal::rule(&format!("({i})/id"), format!("{id} is there twice")));
         }
-        let is_new = update.partial && view.app(&id).is_none();
-        let app = if is_new { without_default_port(app) } else { app.clone() };
-        let one = update_app(view, cluster, &id, &app, update).map_err(|refusal| refusal.in_item(i))?;
+        let one = update_listed_app(view, cluster, &id, app, update).map_err(|refusal| refusal.in_item(i))?;
         change.apps.extend(one.apps);
     }
     Ok(change)
+}
+
+/// The change for one app of a list.
+pub(super) fn update_listed_app(
+    view: &View,
+    cluster: &Cluster,
+    id: &PathId,
+    app: &Value,
+    update: Update,
+) -> Result<Change, Refusal> {
+    match update.partial && view.app(id).is_none() {
+        true => update_app(view, cluster, id, &without_default_port(app), update),
+        false => update_app(view, cluster, id, app, update),
+    }
 }
 
 /// Marathon: an app that a list creates has no port unless its definition has one. Checks need one.

@@ -14,11 +14,12 @@ use super::networks::MakeChange;
 use super::routes::{PodPart, Route};
 use super::schema::Cluster;
 use super::server::{Api, ApiRequest, ok};
+use super::stack_plan::Planned;
 use crate::logic::{Change, Effect, Event, PathId, Request, State, StoredState, View};
 
 /// The result of a change that was made to a copy of the state.
 pub(super) struct DryRun {
-    after: View,
+    pub after: View,
     /// The steps of the deployment that the change would start.
     steps: Vec<Value>,
     /// The volumes that it would destroy.
@@ -72,19 +73,26 @@ impl DryRun {
 
     /// Describes the change's effect on an app or a pod. `ignored` lists the values of its definition that have no
     /// effect.
-    fn of_app(&self, before: &View, now: Timestamp, id: &PathId, mut ignored: Vec<String>) -> Value {
-        let (old, new) =
-            (before.run_spec(id).map(|(_, goal)| goal), self.after.run_spec(id).map(|(_, goal)| goal));
+    pub(super) fn of_app(
+        &self,
+        before: &View,
+        now: Timestamp,
+        id: &PathId,
+        mut ignored: Vec<String>,
+    ) -> Value {
+        let old = before.run_spec(id).map(|(_, goal)| goal);
+        let new = self.after.run_spec(id).map(|(_, goal)| goal);
         let warning =
             |one: &VolumeRow| format!("the volume {} on {} would be destroyed", one.persistence_id, one.host);
-        ignored.extend(self.destroyed.iter().map(warning));
-        let mut result = self.summary();
-        result["changes"] = json!(new.map_or_else(Vec::new, |new| goal_changes(old, new)));
-        result["replacesInstances"] =
-            json!(self.replaces(before, id) && before.instances_of(id).next().is_some());
-        result["obstacle"] = json!(self.after.placement_warning(now, id));
-        result["warnings"] = json!(ignored);
-        result
+        if old.is_none() {
+            ignored.extend(before.volumes(id).into_iter().map(|one| warning(&one)));
+        }
+        json!({
+            "changes": new.map_or_else(Vec::new, |new| goal_changes(old, new)),
+            "replacesInstances": self.replaces(before, id) && before.instances_of(id).next().is_some(),
+            "obstacle": self.after.placement_warning(now, id),
+            "warnings": ignored,
+        })
     }
 }
 
@@ -115,11 +123,12 @@ impl Api {
             ("PUT" | "PATCH" | "POST", Route::App(_))
             | ("PUT" | "POST", Route::Pod(_, PodPart::Definition))
             | ("PUT", Route::Group(_)) => return Ok(None),
+            ("POST", Route::Apps) => return self.plan_stack(request).await.map(Some),
             ("PUT" | "PATCH", Route::Apps) => {
                 let body = request.json()?;
                 let make: &MakeChange<'_> =
                     &|view, cluster| update_apps(view, cluster, &body, request.update());
-                self.make_change(request, &view, make).await?
+                self.make_change(request, &view, make, &Planned::default()).await?
             }
             ("DELETE", Route::App(id)) if request.treats_pods_as_apps() && view.pod(id).is_some() => {
                 delete_pod(&view, id)?
@@ -149,7 +158,11 @@ impl Api {
         let view = request.view();
         let dry_run = self.dry_run(request, &view, &|view, cluster| update(view, cluster, &body)).await?;
         let ignored = self.ignored(&dry_run.after, names, &body, std::slice::from_ref(id));
-        Ok(dry_run_response(&dry_run.of_app(&view, request.now, id, ignored)))
+        let mut result = dry_run.of_app(&view, request.now, id, ignored);
+        if let (Value::Object(result), Value::Object(summary)) = (&mut result, dry_run.summary()) {
+            result.extend(summary);
+        }
+        Ok(dry_run_response(&result))
     }
 
     /// Derives and checks a change, and applies it to a copy of the state.
@@ -159,7 +172,7 @@ impl Api {
         view: &View,
         make: &MakeChange<'_>,
     ) -> Result<DryRun, Refusal> {
-        let change = self.make_change(request, view, make).await?;
+        let change = self.make_change(request, view, make, &Planned::default()).await?;
         DryRun::new(view, request.now, Change { force: request.parameters.is_set("force", false), ..change })
     }
 }

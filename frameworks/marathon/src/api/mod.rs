@@ -34,6 +34,7 @@ mod routes;
 pub mod schema;
 mod selector;
 mod server;
+mod stack_plan;
 mod tasks;
 mod volumes;
 

@@ -11,6 +11,7 @@ use sdk::http::HttpRequest;
 use super::Refusal;
 use super::schema::{Cluster, KnownNetworks};
 use super::server::{Api, ApiRequest};
+use super::stack_plan::Planned;
 use crate::logic::{Accepted, Change, Goal, PathId, Target, View};
 
 /// How long a change waits for the master's networks. After that it is accepted, and agents check them.
@@ -41,7 +42,7 @@ impl Api {
         let mut tries = 0;
         loop {
             tries += 1;
-            let change = self.make_change(request, &request.view(), make).await?;
+            let change = self.make_change(request, &request.view(), make, &Planned::default()).await?;
             let id = change
                 .whole_group
                 .as_ref()
@@ -62,17 +63,19 @@ impl Api {
         request: &ApiRequest,
         view: &View,
         make: &MakeChange<'_>,
+        planned: &Planned,
     ) -> Result<Change, Refusal> {
         let cluster = Cluster { grants: request.grants.clone(), ..self.cluster.clone() };
         let mut change = make(view, &cluster)?;
         self.admit(request, &mut change).await?;
         self.check_claims(request, view, &change).await?;
-        self.check_successors(view, &change).await?;
+        self.check_successors(view, &change, &planned.secrets).await?;
         if !uses_overlay_networks(view, &change) {
             return Ok(change);
         }
         // The definitions are read again, so that errors name their fields.
-        let check = |networks: Networks| {
+        let check = |mut networks: Networks| {
+            networks.networks.extend(planned.networks.iter().cloned());
             let networks = Arc::new(KnownNetworks::new(networks, view.clone()));
             let change = make(view, &Cluster { networks: Some(networks.clone()), ..cluster.clone() })?;
             check_networks(view, &change, &networks)

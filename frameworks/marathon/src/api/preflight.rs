@@ -76,7 +76,7 @@ fn kills_first(target: &Target) -> bool {
 }
 
 /// Why the master can't give an app its secrets, according to its `/secrets`.
-fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value) -> Option<String> {
+fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String]) -> Option<String> {
     let listed = answer["secrets"].as_array()?;
     spec.tasks().flat_map(|container| spec.secret_uses(container)).find_map(|one| {
         let path: SecretPath = one.source.parse().ok()?;
@@ -86,7 +86,7 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value) -> Option<String> {
         }
         match listed.iter().find(|secret| secret["path"] == path.as_str()) {
             Some(secret) => Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?)),
-            None if answer["partial"] == true => None,
+            None if answer["partial"] == true || planned.contains(&one.source) => None,
             None => Some(format!("there is no secret {path}; create it with `tepui secret set {path}`")),
         }
     })
@@ -167,11 +167,16 @@ impl Api {
             let config = view.run_spec(app).map(|(_, goal)| goal.config);
             view.instances_of(app).any(|(_, one)| one.has_started() && Some(one.record.config) == config)
         });
-        self.check_successors(&view, &change).await
+        self.check_successors(&view, &change, &[]).await
     }
 
-    /// Checks the apps whose instances a change would replace.
-    pub(super) async fn check_successors(&self, view: &View, change: &Change) -> Result<(), Refusal> {
+    /// Checks the apps whose instances a change would replace. The `planned` secrets count as existing.
+    pub(super) async fn check_successors(
+        &self,
+        view: &View,
+        change: &Change,
+        planned: &[String],
+    ) -> Result<(), Refusal> {
         let mut secrets = None;
         let mut room = Room::default();
         for (id, app) in &change.apps {
@@ -185,7 +190,8 @@ impl Api {
                 if secrets.is_none() {
                     secrets = Some(self.fetch_from_master("/secrets").await.unwrap_or_default());
                 }
-                obstacle = secrets.as_ref().and_then(|answer| secret_obstacle(id, &target.spec, answer));
+                obstacle =
+                    secrets.as_ref().and_then(|answer| secret_obstacle(id, &target.spec, answer, planned));
             }
             if obstacle.is_none() {
                 obstacle = self
@@ -281,7 +287,8 @@ mod tests {
         });
         let cluster = Cluster { role: "*".to_owned(), ..Cluster::default() };
         let app = read_app(&app, &PathId::root(), &cluster).unwrap();
-        let obstacle = |answer: Value| secret_obstacle(&app.id, &app.spec, &answer);
+        let obstacle = |answer: Value| secret_obstacle(&app.id, &app.spec, &answer, &[]);
+        assert_eq!(secret_obstacle(&app.id, &app.spec, &json!({"secrets": []}), &["/key".to_owned()]), None);
         assert!(obstacle(json!({"secrets": []})).unwrap().contains("there is no secret /key"));
         assert!(
             obstacle(json!({"secrets": [{"path": "/key", "problem": "no key"}]}))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use scheduling::has_port_variables;
 use scheduling::milli::decimal;
 
 use crate::logic::spec::{Endpoint, Pod, PodContainer, plain_variables};
@@ -121,10 +122,12 @@ pub(super) fn variables(launch: &Launch, more: Vec<(String, String)>) -> BTreeMa
     }
     set("MARATHON_APP_ENFORCE_GROUP_ROLE", if *enforces_role { "TRUE" } else { "FALSE" }.to_owned());
     all.extend(label_variables(&spec.labels));
-    let host = ("HOST".to_owned(), instance.agent.host.clone());
-    let placed = port_variables(&ports(launch)).into_iter().chain([host]);
-    let prefix = settings.env_vars_prefix.as_deref().unwrap_or_default();
-    all.extend(placed.map(|(name, value)| (format!("{prefix}{name}"), value)));
+    if has_port_variables(&spec.labels) {
+        let host = ("HOST".to_owned(), instance.agent.host.clone());
+        let placed = port_variables(&ports(launch)).into_iter().chain([host]);
+        let prefix = settings.env_vars_prefix.as_deref().unwrap_or_default();
+        all.extend(placed.map(|(name, value)| (format!("{prefix}{name}"), value)));
+    }
     all.extend(more);
     all.extend(plain_variables(&spec.env));
     all
@@ -141,7 +144,6 @@ pub(super) fn container_variables(
         plain_variables(&spec.env).chain(plain_variables(&container.environment)).collect();
     let resources = &container.resources;
     let own = [
-        ("HOST", instance.agent.host.clone()),
         ("MESOS_TASK_ID", id.task_id_of(Some(&container.name)).as_str().to_owned()),
         ("MESOS_EXECUTOR_ID", id.executor_id()),
         ("MARATHON_APP_ID", id.app.to_string()),
@@ -154,6 +156,9 @@ pub(super) fn container_variables(
         ("MARATHON_CONTAINER_RESOURCE_GPUS", resources.gpus.unwrap_or_default().to_string()),
     ];
     all.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    if has_port_variables(&spec.labels) {
+        all.insert("HOST".to_owned(), instance.agent.host.clone());
+    }
     let mut labels = spec.labels.clone();
     labels.extend(container.labels.clone());
     all.extend(label_variables(&labels));

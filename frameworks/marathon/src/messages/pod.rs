@@ -14,7 +14,7 @@ use wire::v1::volume::{Source, source};
 
 use super::container::networks;
 use super::environment::{Port, container_variables, ports};
-use super::task::{discovery, health_check, limits, uri};
+use super::task::{discovery, health_check, uri};
 use crate::logic::Launch;
 use crate::logic::spec::{
     ContainerType, Pod, PodCommand, PodContainer, PodResources, PodVolume, VolumeMount,
@@ -84,7 +84,7 @@ fn describe(
             pull: image.is_some_and(|image| image.force_pull == Some(true)),
             environment: container_variables(launch, container, ports).into_iter().collect(),
             user: container.user.clone().or_else(|| spec.user.clone()),
-            limits: limits(container.resource_limits),
+            limits: container.resource_limits.unwrap_or_default().to_wire(),
             kill_grace: spec.kill_grace(Some(container)),
             ..CommandTask::default()
         },

@@ -12,7 +12,7 @@ use wire::v1::health_check::{HttpCheckInfo, TcpCheckInfo, Type as CheckType};
 use super::container::container;
 use super::environment::{Port, ports, variables};
 use crate::logic::Launch;
-use crate::logic::spec::{Fetch, HealthCheck, HealthProtocol, IpProtocol, Limit, ResourceLimits};
+use crate::logic::spec::{Fetch, HealthCheck, HealthProtocol, IpProtocol};
 
 pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let Launch { id, instance, spec, resources, .. } = launch;
@@ -37,7 +37,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
             pull: docker.is_some_and(|docker| docker.force_pull_image),
             environment: environment.into_iter().collect(),
             user: spec.user.clone(),
-            limits: limits(spec.resource_limits),
+            limits: spec.resource_limits.unwrap_or_default().to_wire(),
             kill_grace: spec.kill_grace(None),
             ..CommandTask::default()
         },
@@ -59,6 +59,8 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
         labels.retain(|(key, _)| key != CREATED_LABEL);
         labels.push((CREATED_LABEL.to_owned(), launch.first_version.to_string()));
     }
+    let volumes = launch.spec.container.iter().flat_map(|container| &container.volumes);
+    labels.extend(volumes.filter_map(|volume| Some(volume.file_mode?.label(&volume.container_path))));
     // Nothing would ever open a gate that the definition sets.
     labels.retain(|(key, _)| key != READINESS_GATE);
     if launch.instance.has_readiness_gate(&launch.spec) {
@@ -75,16 +77,6 @@ pub(super) fn uri(fetch: &Fetch) -> Uri {
         cache: Some(fetch.cache),
         output_file: fetch.dest_path.clone(),
     }
-}
-
-pub(super) fn limits(limits: Option<ResourceLimits>) -> Vec<(String, f64)> {
-    let value = |limit| match limit {
-        Limit::Most(most) => model::Milli::as_f64(most),
-        Limit::Unlimited => f64::INFINITY,
-    };
-    let limits = limits.unwrap_or_default();
-    let named = [("cpus", limits.cpus), ("mem", limits.mem)];
-    named.into_iter().filter_map(|(name, limit)| Some((name.to_owned(), value(limit?)))).collect()
 }
 
 /// Discovery information, by which Mesos-DNS and load balancers find these ports of the instance.

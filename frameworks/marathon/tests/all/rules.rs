@@ -401,11 +401,6 @@ fn containers_that_break_a_rule_are_refused() {
             "/container/docker/credential",
             "must be empty",
         ),
-        (
-            json!({"container": docker(json!({"pullConfig": {"secret": "a"}}))}),
-            "/container/docker/pullConfig",
-            "pullConfig is not supported with Docker containerizer",
-        ),
         (mesos(json!({"image": "a", "network": "HOST"})), "/container/docker/network", "must be empty"),
         (mesos(json!({"image": "a", "portMappings": []})), "/container/docker/portMappings", "must be empty"),
         (

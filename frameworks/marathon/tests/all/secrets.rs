@@ -5,7 +5,7 @@ use marathon::api::schema::{read_app, read_pod};
 use marathon::logic::PathId;
 use marathon::messages::task_info;
 use model::Timestamp;
-use model::secrets::{SecretTarget, SecretUse, secrets_of_task};
+use model::secrets::{FileMode, SecretTarget, SecretUse, secrets_of_task};
 use serde_json::{Value, json};
 
 use crate::rules::named;
@@ -79,4 +79,30 @@ fn each_container_of_a_pod_gets_only_its_own_secrets() {
     pod["containers"][0]["environment"]["A"] = json!({"secret": "x"});
     let refusal = read_pod(&pod, &cluster()).unwrap_err();
     assert_eq!(named(&refusal), [("/containers(0)/environment/A", "references an undefined secret")]);
+}
+
+#[test]
+fn docker_containers_get_pull_secrets_file_modes_and_checks_without_a_shell() {
+    let mut app = app();
+    app["container"]["type"] = "DOCKER".into();
+    app["container"]["volumes"][0]["fileMode"] = "555".into();
+    app["healthChecks"] = json!([{"protocol": "COMMAND", "command": {"arguments": ["check", "a b"]}}]);
+    app["labels"] = json!({"TEPUI_PORT_VARIABLES": "False"});
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/shop/web", app.clone());
+    let task = task_info(&scheduler.restore().run_all().remove(0));
+    assert_eq!(FileMode::of_task(&task).collect::<Vec<_>>(), [("/run/b", 0o555)]);
+    let image = task.container.unwrap().mesos.unwrap().image.unwrap().docker.unwrap();
+    assert_eq!(image.config.unwrap().reference.unwrap().name, "/c");
+    let check = task.health_check.unwrap().command.unwrap();
+    assert_eq!((check.shell(), check.value(), check.arguments.len()), (false, "check", 2));
+    let variables = task.command.unwrap().environment.unwrap().variables;
+    assert!(!variables.iter().any(|one| one.name == "HOST" || one.name.starts_with("PORT")));
+
+    app["container"]["volumes"][0]["fileMode"] = 444.into();
+    app["labels"] = json!({"TEPUI_PORT_VARIABLES": "no", "tepui.aliases": "a b"});
+    let refusal = read_app(&app, &PathId::root(), &cluster()).unwrap_err().body.to_string();
+    for why in ["in quotes", "'true' or 'false'", "not a valid alias"] {
+        assert!(refusal.contains(why), "{refusal}");
+    }
 }

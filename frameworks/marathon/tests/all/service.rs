@@ -121,6 +121,45 @@ async fn networks_are_checked_with_the_master() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stack_is_planned_as_a_whole_without_being_changed() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let directory = std::env::temp_dir().join(format!("marathon-plan-{}", std::process::id()));
+    let (marathon, api) = start(&listener, &directory).await;
+    serve_page(listener, "/networks", r#"{"networks": []}"#);
+    let client = HttpClient::new();
+    let post = async |path: &str, body: Value| {
+        let request = HttpRequest::post(path, "application/json", body.to_string().into());
+        let response = client.send_request(&api, &request).await.unwrap();
+        (response.status.as_u16(), serde_json::from_slice::<Value>(&response.body).unwrap())
+    };
+    let path = "/v2/apps?dryRun=true&partialUpdate=false&force=true";
+    let old = json!({"id": "/old", "cmd": "run 1"});
+    assert_eq!(post("/v2/apps", old.clone()).await.0, 201);
+    let new = json!({"id": "/new", "cmd": "run 1", "networks": [{"name": "blue"}], "memory": 1});
+    let pod = json!({"id": "/pod", "containers": [{"name": "a", "resources": {}, "image": {"id": "a"}}]});
+    let stack =
+        json!({"apps": [old, new], "pods": [pod], "networks": [{"name": "blue", "subnet": "10.0.0.0/24"}]});
+    for _ in 0..2 {
+        let (status, plan) = post(path, stack.clone()).await;
+        assert_eq!(status, 200, "{plan}");
+        let [old, new, pod] = [&plan["apps"][0], &plan["apps"][1], &plan["pods"][0]];
+        assert_eq!([&old["isNew"], &new["isNew"], &pod["isNew"]], [false, true, true]);
+        assert_eq!(old["changes"], json!([]));
+        assert!(new["warnings"].to_string().contains("unknown field /memory"), "{new}");
+    }
+    let bad = json!({"apps": [old, {"id": "/a", "cmd": "run", "mem": "x"}, {"id": "/b"}, old], "pods": [{}]});
+    let (status, refusal) = post(path, bad).await;
+    let paths: Vec<&Value> = refusal["details"].as_array().unwrap().iter().map(|one| &one["path"]).collect();
+    assert_eq!(
+        (status, json!(paths)),
+        (422, json!(["/apps(1)/mem", "/apps(2)", "/apps(3)/id", "/pods(0)/id"]))
+    );
+    assert_eq!(post(path, new).await.0, 400);
+    marathon.stop().await.unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_quota_is_known_before_the_first_instance_is_placed() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let directory = std::env::temp_dir().join(format!("marathon-quota-{}", std::process::id()));

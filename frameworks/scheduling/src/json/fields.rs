@@ -7,7 +7,9 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use model::Milli;
 use model::docker::{Parameters, RunOptions};
+use model::secrets::FileMode;
 use serde_json::Value;
 
 /// Maximum number of paths in one response.
@@ -252,6 +254,24 @@ impl<'a> Field<'a> {
             self.invalid("error.max", "is too large");
         }
         fitting
+    }
+
+    /// A non-negative number with three decimals.
+    pub fn amount(&self) -> Option<Milli> {
+        let number = self.number()?;
+        let amount = Milli::from_f64(number).filter(|amount| *amount >= Milli::ZERO);
+        if amount.is_none() && number < 0.0 {
+            self.invalid("error.min", "must be at least 0");
+        } else if amount.is_none() {
+            self.invalid("error.max", "is too large");
+        }
+        amount
+    }
+
+    /// Octal digits in a string. A number is refused, because it may or may not have been meant as octal.
+    pub fn file_mode(&self) -> Option<FileMode> {
+        let text = if self.is_text() { self.text() } else { self.is_given().then(String::new) };
+        text?.parse::<FileMode>().map_err(|why| self.refuse(&why.to_string())).ok()
     }
 
     /// A boolean, or a string with one.

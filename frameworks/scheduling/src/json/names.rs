@@ -1,4 +1,5 @@
-//! Finds unknown fields, most of which are misspelled.
+//! Describes the fields of definitions, and finds unknown ones, most of which are misspelled. The JSON Schemas and the
+//! field reference are generated from the same tables.
 
 use std::fmt;
 
@@ -7,18 +8,101 @@ use serde_json::Value;
 
 use super::fields::shortened;
 
-/// The known field names of an object in a definition. Objects with free names, such as labels, have no `ObjectNames`.
+/// The fields of an object in a definition. [`object_names!`](crate::object_names) declares one.
 #[derive(Debug)]
 pub struct ObjectNames {
-    /// The fields that have no nested names to check.
-    pub fields: &'static [&'static str],
-    /// The fields that hold an object or a list of objects, with the field names of those.
-    pub objects: &'static [(&'static str, &'static ObjectNames)],
+    /// Its name in schemas and in the reference.
+    pub title: &'static str,
+    /// The names of the fields that must be present.
+    pub required: &'static [&'static str],
+    /// All fields that it may have.
+    pub fields: &'static [KnownField],
 }
 
-/// The names of an object without nested objects.
-pub const fn plain(fields: &'static [&'static str]) -> ObjectNames {
-    ObjectNames { fields, objects: &[] }
+/// A field of an object.
+#[derive(Debug)]
+pub struct KnownField {
+    /// Its key in JSON.
+    pub name: &'static str,
+    /// The type of its value.
+    pub shape: Shape,
+    /// Its description; `None` for fields of old formats or of responses, and for unsupported ones.
+    pub about: Option<&'static str>,
+}
+
+/// The type of a value. Readers accept further notations, such as numbers in strings.
+#[derive(Debug)]
+pub enum Shape {
+    /// Not described.
+    Any,
+    /// A string.
+    Text,
+    /// A string, or a number or boolean that is converted to one.
+    Scalar,
+    /// A number that is not negative.
+    Number,
+    /// An integer that is not negative.
+    Whole,
+    /// A boolean.
+    Flag,
+    /// One of these strings.
+    Words(&'static [&'static str]),
+    /// A list of values of one type.
+    List(&'static Shape),
+    /// An object with free keys.
+    Map(&'static Shape),
+    /// An object with known fields.
+    Object(&'static ObjectNames),
+    /// A list of such objects.
+    Objects(&'static ObjectNames),
+    /// One of several types.
+    Either(&'static [Shape]),
+}
+
+/// Declares [`ObjectNames`]. Each field needs a doc comment, which users read, unless it is listed after `hidden`.
+#[macro_export]
+macro_rules! object_names {
+    (@shape) => { $crate::json::Shape::Any };
+    (@shape $shape:expr) => { $shape };
+    ($(
+        $(#[$attribute:meta])* $visibility:vis $object:ident = $title:literal $(requires [$($required:ident),*])?
+        { $($(#[doc = $about:literal])+ $name:ident: $shape:expr,)* }
+        $(hidden { $($hidden:ident $(: $hidden_shape:expr)?),* $(,)? })?;
+    )*) => {$(
+        $(#[$attribute])*
+        $visibility static $object: $crate::json::ObjectNames = $crate::json::ObjectNames {
+            title: $title,
+            required: &[$($(stringify!($required)),*)?],
+            fields: &[
+                $($crate::json::KnownField {
+                    name: stringify!($name),
+                    shape: $shape,
+                    about: Some(concat!($($about),+)),
+                },)*
+                $($($crate::json::KnownField {
+                    name: stringify!($hidden),
+                    shape: $crate::object_names!(@shape $($hidden_shape)?),
+                    about: None,
+                },)*)?
+            ],
+        };
+    )*};
+}
+
+impl Shape {
+    /// The names to check in a value of this type.
+    fn names(&self, value: &Value) -> Option<&'static ObjectNames> {
+        match self {
+            Shape::Object(names) | Shape::Objects(names) => Some(names),
+            Shape::Either(all) => all.iter().find_map(|shape| match (shape, value) {
+                (Shape::Object(names), Value::Object(_)) | (Shape::Objects(names), Value::Array(_)) => {
+                    Some(*names)
+                }
+                _ => None,
+            }),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,11 +135,12 @@ impl ObjectNames {
             Value::Object(fields) => {
                 for (name, value) in fields.iter().filter(|(_, value)| !value.is_null()) {
                     let path = format!("{path}/{}", shortened(name));
-                    if let Some((_, object)) = self.objects.iter().find(|(known, _)| known == name) {
-                        object.find(value, &path, found);
-                    } else if !self.fields.contains(&name.as_str()) && !is_comment(name) {
-                        let objects = self.objects.iter().map(|(known, _)| *known);
-                        let near = nearest(name, self.fields.iter().copied().chain(objects));
+                    if let Some(known) = self.fields.iter().find(|known| known.name == name) {
+                        if let Some(object) = known.shape.names(value) {
+                            object.find(value, &path, found);
+                        }
+                    } else if !is_comment(name) {
+                        let near = nearest(name, self.fields.iter().map(|known| known.name));
                         found.push(UnknownField { path, near });
                     }
                 }
@@ -76,9 +161,10 @@ mod tests {
 
     use super::*;
 
-    static INNER: ObjectNames = ObjectNames { fields: &["image"], objects: &[] };
-    static OUTER: ObjectNames =
-        ObjectNames { fields: &["instances", "labels"], objects: &[("docker", &INNER), ("apps", &OUTER)] };
+    object_names! {
+        INNER = "Inner" {} hidden { image };
+        OUTER = "Outer" {} hidden { instances, labels, docker: Shape::Object(&INNER), apps: Shape::Objects(&OUTER) };
+    }
 
     #[test]
     fn unknown_fields_are_found_at_every_level() {

@@ -35,5 +35,9 @@ fn secrets_need_a_role_at_their_directory() {
     let listed = shop.get("vera", "/secrets").expect(200).json()["secrets"].take();
     assert_eq!(listed.as_array().unwrap().len(), 1, "{listed}");
     assert!(listed[0]["path"] == "/shop/db" && listed[0]["changed_by"] == "ed", "{listed}");
+    for (name, directory, expected) in [("ed", "/shop", 200), ("ed", "/vault", 403), ("vera", "/shop", 403)] {
+        let body = serde_json::json!({"directory": directory, "hashes": ["0".repeat(64)]}).to_string();
+        shop.send(name, shop.cluster.master(), Request::new("POST", "/secrets").body(body)).expect(expected);
+    }
     shop.get("nora", "/secrets").expect(403);
 }

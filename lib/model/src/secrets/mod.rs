@@ -1,11 +1,13 @@
 //! Secrets of tasks: their paths, references to them, and redaction. Redaction removes the values before a task is shown
 //! or saved. It stays visible that there is a secret.
 
+mod file_mode;
 mod path;
 mod uses;
 
 use wire::v1;
 
+pub use file_mode::{FileMode, InvalidFileMode};
 pub use path::SecretPath;
 pub use uses::{SecretTarget, SecretUse};
 

@@ -11,7 +11,7 @@ pub enum SecretTarget {
     Variable(String),
     /// A read-only file in memory; a relative path is in the sandbox.
     File(String),
-    /// The `config.json` with which its image is pulled. Only containers of type `MESOS` have one.
+    /// The `config.json` with which its image is pulled.
     PullConfig,
 }
 
@@ -61,8 +61,15 @@ impl SecretUse {
                 });
             }
             SecretTarget::PullConfig => {
-                let image =
-                    task.container.as_mut().and_then(|container| container.mesos.as_mut()?.image.as_mut());
+                let Some(container) = &mut task.container else { return };
+                if let Some(own) = &container.docker {
+                    // `DockerInfo` has no field for this secret, so it goes where other containers have it.
+                    let docker = Some(v1::image::Docker { name: own.image.clone(), ..Default::default() });
+                    let image =
+                        v1::Image { r#type: v1::image::Type::Docker.into(), docker, ..Default::default() };
+                    container.mesos.get_or_insert_default().image.get_or_insert(image);
+                }
+                let image = container.mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
                 if let Some(docker) = image.and_then(|image| image.docker.as_mut()) {
                     docker.config = secret;
                 }

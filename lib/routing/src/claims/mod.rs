@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::labels::{HostPattern, PathPattern};
 
-pub use requested::{MAX_PER_APP, TaskClaims, of_dns_names, of_framework, service_name};
+pub use requested::{MAX_PER_APP, TaskClaims, of_aliases, of_dns_names, of_framework, service_name};
 pub use standing::Standing;
 
 /// Longer paths and service names are truncated to this many bytes, which widens the claim.

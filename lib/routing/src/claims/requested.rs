@@ -6,7 +6,7 @@ use model::virtual_addresses;
 use wire::v1;
 
 use super::{Claim, Kind};
-use crate::dns_labels::LabelRule;
+use crate::dns_labels::{LabelRule, alias_names};
 use crate::labels;
 
 /// Maximum claims per app.
@@ -95,9 +95,17 @@ pub fn service_name(labels: &BTreeMap<String, String>) -> Option<&str> {
 
 /// The DNS names of a task. `discovery` is the name in its `DiscoveryInfo`.
 pub fn of_dns_names(framework: &str, task: &str, discovery: Option<&str>) -> Vec<Claim> {
-    let rule = LabelRule::default();
-    let framework = rule.labels(framework);
-    let names = rule.task_names(task, discovery.filter(|name| !name.is_empty()));
+    let names = LabelRule::default().task_names(task, discovery.filter(|name| !name.is_empty()));
+    below_framework(framework, &names)
+}
+
+/// The DNS aliases of the task at a path. `aliases` is the value of its label.
+pub fn of_aliases(framework: &str, path: &str, aliases: &str) -> Vec<Claim> {
+    below_framework(framework, &alias_names(path, aliases))
+}
+
+fn below_framework(framework: &str, names: &[String]) -> Vec<Claim> {
+    let framework = LabelRule::default().labels(framework);
     names.iter().filter_map(|name| Claim::in_dns(Kind::Dns, format!("{name}.{framework}"))).collect()
 }
 

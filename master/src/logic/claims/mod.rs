@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use routing::claims::{self, Claim, Standing, TaskClaims};
+use routing::dns_labels::ALIASES_LABEL;
 use security::access::{AccessRecord, PATH_LABEL, Path};
 use wire::v1;
 
@@ -54,8 +55,14 @@ impl ClaimTable {
         let name = &framework.info.name;
         let discovery = task.discovery.as_deref();
         let mut wanted = TaskClaims::of(name, task.labels.as_ref(), discovery).into_all();
-        let has_path = task.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == PATH_LABEL);
-        if has_path && self.is_named_by_cluster(&framework.id) {
+        let labels = || task.labels.iter().flat_map(|all| &all.labels);
+        if let Some(path) = labels().find(|label| label.key == PATH_LABEL)
+            && self.is_named_by_cluster(&framework.id)
+        {
+            // As for the DNS server, the last label with this key counts.
+            if let Some(aliases) = labels().rfind(|label| label.key == ALIASES_LABEL) {
+                wanted.extend(claims::of_aliases(name, path.value(), aliases.value()));
+            }
             wanted.extend(claims::of_dns_names(
                 name,
                 &task.name,

@@ -13,6 +13,9 @@ use crate::logic::call_error::CallError;
 
 /// Maximum number of overlay networks.
 pub(crate) const MAX_NETWORKS: usize = 1000;
+/// Maximum number of labels of a network, and bytes of each key and value.
+const MAX_LABELS: usize = 16;
+const MAX_LABEL_BYTES: usize = 256;
 /// The first automatically assigned VNI.
 const FIRST_VNI: u32 = 7_700_000;
 /// The largest VXLAN network identifier (VNI).
@@ -30,6 +33,8 @@ pub struct NewNetwork {
     pub gateway: Ipv4Addr,
     /// Addresses of which agents get blocks.
     pub range: AddressRange,
+    /// Labels, which the master only stores.
+    pub labels: BTreeMap<String, String>,
 }
 
 impl NewNetwork {
@@ -69,14 +74,26 @@ impl NewNetwork {
         if request.vni > MAX_VNI {
             return Err(format!("the vni {} is larger than {MAX_VNI}", request.vni));
         }
+        let labels = request.labels.clone();
+        let is_long = |(key, value): (&String, &String)| key.len().max(value.len()) > MAX_LABEL_BYTES;
+        if labels.len() > MAX_LABELS || labels.iter().any(is_long) {
+            return Err(format!(
+                "a network has at most {MAX_LABELS} labels, with keys and values of at most {MAX_LABEL_BYTES} bytes"
+            ));
+        }
         let vni = Some(request.vni).filter(|vni| *vni > 0);
-        Ok(NewNetwork { name: request.name.clone(), vni, subnet, gateway, range })
+        Ok(NewNetwork { name: request.name.clone(), vni, subnet, gateway, range, labels })
     }
 
     /// Decides on the creation. None if the network exists with these settings.
     pub(super) fn create(&self, networks: &NetworkTable) -> Result<Option<NetworkChange>, CallError> {
         let name = &self.name;
         if let Some(known) = networks.get(name) {
+            if self.labels.iter().any(|(key, value)| known.labels.get(key) != Some(value)) {
+                return Err(CallError::Conflict(format!(
+                    "network '{name}' exists with other labels. Remove it first, or choose another name"
+                )));
+            }
             let is_same = (known.subnet, known.gateway, known.range)
                 == (self.subnet, self.gateway, self.range)
                 && self.vni.is_none_or(|vni| vni == known.vni);
@@ -109,6 +126,7 @@ impl NewNetwork {
             subnet: self.subnet,
             gateway: self.gateway,
             range: self.range,
+            labels: self.labels.clone(),
             agents: BTreeMap::new(),
         };
         Ok(Some(NetworkChange::Create(name.clone(), Arc::new(network))))

@@ -22,6 +22,8 @@ pub struct Network {
     pub gateway: Ipv4Addr,
     /// Addresses of which agents get blocks.
     pub range: AddressRange,
+    /// The labels that it was created with.
+    pub labels: BTreeMap<String, String>,
     /// The addresses of each agent.
     pub agents: BTreeMap<AgentId, NetworkMember>,
 }
@@ -64,6 +66,7 @@ impl Network {
             gateway: self.gateway.to_string(),
             range: self.range.to_string(),
             vni: self.vni,
+            labels: self.labels.clone(),
             agents: Vec::new(),
         }
     }

@@ -353,12 +353,14 @@ fn settings_of_new_networks() {
     };
     let valid = with("10.0.0.254", "10.0.0.128/25", 5).unwrap();
     assert_eq!((valid.range.to_string().as_str(), valid.vni), ("10.0.0.128-10.0.0.254", Some(5)));
+    let labels = [("a".to_owned(), "b".repeat(257))].into();
     for (refused, words) in [
         (with("10.0.1.1", "", 0), "the gateway '10.0.1.1' is none of the addresses"),
         (with("10.0.0.255", "", 0), "the gateway '10.0.0.255'"),
         (with("", "10.0.1.0-10.0.1.9", 0), "is not within the subnet 10.0.0.0/24"),
         (with("", "10.0.0.1-10.0.0.1", 0), "the range has no address for containers"),
         (with("", "10.0.0.0-10.0.0.0", 0), "the range has no address for containers"),
+        (NewNetwork::parse(&NamedNetwork { labels, ..new_network("a", "10.0.0.0/24") }), "at most 256 bytes"),
         (with("", "", 1 << 24), "the vni 16777216 is larger"),
         (NewNetwork::parse(&new_network("a/b", "10.0.0.0/24")), "can't be the name of a network"),
         (NewNetwork::parse(&new_network("a", "")), "the subnet is missing"),

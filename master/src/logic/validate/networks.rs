@@ -76,6 +76,7 @@ mod tests {
             subnet: "10.0.0.0/24".parse().unwrap(),
             gateway: "10.0.0.1".parse().unwrap(),
             range: "10.0.0.0/24".parse().unwrap(),
+            labels: Default::default(),
             agents: Default::default(),
         };
         let networks = [("vnet1".to_owned(), Arc::new(network))].into();

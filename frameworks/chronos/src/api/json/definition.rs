@@ -1,12 +1,15 @@
 //! Definitions of jobs as JSON for the API, which also accepts them back.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use model::overview::FieldChange;
+use scheduling::json::field_changes;
 use scheduling::milli;
 use serde_json::{Value, json};
 
 use crate::logic::spec::{Container, Network, TaskSpec};
-use crate::logic::{JobName, JobState, Schedule, Time, Trigger, View, Zone};
+use crate::logic::{Definition, Job, JobName, JobState, Schedule, Spec, Time, Trigger, View, Zone};
 
 /// A duration in ISO 8601.
 fn period(time: Duration) -> String {
@@ -55,6 +58,9 @@ impl View {
         if let (Value::Object(shown), Value::Object(task)) = (&mut shown, self.task_json(&spec.task)) {
             shown.extend(task);
         }
+        if !spec.about.labels.is_empty() {
+            shown["labels"] = json!(spec.about.labels);
+        }
         if !spec.group.is_empty() {
             shown["group"] = spec.group.as_str().into();
         }
@@ -79,6 +85,29 @@ impl View {
             }
         }
         shown
+    }
+
+    /// The fields that a definition would change. Those of a new job are compared with empty values.
+    pub fn job_changes(&self, name: &JobName, definition: Definition) -> Vec<FieldChange> {
+        // Without counters and progress, which aren't part of a definition.
+        let shown = |spec: Arc<Spec>, disabled| {
+            let job = JobState { record: Job { disabled, ..Job::default() }, spec, older: Arc::default() };
+            self.job_json(name, &job)
+        };
+        let Definition { mut spec, disabled, .. } = definition;
+        let Some(old) = self.jobs.get(name) else {
+            let mut changes = field_changes(&json!({}), &shown(spec.into(), disabled));
+            let empty = [json!(""), json!([]), json!(0), json!(false)];
+            changes.retain(|change| !empty.contains(&change.new));
+            return changes;
+        };
+        spec.continue_schedule(&old.spec);
+        let runs_when_sent = |spec: &Spec| matches!(&spec.trigger, Trigger::Schedule(Schedule::Interval(one)) if one.runs_when_sent());
+        if runs_when_sent(&spec) && runs_when_sent(&old.spec) {
+            // It would run again, but its definition is the same.
+            spec.trigger = old.spec.trigger.clone();
+        }
+        field_changes(&shown(old.spec.clone(), old.record.disabled), &shown(spec.into(), disabled))
     }
 
     fn task_json(&self, task: &TaskSpec) -> Value {
@@ -114,6 +143,9 @@ impl View {
             "executorFlags": "",
             "taskInfoData": "",
         });
+        if let Some(limits) = task.resource_limits {
+            shown["resourceLimits"] = json!(limits);
+        }
         if !task.secrets.is_empty() {
             shown["secrets"] = json!(task.secrets);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::Milli;
+use scheduling::ResourceLimits;
 use scheduling::json::{Field, shortened};
 use security::access::Path;
 
@@ -46,11 +47,13 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
             owner: text("owner").trim().to_owned(),
             owner_name: text("ownerName"),
             description: text("description"),
+            labels: job.get("labels").map(),
             data_processing: flag("dataProcessingJobType") || flag("dataJob"),
             epsilon: period("epsilon"),
             lost_after: period("lostAfter"),
         },
     };
+    scheduling::check_port_variables(job, &spec.about.labels);
     if let Some(name) = &name {
         spec.task.secrets =
             super::secrets::read(&job.get("secrets"), &spec.path(name), spec.task.container.as_ref());
@@ -156,12 +159,15 @@ fn task(job: &Field<'_>, defaults: &Defaults) -> TaskSpec {
         job.refuse_at("/command", "a job without a container needs a command");
     }
     let seconds = job.get("maxCompletionTime").whole::<u32>().filter(|seconds| *seconds > 0);
+    let cpus = amount("cpus", defaults.cpus);
+    let mem = amount("mem", defaults.mem);
     TaskSpec {
         command,
         shell: job.get("shell").boolean().unwrap_or(true),
         arguments: job.get("arguments").texts().unwrap_or_default(),
-        cpus: amount("cpus", defaults.cpus),
-        mem: amount("mem", defaults.mem),
+        cpus,
+        mem,
+        resource_limits: ResourceLimits::read(job, cpus, mem),
         disk: amount("disk", defaults.disk),
         user: job.get("runAsUser").loose_text().filter(|user| !user.trim().is_empty()),
         env: env(&job.get("environmentVariables")),

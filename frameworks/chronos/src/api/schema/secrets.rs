@@ -17,6 +17,7 @@ pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) 
             source: source.text()?,
             variable: item.get("variable").filled_text(),
             file: item.get("file").filled_text(),
+            file_mode: item.get("fileMode").file_mode(),
             pull_config: item.get("pullConfig").boolean().unwrap_or(false),
         };
         if let Err(why) = secret.source.parse::<SecretPath>().and_then(|path| path.check_use(job)) {
@@ -27,8 +28,10 @@ pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) 
             item.refuse("a secret has exactly one of 'variable', 'file' and 'pullConfig'");
         } else if secret.variable.as_ref().is_some_and(|name| name.contains('=')) {
             item.refuse_at("/variable", "the name of a variable must not contain '='");
-        } else if secret.pull_config && container.is_none_or(|one| one.docker || one.image.is_empty()) {
-            item.refuse_at("/pullConfig", "needs a container of type MESOS with an image");
+        } else if secret.pull_config && container.is_none_or(|one| one.image.is_empty()) {
+            item.refuse_at("/pullConfig", "needs a container with an image");
+        } else if secret.file_mode.is_some() && secret.file.is_none() {
+            item.refuse_at("/fileMode", "only a file has a fileMode");
         } else if !targets.insert((secret.variable.clone(), secret.file.clone())) {
             item.refuse("another secret has the same target");
         }

@@ -13,7 +13,7 @@ use super::{checks, constraints, container, fetch, network, rules, volumes};
 use crate::api::Refusal;
 use crate::logic::PathId;
 use crate::logic::spec::{
-    Count, EnvValue, Environment, INSTANCES_LABEL, KillSelection, Limit, ResourceLimits, Share, Spec,
+    Count, EnvValue, Environment, INSTANCES_LABEL, KillSelection, ResourceLimits, Share, Spec,
     UnreachableStrategy, UpgradeStrategy,
 };
 
@@ -99,9 +99,9 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
         role: app.get("role").filled_text(),
         kill_selection: kill_selection(&app.get("killSelection")),
         task_kill_grace_period_seconds: app.get("taskKillGracePeriodSeconds").whole(),
-        resource_limits: resource_limits(&app.get("resourceLimits")),
         ..default
     };
+    spec.resource_limits = ResourceLimits::read(app, spec.cpus, spec.mem);
     spec.secrets = super::secrets::read(app, &id);
     spec.upgrade_strategy = upgrade_strategy(&app.get("upgradeStrategy"), &spec);
     spec.unreachable_strategy = unreachable_strategy(&app.get("unreachableStrategy"), &spec);
@@ -162,14 +162,7 @@ pub(super) fn id(app: &Field<'_>, group: &PathId) -> PathId {
 
 /// A non-negative number with three decimals.
 pub(super) fn amount(field: &Field<'_>, default: Milli) -> Milli {
-    let Some(number) = field.number() else { return default };
-    let amount = Milli::from_f64(number).filter(|amount| *amount >= Milli::ZERO);
-    if amount.is_none() && number < 0.0 {
-        field.invalid("error.min", "must be at least 0");
-    } else if amount.is_none() {
-        field.invalid("error.max", "is too large");
-    }
-    amount.unwrap_or(default)
+    field.amount().unwrap_or(default)
 }
 
 pub(super) fn factor(field: &Field<'_>, default: Milli) -> Milli {
@@ -254,25 +247,4 @@ pub(super) fn unreachable_strategy(field: &Field<'_>, spec: &Spec) -> Unreachabl
         field.refuse_at("/inactiveAfterSeconds", &rule);
     }
     UnreachableStrategy::Replace { inactive_after_seconds: inactive, expunge_after_seconds: expunge }
-}
-
-pub(super) fn resource_limits(field: &Field<'_>) -> Option<ResourceLimits> {
-    field
-        .object()
-        .map(|field| ResourceLimits { cpus: limit(&field.get("cpus")), mem: limit(&field.get("mem")) })
-}
-
-fn limit(field: &Field<'_>) -> Option<Limit> {
-    let word = if field.is_text() { field.text() } else { None };
-    match word.as_deref().map(str::trim) {
-        Some(word) if word.eq_ignore_ascii_case("unlimited") => Some(Limit::Unlimited),
-        Some(word) if word.parse::<f64>().is_err() => {
-            let word = shortened(word);
-            field.refuse(&format!(
-                "'{word}' is an invalid resource limit. It must be 'unlimited' or a number"
-            ));
-            None
-        }
-        _ => field.is_given().then(|| Limit::Most(amount(field, Milli::ZERO))),
-    }
 }

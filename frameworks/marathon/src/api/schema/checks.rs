@@ -113,10 +113,14 @@ fn read_index(field: &Field<'_>) -> Option<u32> {
     }
 }
 
-/// The command may also be a string.
+/// The command may also be a string. With `arguments`, which Marathon doesn't have, it runs without a shell.
 fn read_command(field: &Field<'_>) -> Option<Command> {
-    let value = if field.is_text() { field.text() } else { field.get("value").text() };
-    value.map(|value| Command { value, arguments: Vec::new() })
+    if field.is_text() {
+        return field.text().map(|value| Command { value, arguments: Vec::new() });
+    }
+    let arguments = field.get("arguments").texts().unwrap_or_default();
+    let value = field.get("value").text().or_else(|| arguments.first().cloned())?;
+    Some(Command { value, arguments })
 }
 
 /// Reads an app's readiness check. The ports in `spec` must be set already.

@@ -68,9 +68,6 @@ fn read_docker(docker: &Field<'_>, kind: ContainerType) -> Option<Docker> {
             "containers of type MESOS have networks and container.portMappings",
         );
     }
-    if docker.get("pullConfig").is_given() && kind == ContainerType::Docker {
-        docker.refuse_at("/pullConfig", "pullConfig is not supported with Docker containerizer");
-    }
     Some(Docker {
         image: image.filled_text()?,
         force_pull_image: docker.get("forcePullImage").boolean().unwrap_or(false),
@@ -106,7 +103,7 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
     if field.get("secret").is_given() {
         field.refuse_given(
             &["hostPath", "persistent", "image"],
-            "a secret volume has only containerPath and secret",
+            "a secret volume has only containerPath, secret and fileMode",
         );
         let secret = Some(super::secrets::name(field)?.secret);
         return Some(Volume {
@@ -117,8 +114,10 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
             external: None,
             image: None,
             secret,
+            file_mode: field.get("fileMode").file_mode(),
         });
     }
+    field.refuse_given(&["fileMode"], "only a secret volume has a fileMode");
     let persistent = volumes::read(&field.get("persistent"));
     let image = field.get("image").filled_text();
     if image.is_some() {
@@ -138,6 +137,7 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
         external,
         image,
         secret: None,
+        file_mode: None,
     };
     if volume.persistent.is_some() {
         volumes::check_mount(field, &volume.container_path, volume.mode);

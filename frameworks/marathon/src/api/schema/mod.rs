@@ -15,6 +15,7 @@ mod names;
 mod network;
 mod pod;
 mod pod_container;
+mod pod_names;
 mod ports;
 mod rules;
 mod secrets;
@@ -29,8 +30,9 @@ use super::Refusal;
 pub use app::{Cluster, Definition, ignored_values, read_app};
 pub use group::{GroupDefinition, read_group};
 pub use known_networks::KnownNetworks;
-pub use names::{APP, GROUP, POD};
+pub use names::{APP, GROUP};
 pub use pod::{Adjustment, ignored_pod_values, read_adjustment, read_pod};
+pub use pod_names::POD;
 pub(super) use task_ids::{read_instance_ids, read_task_ids};
 
 /// Reads the first JSON value of a body, in UTF-8 or UTF-16. The error has the position and a probable cause.

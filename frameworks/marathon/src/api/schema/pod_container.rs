@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use scheduling::json::Field;
 
-use super::app::{amount, env, resource_limits};
+use super::app::{amount, env};
 use super::{checks, fetch, rules};
 use crate::logic::Uuid;
 use crate::logic::spec::{
     Endpoint, Exec, HealthCheck, HealthProtocol, Image, ImageKind, Lifecycle, Network, NetworkMode,
-    PodCommand, PodContainer, PodResources, Spec, VolumeMount,
+    PodCommand, PodContainer, PodResources, ResourceLimits, Spec, VolumeMount,
 };
 
 const MAX_NAME_LENGTH: usize = 63;
@@ -39,11 +39,12 @@ pub(super) fn name(field: &Field<'_>) -> String {
 
 pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer {
     let given_name = field.get("name");
+    let resources = read_resources(field);
     let container = PodContainer {
         name: name(&given_name),
         exec: read_exec(&field.get("exec")),
-        resources: read_resources(field),
-        resource_limits: resource_limits(&field.get("resourceLimits")),
+        resource_limits: ResourceLimits::read(field, resources.cpus, resources.mem),
+        resources,
         endpoints: field.get("endpoints").objects().iter().map(|item| endpoint(item, context)).collect(),
         image: read_image(&field.get("image")),
         environment: env(&field.get("environment")),
@@ -60,8 +61,7 @@ pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer 
     if !field.get("exec").is_given() && !field.get("image").is_given() {
         field.refuse("a container needs a command (exec) or an image that has one");
     }
-    let PodResources { cpus, mem, .. } = container.resources;
-    rules::check_limits(field, container.resource_limits, cpus, mem);
+    rules::check_aliases(field, &container.labels);
     field.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet");
     field.refuse_given(&["tty"], "terminals are not supported yet");
     if field.get("check").is_given() {

@@ -1,10 +1,12 @@
 //! Checks rules that concern a whole definition, with Marathon's messages.
 
-use model::Milli;
+use std::collections::BTreeMap;
+
+use routing::dns_labels::{ALIASES_LABEL, parse_aliases};
 use scheduling::json::{Field, shortened};
 
 use super::app::Cluster;
-use crate::logic::spec::{Count, Limit, Options, ResourceLimits, Share, Spec};
+use crate::logic::spec::{Count, Options, Share, Spec};
 use crate::logic::{PathId, RESIDENT_ROLE};
 
 /// The longest path. Task ids add 37 characters, and are limited to 255.
@@ -47,9 +49,9 @@ pub(super) fn path(field: &Field<'_>, group: &PathId, text: &str) -> PathId {
 pub(super) fn check(app: &Field<'_>, id: &PathId, spec: &Spec, instances: Count, cluster: &Cluster) {
     check_command(app, spec);
     check_labels(app, spec);
+    check_aliases(app, &spec.labels);
     check_single_instance(app, spec, instances);
     check_roles(app, &app.get("acceptedResourceRoles"), id, spec, cluster);
-    check_limits(app, spec.resource_limits, spec.cpus, spec.mem);
     if !matches!(spec.executor.as_str(), "" | "//cmd") {
         app.refuse_at("/executor", "only the command executor ('//cmd') is supported");
     }
@@ -83,6 +85,7 @@ pub(super) fn check_labels(app: &Field<'_>, spec: &Spec) {
     if let Err((label, why)) = Options::read(&spec.labels) {
         app.refuse_at(&format!("/labels/{label}"), &why);
     }
+    scheduling::check_port_variables(app, &spec.labels);
     let label = |name: &str| spec.labels.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let version = label("DCOS_MIGRATION_API_VERSION");
     let is_complete =
@@ -92,6 +95,13 @@ pub(super) fn check_labels(app: &Field<'_>, spec: &Spec) {
             "DCOS_PACKAGE_FRAMEWORK_NAME and DCOS_MIGRATION_API_PATH must be defined when using \
              DCOS_MIGRATION_API_VERSION",
         );
+    }
+}
+
+/// Checks the DNS aliases of an app, or of a container of a pod.
+pub(super) fn check_aliases(task: &Field<'_>, labels: &BTreeMap<String, String>) {
+    if let Some(Err(why)) = labels.get(ALIASES_LABEL).map(|aliases| parse_aliases(aliases)) {
+        task.refuse_at(&format!("/labels/{ALIASES_LABEL}"), &why.to_string());
     }
 }
 
@@ -140,19 +150,5 @@ pub(super) fn check_roles(app: &Field<'_>, field: &Field<'_>, id: &PathId, spec:
     } else if accepted.iter().any(|role| role != "*" && !own.contains(&role.as_str())) {
         let known = if own[0] == "*" { "*".to_owned() } else { format!("* and {}", own[0]) };
         field.refuse(&format!("acceptedResourceRoles can only contain {known}"));
-    }
-}
-
-/// Checks that an app or a container may use at least what it requests.
-pub(super) fn check_limits(app: &Field<'_>, limits: Option<ResourceLimits>, cpus: Milli, mem: Milli) {
-    let Some(limits) = limits else { return };
-    for (name, limit, request) in [("cpus", limits.cpus, cpus), ("mem", limits.mem, mem)] {
-        if matches!(limit, Some(Limit::Most(most)) if most < request) {
-            let request = request.as_f64();
-            app.refuse_at(
-                &format!("/resourceLimits/{name}"),
-                &format!("resource limit must be greater than or equal to requested resource ({request:?})"),
-            );
-        }
     }
 }

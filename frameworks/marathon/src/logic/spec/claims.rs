@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use routing::claims::{self, Claim, TaskClaims};
+use routing::dns_labels::ALIASES_LABEL;
 use sdk::launch;
 use wire::v1;
 
@@ -77,6 +78,12 @@ impl Spec {
         let name = id.task_name();
         let mut all = self.label_claims(framework).into_all();
         all.extend(claims::of_dns_names(framework, &name, Some(&name)));
+        for task in self.tasks() {
+            let aliases = task.map_or(&self.labels, |container| &container.labels).get(ALIASES_LABEL);
+            all.extend(
+                aliases.into_iter().flat_map(|aliases| claims::of_aliases(framework, id.as_str(), aliases)),
+            );
+        }
         all
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::secrets::FileMode;
 use scheduling::ExternalVolume;
 use serde::{Deserialize, Serialize};
 
@@ -93,6 +94,9 @@ pub struct Volume {
     /// The name of a secret, if this is a file with its value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
+    /// The permission bits of that file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file_mode: Option<FileMode>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

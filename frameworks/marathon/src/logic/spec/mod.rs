@@ -38,9 +38,10 @@ pub use pod::{
     Endpoint, Exec, Image, ImageKind, Lifecycle, Pod, PodCommand, PodContainer, PodResources, PodVolume,
     VolumeMount,
 };
+pub use scheduling::ResourceLimits;
 pub use secrets::{EnvValue, Environment, SecretName, SecretSource, plain_variables};
 pub use shared::SharedSpec;
-pub use strategy::{KillSelection, Limit, ResourceLimits, UnreachableStrategy, UpgradeStrategy};
+pub use strategy::{KillSelection, UnreachableStrategy, UpgradeStrategy};
 pub use volumes::{DiskType, PersistentVolume, PersistentVolumes};
 
 use super::ids::PathId;

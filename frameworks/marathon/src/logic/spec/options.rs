@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::endpoints::PORT_VARIABLES_LABEL;
 use model::time::{format_duration, parse_duration};
 
 const PREFIX: &str = "TEPUI_";
@@ -13,8 +14,15 @@ const READY_DELAY: &str = "TEPUI_READY_DELAY";
 const DEPLOYMENT_TIMEOUT: &str = "TEPUI_DEPLOYMENT_TIMEOUT";
 const DEPLOYMENT_FAILURES: &str = "TEPUI_DEPLOYMENT_FAILURES";
 const ON_FAILURE: &str = "TEPUI_DEPLOYMENT_ON_FAILURE";
-const NAMES: [&str; 6] =
-    [INSTANCES_LABEL, DRAIN_DELAY, READY_DELAY, DEPLOYMENT_TIMEOUT, DEPLOYMENT_FAILURES, ON_FAILURE];
+const NAMES: [&str; 7] = [
+    INSTANCES_LABEL,
+    DRAIN_DELAY,
+    READY_DELAY,
+    DEPLOYMENT_TIMEOUT,
+    DEPLOYMENT_FAILURES,
+    ON_FAILURE,
+    PORT_VARIABLES_LABEL,
+];
 
 /// The longest time between the notice to load balancers and the KILL.
 pub(crate) const MAX_DRAIN_DELAY: Duration = Duration::from_secs(86_400);
@@ -59,6 +67,8 @@ impl Options {
                     .map(|timeout| options.deployment_timeout = Some(timeout)),
                 DEPLOYMENT_FAILURES => number(value).map(|most| options.deployment_failures = Some(most)),
                 ON_FAILURE => on_failure(value).map(|then| options.on_failure = then),
+                // Jobs have it, too, so `scheduling` reads it.
+                PORT_VARIABLES_LABEL => Ok(()),
                 _ => Err(format!("there is no such option; there are {}", NAMES.join(", "))),
             };
             read.map_err(|why| (name.clone(), why))?;

@@ -1,9 +1,8 @@
-//! Upgrade strategy, kill selection, unreachable strategy and resource limits of an app.
+//! Upgrade strategy, kill selection and unreachable strategy of an app.
 
-use model::Milli;
 use serde::{Deserialize, Serialize};
 
-use super::{milli, numbers::Share};
+use super::numbers::Share;
 
 /// The capacity bounds of a rolling update.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -48,22 +47,4 @@ impl Default for UnreachableStrategy {
     fn default() -> UnreachableStrategy {
         UnreachableStrategy::Replace { inactive_after_seconds: 0, expunge_after_seconds: 0 }
     }
-}
-
-/// Limits up to which an instance may use more than it requests.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct ResourceLimits {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cpus: Option<Limit>,
-    /// Memory in MB.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mem: Option<Limit>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Limit {
-    Unlimited,
-    #[serde(untagged)]
-    Most(#[serde(with = "milli")] Milli),
 }

@@ -7,7 +7,8 @@ use discovery::{Agent, Framework, Task};
 use model::virtual_addresses::DOMAIN;
 use model::{AgentId, TaskId};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use routing::dns_labels::{MAX_LABEL, is_server_name};
+use routing::dns_labels::{ALIASES_LABEL, MAX_LABEL, alias_names, is_server_name};
+use security::access::PATH_LABEL;
 
 use super::rules::{IpSource, Rules};
 use super::zone::{Data, Record};
@@ -139,6 +140,11 @@ pub(super) fn of_task(
     let framework = rules.labels.labels(framework);
     let suffix = format!("-{}-{}", short_hash(id), tail(&task.agent));
     let addresses = addresses(rules, task, agent);
+    if let (Some(path), Some(aliases)) = (task.labels.get(PATH_LABEL), task.labels.get(ALIASES_LABEL)) {
+        for name in alias_names(path, aliases) {
+            addresses.iter().for_each(|address| all.address(&format!("{name}.{framework}"), *address));
+        }
+    }
     let wanted = task.discovery.as_ref().map(|discovery| discovery.name.as_str());
     for name in rules.labels.task_names(&task.name, wanted) {
         let hosts = [format!("{name}.{framework}"), format!("{}.{framework}", unique(&name, &suffix))];

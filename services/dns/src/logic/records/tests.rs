@@ -287,3 +287,14 @@ fn masters_are_numbered_as_listed() {
 fn this_server_has_a_name() {
     check(&of_name_server(&rules()), &["ns1.mesos. A 10.0.0.9", "ns1.mesos. AAAA fd00::9"]);
 }
+
+#[test]
+fn aliases_resolve_in_the_group_of_the_task() {
+    let mut task = task("db.shop");
+    let plain = of(&rules(), &task, "marathon");
+    let labels = [(PATH_LABEL, "/shop/db"), (ALIASES_LABEL, "My_DB")];
+    task.labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let mut added = of(&rules(), &task, "marathon");
+    added.retain(|record| !plain.contains(record));
+    check(&added, &["my_db.shop.marathon.mesos. A 10.0.0.1"]);
+}
