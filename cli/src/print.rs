@@ -187,16 +187,17 @@ pub fn is_closed_pipe(error: &anyhow::Error) -> bool {
     error.chain().filter_map(|cause| cause.downcast_ref()).any(pipe)
 }
 
-/// Formats a size in bytes with a readable unit.
+/// Formats a size in bytes with a binary unit and at most one decimal, as the console does.
 pub fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
-    let (mut whole, mut rest, mut unit) = (count, 0, 0);
-    while whole >= 1000 && unit + 1 < UNITS.len() {
-        rest = whole % 1000 / 100;
-        whole /= 1000;
-        unit += 1;
-    }
-    if unit == 0 { format!("{whole} B") } else { format!("{whole}.{rest} {}", UNITS[unit]) }
+    mebibytes(count as f64 / f64::from(1 << 20))
+}
+
+/// Formats an amount of the resources `mem` and `disk` like [`bytes`].
+pub fn mebibytes(amount: f64) -> String {
+    const UNITS: [(&str, i32); 4] = [("TiB", 20), ("GiB", 10), ("MiB", 0), ("KiB", -10)];
+    let (unit, exponent) =
+        UNITS.into_iter().find(|(_, power)| amount >= 2_f64.powi(*power)).unwrap_or(("B", -20));
+    format!("{} {unit}", plain((amount / 2_f64.powi(exponent) * 10.0).round() / 10.0))
 }
 
 #[cfg(test)]
@@ -252,7 +253,7 @@ mod tests {
     #[test]
     fn sizes() {
         assert_eq!(bytes(999), "999 B");
-        assert_eq!(bytes(1234), "1.2 kB");
-        assert_eq!(bytes(68_300_000), "68.3 MB");
+        assert_eq!(bytes(1234), "1.2 KiB");
+        assert_eq!([bytes(0), bytes(96 << 20), mebibytes(1536.0)], ["0 B", "96 MiB", "1.5 GiB"]);
     }
 }

@@ -65,6 +65,18 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations: {summary: "1 ZooKeeper servers are not serving; see `tepui status`."}
 
+  - name: crash loop
+    interval: 1m
+    input_series:
+      - {series: marathon_apps_crash_looping_gauge, values: 1x5 0x4 1x15}
+    alert_rule_test:
+      - {alertname: MarathonAppsCrashLooping, eval_time: 15m}
+      - alertname: MarathonAppsCrashLooping
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "1 apps are in a crash loop; see `tepui app list`."}
+
   - name: endpoints without instances
     interval: 1m
     input_series:

@@ -109,6 +109,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} apps have no healthy instance behind their endpoints; see `tepui app list`."
+      - alert: MarathonAppsCrashLooping
+        expr: marathon_apps_crash_looping_gauge > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} apps are in a crash loop; see `tepui app list`."
       - alert: TepuiGatewayErrors
         expr: >-
           rate(mesos_gateway_visitors_server_errors[5m])

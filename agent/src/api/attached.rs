@@ -34,7 +34,7 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
     }
     let (length, names) = run_names(&segments, paths).unwrap_or_default();
     for name in names {
-        let run = api.context.reader.find_run(name).await.ok_or_else(containers::agent_ending)?;
+        let run = api.context.reader.find_sandbox(name).await.ok_or_else(containers::agent_ending)?;
         if let Some(run) = run {
             check_sandbox(api, caller, &run.container).await?;
             let mut found = AttachedPaths::from([(path(length), paths.sandbox(&run))]);

@@ -27,8 +27,11 @@ use crate::logic::View;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest `/etc/resolv.conf` in bytes that is read.
 const MAX_RESOLV_CONF: u64 = 64 << 10;
+/// Maximum number of ports that a request has tested.
+const MAX_PORTS: usize = 100;
 
-/// Tests the network of a container. Only with `takes_name` the client may name a server.
+/// Tests the network of a container, or with `ports` only whether servers listen on those. Only with `takes_name` the
+/// client may name a server.
 pub(super) async fn handle(
     api: &Api,
     query: &Query,
@@ -43,31 +46,48 @@ pub(super) async fn handle(
         return Err(bad_request(why));
     }
     api.check_container(caller, &ContainerId::new(id), network_actions(takes_name), None).await?;
-    let view = api.view(caller).await?;
+    let (container, target) = find_target(api, &*api.view(caller).await?, id)?;
+    let containerizer = &*api.context.containers;
+    let network = containerizer.network().ok_or_else(|| not_running(&container))?;
+    let failed = |why: String| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why);
+    let tested = match query.get("ports").map(parse_ports).transpose()? {
+        Some(ports) => network.check_listeners(target, ports).await,
+        None => {
+            network.diagnose(Target { server, ..target }, read_resolv_conf(containerizer, &container)).await
+        }
+    };
+    let tested = tested.map_err(|error| failed(error_chain(&error)))?;
+    let json = serde_json::to_vec(&tested).map_err(|error| failed(error.to_string()))?;
+    Ok(with_type(StatusCode::OK, media::JSON, json.into()))
+}
+
+fn parse_ports(text: &str) -> Result<Vec<u16>, ErrorResponse> {
+    let ports: Option<Vec<u16>> = text.split(',').map(|port| port.trim().parse().ok()).collect();
+    let ports = ports.filter(|ports| ports.len() <= MAX_PORTS);
+    ports.ok_or_else(|| {
+        bad_request(format!("Expecting up to {MAX_PORTS} port numbers in 'ports', separated by commas"))
+    })
+}
+
+/// Finds a running container by the id in a request, with its network.
+pub(super) fn find_target(api: &Api, view: &View, id: &str) -> Result<(ContainerId, Target), ErrorResponse> {
     let container = view.resolve(&ContainerId::new(id));
     if !view.is_live(&container) {
         return Err(containers::unknown(&container));
     }
     let pid = view.containers.get(&container).and_then(|found| found.pid);
-    let not_running = || {
-        let why = format!("Container {container} does not run now");
-        ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why)
-    };
-    let pid = pid.ok_or_else(not_running)?;
     let target = Target {
-        owner: network_owner(&view, &container),
-        pid,
+        owner: network_owner(view, &container),
+        pid: pid.ok_or_else(|| not_running(&container))?,
         agent: view.settings.address.parse().ok(),
         master: api.context.master.borrow().clone(),
-        server,
+        server: None,
     };
-    let containerizer = &*api.context.containers;
-    let network = containerizer.network().ok_or_else(not_running)?;
-    let failed = |why: String| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why);
-    let tested = network.diagnose(target, read_resolv_conf(containerizer, &container)).await;
-    let tested = tested.map_err(|error| failed(error_chain(&error)))?;
-    let json = serde_json::to_vec(&tested).map_err(|error| failed(error.to_string()))?;
-    Ok(with_type(StatusCode::OK, media::JSON, json.into()))
+    Ok((container, target))
+}
+
+pub(super) fn not_running(container: &ContainerId) -> ErrorResponse {
+    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &format!("Container {container} does not run now"))
 }
 
 /// The container whose network a container uses: the outermost one around it, or itself.

@@ -75,6 +75,16 @@ pub struct RunName {
     pub container: Option<ContainerId>,
 }
 
+impl RunName {
+    /// Whether this is a name of the run, or of a newer one of its executor.
+    pub(super) fn matches(&self, run: &RunId) -> bool {
+        run.executor == self.executor
+            && run.framework == self.framework
+            && self.agent.as_ref().is_none_or(|agent| run.agent == *agent)
+            && self.container.as_ref().is_none_or(|container| run.container == *container)
+    }
+}
+
 /// An action for the service.
 #[derive(Clone, Debug)]
 pub enum Effect {

@@ -141,7 +141,7 @@ fn out_of_memory(end: &str, limit: Option<u64>, task: &v1::TaskInfo, resources: 
     let own = task.limits.get("mem").map_or_else(|| resources.mem().as_f64(), |limit| limit.value);
     let limit = limit.and_then(|bytes| u32::try_from(bytes >> 20).ok()).map_or(own, f64::from);
     let message = format!(
-        "{end}: the container ran out of memory; its limit is {limit} MB (ask for more 'mem', or set a higher limit)"
+        "{end}: the container ran out of memory; its limit is {limit} MiB (ask for more 'mem', or set a higher limit)"
     );
     StatusDraft::limitation(Reason::ContainerLimitationMemory, message, "mem", limit)
 }
@@ -241,19 +241,19 @@ mod tests {
             TASK_KILLED SOURCE_EXECUTOR - Command exited with status 0
             TASK_FAILED SOURCE_EXECUTOR REASON_MAX_COMPLETION_TIME_REACHED Command exited with status 0: the task ran longer than its max_completion_time of 2000 ms
             TASK_FAILED SOURCE_EXECUTOR - Command exited with status 7
-            TASK_FAILED SOURCE_AGENT REASON_CONTAINER_LIMITATION_MEMORY Command exited with status 7: the container ran out of memory; its limit is 64 MB (ask for more 'mem', or set a higher limit)
+            TASK_FAILED SOURCE_AGENT REASON_CONTAINER_LIMITATION_MEMORY Command exited with status 7: the container ran out of memory; its limit is 64 MiB (ask for more 'mem', or set a higher limit)
             TASK_KILLED SOURCE_EXECUTOR - Command exited with status 7
             TASK_FAILED SOURCE_EXECUTOR REASON_MAX_COMPLETION_TIME_REACHED Command exited with status 7: the task ran longer than its max_completion_time of 2000 ms
             TASK_FAILED SOURCE_EXECUTOR - Command terminated with signal Killed
-            TASK_FAILED SOURCE_AGENT REASON_CONTAINER_LIMITATION_MEMORY Command terminated with signal Killed: the container ran out of memory; its limit is 64 MB (ask for more 'mem', or set a higher limit)
+            TASK_FAILED SOURCE_AGENT REASON_CONTAINER_LIMITATION_MEMORY Command terminated with signal Killed: the container ran out of memory; its limit is 64 MiB (ask for more 'mem', or set a higher limit)
             TASK_KILLED SOURCE_EXECUTOR - Command terminated with signal Killed
             TASK_FAILED SOURCE_EXECUTOR REASON_MAX_COMPLETION_TIME_REACHED Command terminated with signal Killed: the task ran longer than its max_completion_time of 2000 ms
             TASK_FAILED SOURCE_EXECUTOR - Command terminated with signal Real-time signal 1
-            TASK_FAILED SOURCE_AGENT REASON_CONTAINER_LIMITATION_MEMORY Command terminated with signal Real-time signal 1: the container ran out of memory; its limit is 64 MB (ask for more 'mem', or set a higher limit)
+            TASK_FAILED SOURCE_AGENT REASON_CONTAINER_LIMITATION_MEMORY Command terminated with signal Real-time signal 1: the container ran out of memory; its limit is 64 MiB (ask for more 'mem', or set a higher limit)
             TASK_KILLED SOURCE_EXECUTOR - Command terminated with signal Real-time signal 1
             TASK_FAILED SOURCE_EXECUTOR REASON_MAX_COMPLETION_TIME_REACHED Command terminated with signal Real-time signal 1: the task ran longer than its max_completion_time of 2000 ms
             TASK_FAILED SOURCE_EXECUTOR - Command terminated with signal Unknown signal -1
-            TASK_FAILED SOURCE_AGENT REASON_CONTAINER_LIMITATION_MEMORY Command terminated with signal Unknown signal -1: the container ran out of memory; its limit is 64 MB (ask for more 'mem', or set a higher limit)
+            TASK_FAILED SOURCE_AGENT REASON_CONTAINER_LIMITATION_MEMORY Command terminated with signal Unknown signal -1: the container ran out of memory; its limit is 64 MiB (ask for more 'mem', or set a higher limit)
             TASK_KILLED SOURCE_EXECUTOR - Command terminated with signal Unknown signal -1
             TASK_FAILED SOURCE_EXECUTOR REASON_MAX_COMPLETION_TIME_REACHED Command terminated with signal Unknown signal -1: the task ran longer than its max_completion_time of 2000 ms
         "#]].assert_eq(&lines);
@@ -266,7 +266,7 @@ mod tests {
             describe_draft(&of_exit(exit, &v1::TaskInfo::default(), &resources))
         };
         let killed = ExitStatus::Signal(9);
-        assert!(draft(killed, Shortage::Memory(Some(96 << 20))).contains("its limit is 96 MB"));
+        assert!(draft(killed, Shortage::Memory(Some(96 << 20))).contains("its limit is 96 MiB"));
         assert_eq!(
             draft(killed, Shortage::HostMemory),
             "TASK_FAILED SOURCE_EXECUTOR - Command terminated with signal Killed: the host ran out of memory, while the \

@@ -154,11 +154,13 @@ impl State {
         // An id may be reused before the earlier run's last update is acknowledged.
         let (ended, running): (Vec<_>, Vec<_>) = present.partition(|run| run.stage == ExecutorStage::Ended);
         let newest_first = running.into_iter().chain(ended).chain(framework.completed.iter().rev());
-        newest_first.map(|executor| &executor.run).find(|run| {
-            run.executor == name.executor
-                && name.agent.as_ref().is_none_or(|agent| run.agent == *agent)
-                && name.container.as_ref().is_none_or(|container| run.container == *container)
-        })
+        newest_first.map(|executor| &executor.run).find(|run| name.matches(run))
+    }
+
+    /// The run whose sandbox has a name. It may be of a former id of this agent, until garbage collection.
+    pub fn find_sandbox(&self, name: &RunName) -> Option<&Arc<RunId>> {
+        let is_former = |run: &&Arc<RunId>| self.agent.as_ref() != Some(&run.agent) && name.matches(run);
+        self.find_run(name).or_else(|| self.garbage.iter().rev().map(|(_, run)| run).find(is_former))
     }
 
     /// The run of a framework's executor to which new tasks go. A command task always gets its own run.

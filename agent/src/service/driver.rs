@@ -33,6 +33,8 @@ pub(crate) enum Input {
     View(oneshot::Sender<Arc<View>>),
     /// A request for a run.
     FindRun(RunName, oneshot::Sender<Option<Arc<RunId>>>),
+    /// A request for the run of a sandbox.
+    FindSandbox(RunName, oneshot::Sender<Option<Arc<RunId>>>),
     /// A request to wait for the exit of a container.
     Wait(ContainerId, oneshot::Sender<Ending>),
     /// A request to launch a container, which is checked and applied in one step.
@@ -78,6 +80,10 @@ impl Handle {
 
     pub(crate) async fn find_run(&self, name: RunName) -> Option<Option<Arc<RunId>>> {
         self.request(|response| Input::FindRun(name, response)).await
+    }
+
+    pub(crate) async fn find_sandbox(&self, name: RunName) -> Option<Option<Arc<RunId>>> {
+        self.request(|response| Input::FindSandbox(name, response)).await
     }
 
     /// Waits for a container to exit, if it exists.
@@ -197,6 +203,9 @@ impl EventLoop {
         match input {
             Input::Event(event) => return Some(event),
             Input::View(response) => drop(response.send(Arc::new(self.state.view()))),
+            Input::FindSandbox(name, response) => {
+                drop(response.send(self.state.find_sandbox(&name).cloned()))
+            }
             Input::FindRun(name, response) => drop(response.send(self.state.find_run(&name).cloned())),
             Input::Wait(container, response) => self.waiters.add(&self.state, container, response),
             Input::Launch(launch, response) => {

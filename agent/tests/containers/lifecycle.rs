@@ -184,7 +184,7 @@ async fn memory_limit(world: &mut World) {
     let updates = lines(&statuses);
     let last = updates.last().unwrap();
     assert!(last.starts_with("TASK_FAILED REASON_CONTAINER_LIMITATION_MEMORY: "), "{updates:?}");
-    assert!(last.contains("its limit is 32 MB"), "{last}");
+    assert!(last.contains("its limit is 32 MiB"), "{last}");
     let limitation = statuses.last().unwrap().limitation.as_ref().unwrap();
     assert_eq!(limitation.resources[0].scalar.as_ref().unwrap().value, 32.0);
 }

@@ -46,7 +46,8 @@ impl AgentClient {
         AgentClient::new(http, Standalone::at(master).leader(), id, address)
     }
 
-    fn master(&self) -> Option<HostPort> {
+    /// The master through which requests go.
+    pub fn master(&self) -> Option<HostPort> {
         self.leader.borrow().as_ref().map(|leader| leader.address.clone())
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use model::overview::{FieldChange, VolumeRow};
+use model::overview::{AppRow, EndedInstance, ExpectedPorts, FieldChange, VolumeRow};
 use sdk::explanation::Explanation;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -139,9 +139,15 @@ responses! {
     }
 
     /// `/overview/apps?id=…`.
-    struct Details { explanation: Option<Explanation>, volumes: Vec<VolumeRow> }
+    struct Details {
+        apps: Vec<AppRow>,
+        explanation: Option<Explanation>,
+        volumes: Vec<VolumeRow>,
+        ended: Vec<EndedInstance>,
+        expected_ports: Option<ExpectedPorts>,
+    }
     /// `/overview/addresses`.
-    struct AddressList { addresses: Vec<Address> }
+    struct AddressList { addresses: Vec<Address>, names: Vec<String> }
     struct Address {
         address: String,
         url: String,

@@ -7,7 +7,7 @@ use model::overview::VolumeRow;
 use sdk::http::HttpResponse;
 use serde_json::Value;
 
-use super::apps::{Accepted, App, Details, Diff, SingleApp, Versions, Volumes};
+use super::apps::{Accepted, AddressList, App, Details, Diff, SingleApp, Versions, Volumes};
 use super::scheduler::{ErrorBody, ErrorDetail, Info, SchedulerClient};
 use super::{Masters, Registration, Response, WithJson, escape, needs_credentials, parse, view};
 use crate::print::visible;
@@ -68,6 +68,11 @@ impl Marathon {
     /// Empty after an error, and from a Marathon other than tepui's.
     pub async fn details(&self, id: &PathId) -> Details {
         self.get(&format!("/overview/apps?id={}", escape(id.as_str()))).await.unwrap_or_default()
+    }
+
+    /// Empty after an error, and from a Marathon other than tepui's.
+    pub async fn addresses(&self, app: &str) -> AddressList {
+        self.get(&format!("/overview/addresses?id={}", escape(app))).await.unwrap_or_default()
     }
 
     /// Whether the workload policy of an app lists networks. False after an error.

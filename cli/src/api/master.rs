@@ -10,6 +10,7 @@ use serde_json::Value;
 use wire::v1::master::call::Type;
 use wire::v1::master::response::GetState;
 
+use super::identify::wrong_server;
 use super::mesos::{Agent, AgentList, Framework, FrameworkList, Task, TaskList};
 use super::{AgentClient, LEADER_TIMEOUT, Response, WithJson, escape, json_request, parse};
 use crate::print::visible;
@@ -49,12 +50,18 @@ impl Master {
     /// Sends a request and returns the response, whatever its status.
     pub async fn request(&self, request: &HttpRequest) -> anyhow::Result<HttpResponse> {
         let master = &self.address;
-        self.http.send_request(master, request).await.map_err(|error| match error {
+        let reply = self.http.send_request(master, request).await.map_err(|error| match error {
             HttpError::Connect { source, .. } => anyhow!(
                 "no master at {master}: {source}; log in with `tepui login --join`, start one with `tepui master` or `tepui dev`, or name it with --master"
             ),
             other => anyhow!("the master at {master} does not answer: {}", sdk::scheduler::error_chain(&other)),
-        })
+        })?;
+        if reply.status == StatusCode::NOT_FOUND
+            && let Some(why) = wrong_server(&self.http, master, "master").await
+        {
+            bail!(why);
+        }
+        Ok(reply)
     }
 
     pub async fn get<T: Response>(&self, path: &str) -> anyhow::Result<T> {
@@ -124,6 +131,21 @@ impl Master {
         match found.slaves.iter().find(|agent| agent.id == id) {
             Some(agent) => self.client_for(agent),
             None => bail!("agent {id}, which has the task, is not registered at the moment"),
+        }
+    }
+
+    /// The agent with a terminated task's sandbox: the one with this id, or else the one on its host. An agent that has
+    /// left and joined again has a new id, and serves the sandboxes of the former one.
+    pub async fn agent_with_sandbox(&self, id: &str, host: &str) -> anyhow::Result<AgentClient> {
+        let error = match self.agent(id).await {
+            Ok(agent) => return Ok(agent),
+            Err(error) => error,
+        };
+        let agents = self.agents().await?;
+        let mut on_host = agents.iter().filter(|agent| agent.hostname == host);
+        match (on_host.next(), on_host.next()) {
+            (Some(agent), None) => self.client_for(agent),
+            _ => Err(error),
         }
     }
 

@@ -76,7 +76,7 @@ responses! {
         container: Container,
         statuses: Vec<TaskStatus>,
     }
-    struct TaskStatus { timestamp: Option<f64>, container_status: ContainerStatus }
+    struct TaskStatus { timestamp: Option<f64>, healthy: Option<bool>, container_status: ContainerStatus }
     struct ContainerStatus { container_id: ContainerId }
     struct ContainerId { value: String }
     struct Container {

@@ -7,6 +7,7 @@ mod agent;
 mod apps;
 mod chronos;
 mod connection;
+mod identify;
 mod jobs;
 mod json;
 mod marathon;

@@ -5,13 +5,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use anyhow::{Context as _, anyhow};
 use coordination::{HostPort, MasterLocator};
 use http::header::WARNING;
-use http::{HeaderName, Method};
+use http::{HeaderName, Method, StatusCode};
 use model::overview::PODS_AS_APPS;
 use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::connection::MASTER_PREFIX;
+use super::identify::wrong_server;
 use super::json::{IdOnly, Response, json_request, parse, responses};
 use super::{LEADER_TIMEOUT, Master, Masters};
 use crate::print::{self, visible};
@@ -99,6 +100,13 @@ impl SchedulerClient {
         for address in self.addresses().await? {
             match self.http.send_request(&address, &request).await {
                 Ok(answer) => {
+                    let is_first = self.last_address().is_none();
+                    if is_first
+                        && answer.status == StatusCode::NOT_FOUND
+                        && let Some(why) = wrong_server(&self.http, &address, self.name).await
+                    {
+                        return Err(anyhow!(why));
+                    }
                     if self.last_address().replace(address).is_none() {
                         self.warning.iter().for_each(print::note);
                     }

@@ -3,6 +3,7 @@
 
 pub mod attach;
 mod detach;
+mod forward;
 mod input;
 mod output;
 pub mod terminal;
@@ -20,6 +21,7 @@ use wire::v1::{CommandInfo, ContainerId, ContainerInfo, Parameter, TtyInfo, cont
 
 use crate::api::{AgentClient, call_request};
 
+pub use forward::Forward;
 pub use input::{InputOutcome, StdinPart, read_stdin};
 pub use output::OutputReader;
 

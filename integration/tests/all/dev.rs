@@ -137,10 +137,15 @@ fn several_agents_share_a_machine_and_leave_nothing() {
 
     // A detached task: no client waits for its end.
     dev.run(&["run", "-d", &master, "--", "sleep", "1000"]);
+    let chronos = format!("--chronos={}", dev.at("chronos"));
+    dev.run(&["job", "create", &chronos, "--name=backup", "--schedule=@yearly", "--command=echo saved"]);
+    dev.run(&["job", "run", &chronos, "backup"]);
     let env = dev.end();
 
     // The apps are there again.
     let dev = Dev::start(env);
     assert_eq!((dev.hosts("front", 1).len(), dev.hosts("spread", 2)), (1, hosts));
+    // The agents have new ids, and serve the sandboxes of their former ones.
+    assert_eq!(dev.run(&["job", "logs", &format!("--chronos={}", dev.at("chronos")), "backup"]), "saved\n");
     dev.end();
 }

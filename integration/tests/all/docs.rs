@@ -109,6 +109,7 @@ pub(crate) const COMMANDS: &[&str] = &[
     "ps",
     "logs",
     "exec",
+    "port-forward",
     "stop",
     "backup",
     "restore",

@@ -120,7 +120,7 @@ fn a_task_that_takes_too_much_memory_fails_with_the_reason() {
         assert_eq!(end["limitation"]["resources"][0]["name"], "mem", "{end}");
         assert_eq!(end["limitation"]["resources"][0]["scalar"]["value"], 40.0, "{end}");
         let message = end["message"].as_str().or_fail("a message");
-        assert!(message.contains("out of memory") && message.contains("40 MB"), "{message}");
+        assert!(message.contains("out of memory") && message.contains("40 MiB"), "{message}");
         assert_eq!(scheduler.states(name), ["TASK_STARTING", "TASK_RUNNING", "TASK_FAILED"]);
     }
     cluster.assert_nothing_left(&before);

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -374,4 +376,40 @@ fn files_with_any_names_are_copied_both_ways() {
         let result = cluster.cli(&["task", "cp", arguments[0], arguments[1]]).wait().expect(1);
         assert!(result.stderr.contains(what), "{arguments:?}: {}", result.stderr);
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn forwarded_connections_carry_both_directions_and_a_half_close() {
+    let cluster = Cluster::start();
+    let _scheduler = start_long_task(&cluster);
+    // The task is in the host's network, and this server isn't on 127.0.0.1.
+    let server = TcpListener::bind("127.0.0.77:0").unwrap();
+    let port = server.local_addr().unwrap().port();
+    let forwarder = cluster.cli(&["port-forward", "sleeper", &format!("0:{port}")]);
+    let local = eventually("the local address", || Some(forwarder.stdout().split(' ').nth(1)?.to_owned()));
+    let sent: Vec<u8> = (0..=250).cycle().take(2 << 20).collect();
+    let mut client = TcpStream::connect(&local).unwrap();
+    let mut received = Vec::new();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let (echo, _) = server.accept().unwrap();
+            io::copy(&mut &echo, &mut &echo).unwrap();
+            (&echo).write_all(b"end").unwrap();
+        });
+        scope.spawn(|| {
+            (&client).write_all(&sent).unwrap();
+            client.shutdown(Shutdown::Write).unwrap();
+        });
+        (&client).read_to_end(&mut received).unwrap();
+    });
+    assert!(received == [&sent[..], b"end"].concat(), "{} bytes", received.len());
+
+    drop(server);
+    client = TcpStream::connect(&local).unwrap();
+    assert_eq!(client.read(&mut [0]).unwrap(), 0);
+    let refusal = format!("nothing listens on port {port}");
+    eventually("the refusal", || forwarder.stderr().contains(&refusal).then_some(()));
+    forwarder.signal(Signal::INT);
+    forwarder.wait().expect(130);
 }

@@ -3,6 +3,7 @@
 //!
 //! The tests run in parallel in the container's network namespace.
 
+mod listeners;
 mod probe;
 mod proc_net;
 mod resolver;
@@ -11,7 +12,6 @@ mod server;
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use coordination::HostPort;
@@ -150,8 +150,7 @@ fn test(
     probes: Vec<Probe>,
     vxlan_port: u16,
 ) -> io::Result<ContainerNetwork> {
-    let gone = || io::Error::other("the container does not run now");
-    let is_of_host = namespace_id(&pid.to_string()).map_err(|_| gone())? == namespace_id("self")?;
+    let is_of_host = is_on_host_network(pid)?;
     let (kind, headline) = match interfaces {
         _ if is_of_host => {
             ("host", "It uses the network of its host: its addresses and ports are those of the host")
@@ -165,7 +164,7 @@ fn test(
         findings.extend(check_ports(interfaces));
         findings
     };
-    let findings = if is_here { make() } else { namespace.ok_or_else(gone)?.run(make)? };
+    let findings = if is_here { make() } else { namespace.ok_or_else(not_running)?.run(make)? };
     let advice =
         if findings.iter().any(Finding::is_lost) { firewall::advice(vxlan_port) } else { Vec::new() };
     Ok(ContainerNetwork {
@@ -176,9 +175,14 @@ fn test(
     })
 }
 
-/// Identifies the network namespace of a process.
-fn namespace_id(process: &str) -> io::Result<PathBuf> {
-    fs::read_link(format!("/proc/{process}/ns/net"))
+fn not_running() -> io::Error {
+    io::Error::other("the container does not run now")
+}
+
+/// Whether a container's process is in the network namespace of this agent.
+fn is_on_host_network(pid: u32) -> io::Result<bool> {
+    let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/net"));
+    Ok(namespace(&pid.to_string()).map_err(|_| not_running())? == namespace("self")?)
 }
 
 /// Checks in the container's network namespace whether servers listen on the published ports.

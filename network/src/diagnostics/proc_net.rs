@@ -1,7 +1,7 @@
 //! The tables in `/proc/net` about the network namespace of the calling thread: its servers, and its neighbours.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use procfs_core::net::{ARPFlags, ArpEntries, TcpNetEntries, TcpState, UdpNetEntries, UdpState};
 use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI};
@@ -45,6 +45,34 @@ impl Listeners {
         Listeners(
             tcp.chain(udp).map(|(protocol, own)| (protocol, own.port(), own.ip().to_canonical())).collect(),
         )
+    }
+
+    /// The addresses on which servers listen on a TCP port.
+    fn addresses_of(&self, port: u16) -> impl Iterator<Item = IpAddr> {
+        let on_port =
+            self.0.iter().filter(move |(protocol, number, _)| (*protocol, *number) == (Protocol::Tcp, port));
+        on_port.map(|(.., address)| *address)
+    }
+
+    /// An address for a TCP port whose server doesn't listen on 127.0.0.1.
+    pub(super) fn address_of(&self, port: u16) -> Option<IpAddr> {
+        let address = self.addresses_of(port).next()?;
+        Some(if address.is_unspecified() { Ipv6Addr::LOCALHOST.into() } else { address })
+    }
+
+    /// Like [`Listeners::check`], for a TCP port in the host's network, whose other ports aren't the task's. With
+    /// `allows_loopback` clients are on this host.
+    pub(super) fn check_on_host(&self, port: u16, allows_loopback: bool) -> Outcome {
+        let all: Vec<IpAddr> = self.addresses_of(port).collect();
+        if all.is_empty() {
+            return Outcome::failed(
+                format!("nothing listens on port {port} of the host"),
+                "Let the server use the port in $PORT0, or map a port to the one that it uses: --ports=0:PORT",
+            );
+        }
+        let reached: Vec<IpAddr> =
+            all.into_iter().filter(|one| allows_loopback || !one.is_loopback()).collect();
+        self.check(&PortMapping { protocol: Protocol::Tcp, host_port: port, container_port: port }, &reached)
     }
 
     /// Whether a server gets the connections of a published port, which arrive at one of these addresses.

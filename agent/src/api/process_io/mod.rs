@@ -1,7 +1,8 @@
 //! Input and output of containers as streams of Mesos' ProcessIO messages: LAUNCH_NESTED_CONTAINER_SESSION,
-//! ATTACH_CONTAINER_OUTPUT and ATTACH_CONTAINER_INPUT.
+//! ATTACH_CONTAINER_OUTPUT and ATTACH_CONTAINER_INPUT. Port forwarding uses the same messages.
 
 mod follow;
+mod forward;
 mod input;
 mod output;
 
@@ -17,6 +18,7 @@ use super::{ErrorResponse, bad_request};
 use crate::joined::JoinError;
 use crate::service::Output;
 
+pub(super) use forward::forward;
 pub(super) use input::attach_input;
 pub(super) use output::{attach_output, launch_session};
 

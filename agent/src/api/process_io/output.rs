@@ -122,7 +122,7 @@ async fn watch(
 }
 
 /// Builds the streaming response. When it closes, the output is dropped, which kills a session.
-fn respond(
+pub(super) fn respond(
     api: &Api,
     format: BodyFormat,
     output: mpsc::Receiver<Output>,

@@ -36,7 +36,7 @@ pub(super) fn describe(command: Command) -> Command {
     definition::describe(command.arg(file_argument(file)))
         .about("Create an app, and wait until its instances run")
         .after_help(
-            "Without FILE an app has one instance with 0.1 CPUs and 128 MB unless flags say otherwise. Ctrl-C stops only \
+            "Without FILE an app has one instance with 0.1 CPUs and 128 MiB unless flags say otherwise. Ctrl-C stops only \
              the waiting.\n\nExample: tepui app create --id=web --image=busybox --command='exec httpd -f -p $PORT' \
              --expose=web.example",
         )

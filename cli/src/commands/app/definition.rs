@@ -8,10 +8,12 @@ use model::text::shell_word;
 use serde_json::{Map, Value, json};
 
 use super::expose::{self, HostNames};
+use super::health::{HealthChange, HealthFlags};
 use super::ports::{self, ImpliedNetwork, Ports};
 use super::volumes::{self, Volume};
 use crate::commands::run::options::{ArgumentsFlag, CommandFlag, ImageFlag};
 use crate::commands::scheduler::definition::{amount, program_arguments, variables};
+use crate::commands::scheduler::mounts::Mount;
 use crate::commands::secret::uses;
 use crate::context::{CommandError, usage};
 use crate::flags::{Flags, all_values, repeatable};
@@ -37,6 +39,7 @@ model::flags! {
         network | networks: Option<String>,
         /// Let Marathon roll back this and each later change of the app by itself, once three launches have failed.
         auto_rollback: bool,
+        health: HealthFlags,
     }
 }
 
@@ -48,7 +51,7 @@ pub fn describe(command: Command) -> Command {
     program_arguments(command, "Environment variable of the instances; repeatable.")
         .mut_arg("mem", |mem| mem.short('m'))
         .arg(repeatable("expose", "HOST", expose::HELP))
-        .arg(repeatable("volume", volumes::FORM, volumes::HELP))
+        .arg(repeatable("volume", volumes::FORM, volumes::HELP).short('v'))
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,6 +76,8 @@ pub struct Changes {
     ports: Option<Ports>,
     host_names: Option<HostNames>,
     volumes: Vec<Volume>,
+    mounts: Vec<Mount>,
+    health: HealthChange,
     auto_rollback: bool,
 }
 
@@ -84,6 +89,10 @@ impl Changes {
         if networks.as_ref().is_some_and(ports::are_own) && matches!(ports, Some(Ports::Host(_))) {
             return Err(usage("--ports: with --network=NAME give pairs such as 8080:80 or 0:80"));
         }
+        // Only a persistent volume has a size.
+        let volumes = all_values(matches, "volume").into_iter();
+        let (sized, mounts): (Vec<_>, Vec<_>) =
+            volumes.partition(|text| text.contains(',') || !text.contains(':'));
         Ok(Changes {
             image: own.image.text().map(|image| image.trim().to_owned()),
             program: program(own.command.text(), all_values(matches, "argv"), own.arguments.get()?)?,
@@ -95,10 +104,9 @@ impl Changes {
             networks,
             ports,
             host_names: HostNames::read(&all_values(matches, "expose"))?,
-            volumes: all_values(matches, "volume")
-                .iter()
-                .map(|text| Volume::parse(text))
-                .collect::<Result<_, _>>()?,
+            volumes: sized.iter().map(|text| Volume::parse(text)).collect::<Result<_, _>>()?,
+            mounts: mounts.iter().map(|text| Mount::parse(text)).collect::<Result<_, _>>()?,
+            health: HealthChange::read(&own.health)?,
             auto_rollback: own.auto_rollback.get()?,
         })
     }
@@ -146,6 +154,8 @@ impl Changes {
             object(container, &Value::Null, "docker").insert("image".to_owned(), json!(image));
         }
         self.volumes.iter().for_each(|volume| volume.apply(definition, current));
+        self.mounts.iter().for_each(|mount| mount.apply(object(definition, current, "container")));
+        self.health.apply(definition, current)?;
         self.secrets.iter().for_each(|one| super::secrets::apply(one, definition, current));
         if let Some(networks) = &self.networks {
             ports::join(definition, networks);

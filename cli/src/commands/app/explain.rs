@@ -5,8 +5,8 @@ use marathon::logic::PathId;
 use sdk::explanation::Explanation;
 use serde_json::{Value, json};
 
-use super::{app_argument, app_of, offers, status};
-use crate::api::{App, Connection, MarathonClientFlags, Queue, Queued};
+use super::{app_argument, app_of, listeners, offers, status};
+use crate::api::{App, Connection, Details, MarathonClientFlags, Queue, Queued};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable, visible};
@@ -15,7 +15,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Say why instances of an app don't run: agent by agent, with what helps")
+        .about("Say why instances of an app don't run or don't serve, with what helps")
         .after_help("--json prints the app's place in Marathon's /v2/queue.")
         .arg(app_argument())
 }
@@ -33,8 +33,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             let queue: Vec<&Value> = queued.iter().map(|entry| &entry.json).collect();
             return Ok(print::json(&json!({"queue": queue}))?);
         }
-        let explained = marathon.details(&id).await.explanation;
-        let explained = explained.unwrap_or_else(|| summary(&app, queued.map(|entry| &entry.typed)));
+        let Details { apps, explanation, expected_ports, .. } = marathon.details(&id).await;
+        let mut explained = explanation.unwrap_or_else(|| summary(&app, queued.map(|entry| &entry.typed)));
+        if let Some(expected) = expected_ports {
+            let is_well = apps.iter().any(|app| ["running", "healthy"].contains(&app.state.as_str()));
+            explained =
+                listeners::explain(explained, &listeners::find_closed(&marathon, &expected).await, !is_well);
+        }
         Ok(print_explanation(&id, &explained)?)
     })
 }

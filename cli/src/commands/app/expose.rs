@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::definition::object;
 use super::ports::Ports;
-use crate::api::{Address, AddressList, Marathon, escape};
+use crate::api::{Address, Marathon};
 
 pub const HELP: &str = "Host name under which clients reach the app through the gateway: HOST[/PATH][:INDEX], such \
                         as shop.example or shop.example/cart. INDEX is that of the app's port, 0 unless given. \
@@ -148,12 +148,10 @@ fn is_default(ports: &[Value]) -> bool {
 
 /// Where clients reach an app, in sentences. Empty if Marathon doesn't know, or is another one.
 pub async fn addresses(marathon: &Marathon, app: &str) -> Vec<String> {
-    let found: AddressList =
-        marathon.get(&format!("/overview/addresses?id={}", escape(app))).await.unwrap_or_default();
-    found.addresses.iter().map(describe).collect()
+    marathon.addresses(app).await.addresses.iter().map(describe).collect()
 }
 
-fn describe(address: &Address) -> String {
+pub fn describe(address: &Address) -> String {
     let Address { address: name, url, command, ip } = address;
     match (url.as_str(), command.as_str()) {
         ("", "") if ip.is_empty() => format!("{name} within the cluster"),

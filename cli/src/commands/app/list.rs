@@ -1,9 +1,11 @@
 //! `tepui app list`: lists all apps and pods with their states.
 
+use std::collections::BTreeSet;
+
 use clap::{ArgMatches, Command};
 
 use super::status;
-use crate::api::{AppList, Connection, MarathonClientFlags, WithJson};
+use crate::api::{AppList, Connection, Details, MarathonClientFlags, WithJson};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
@@ -23,7 +25,11 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
         if as_json {
             return Ok(print::json(&answer.json)?);
         }
-        table(&answer).print()?;
+        // Only tepui's Marathon has this route.
+        let troubled: Details =
+            marathon.get("/overview/apps?state=attention&limit=1000").await.unwrap_or_default();
+        let looping = troubled.apps.iter().filter(|app| app.is_crash_looping).map(|app| app.id.as_str());
+        table(&answer, &looping.collect()).print()?;
         // While Marathon has no master, these are the last known states. Scripts expect only apps in the table.
         if let Some(problem) = marathon.problem().await {
             print::note(problem);
@@ -32,7 +38,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     })
 }
 
-fn table(answer: &AppList) -> TextTable {
+fn table(answer: &AppList, looping: &BTreeSet<&str>) -> TextTable {
     let mut table = TextTable::new(&["ID", "STATE", "INSTANCES", "RESOURCES", "IMAGE", "COMMAND"]);
     for app in &answer.apps {
         let command = status::command(app);
@@ -42,7 +48,8 @@ fn table(answer: &AppList) -> TextTable {
         }
         table.row([
             app.id.clone(),
-            status::state(app).to_owned(),
+            if looping.contains(app.id.as_str()) { status::CRASH_LOOP } else { status::state(app) }
+                .to_owned(),
             format!("{}/{}", app.tasks_running, app.instances),
             status::resources(app),
             Some(status::image(app)).filter(|image| !image.is_empty()).unwrap_or_else(|| "-".to_owned()),

@@ -16,7 +16,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Pulls(OnceCell<Registration>);
 
 impl Pulls {
-    /// Progress of the pull that the first starting instance waits for, such as `pulling busybox: 40 % of 2.1 MB`. None
+    /// Progress of the pull that the first starting instance waits for, such as `pulling busybox: 40 % of 2.1 MiB`. None
     /// if the agent doesn't respond.
     pub async fn of(&self, marathon: &Marathon, app: &App) -> Option<String> {
         let instance =

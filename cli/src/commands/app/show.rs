@@ -1,9 +1,10 @@
 //! `tepui app show`: shows one app with its instances and earlier versions.
 
 use clap::{ArgMatches, Command};
+use model::overview::AppRow;
 
 use super::{app_argument, app_of, expose, status, volumes};
-use crate::api::{App, Connection, MarathonClientFlags, Versions};
+use crate::api::{AddressList, App, Connection, Details, MarathonClientFlags, Versions};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
@@ -28,13 +29,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             return Ok(print::json(&app.json)?);
         }
         let versions = marathon.versions(&id).await?;
-        let addresses = expose::addresses(&marathon, id.as_str()).await;
-        about(&app, marathon.problem().await, &addresses).print()?;
+        let addresses = marathon.addresses(id.as_str()).await;
+        let Details { mut apps, volumes, .. } = marathon.details(&id).await;
+        about(&app, &apps.pop().unwrap_or_default(), marathon.problem().await, &addresses).print()?;
         if !app.tasks.is_empty() {
             print::line("")?;
             instances(&app).print()?;
         }
-        let volumes = marathon.details(&id).await.volumes;
         if !volumes.is_empty() {
             print::line("")?;
             volumes::table(&volumes).print()?;
@@ -44,12 +45,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })
 }
 
-fn about(app: &App, problem: Option<String>, addresses: &[String]) -> TextTable {
+fn about(app: &App, row: &AppRow, problem: Option<String>, found: &AddressList) -> TextTable {
+    let addresses: Vec<String> = found.addresses.iter().map(expose::describe).collect();
     let rows = [
-        ("state", status::state(app).to_owned()),
+        ("state", if row.is_crash_looping { status::CRASH_LOOP } else { status::state(app) }.to_owned()),
         ("problem", problem.unwrap_or_default()),
         ("instances", format!("{} of {} run", app.tasks_running, app.instances)),
+        ("restarts", if row.restarts == 0 { String::new() } else { row.restarts.to_string() }),
         ("addresses", addresses.join(", ")),
+        ("DNS names", found.names.join(", ")),
         ("image", status::image(app)),
         ("command", status::command(app)),
         ("resources", status::resources(app)),

@@ -11,6 +11,9 @@ const MAX_ADDRESSES: usize = 5;
 /// Values of variables are hidden if their names contain one of these words.
 const SECRETS: [&str; 6] = ["PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH"];
 
+/// The state of an app whose instances keep failing, which only Marathon's overview tells.
+pub const CRASH_LOOP: &str = "crash-loop";
+
 /// `1 instance runs`, `2 instances run`.
 pub fn running_instances(count: u64) -> String {
     if count == 1 { "1 instance runs".to_owned() } else { format!("{count} instances run") }
@@ -107,7 +110,8 @@ pub fn change(change: &FieldChange) -> String {
     let field = &change.field;
     // The output may end up in the log of a build server.
     let variable = field.strip_prefix("env.").unwrap_or_default().to_ascii_uppercase();
-    let is_secret = SECRETS.iter().any(|word| variable.contains(word));
+    // A job has all its variables in one field.
+    let is_secret = SECRETS.iter().any(|word| variable.contains(word)) || field == "environmentVariables";
     let show = |value: &Value| match value {
         Value::Null => "(none)".to_owned(),
         value if is_secret || has_credentials(value) => "(not shown)".to_owned(),

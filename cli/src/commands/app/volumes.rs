@@ -6,11 +6,12 @@ use serde_json::{Map, Value, json};
 
 use super::definition::object;
 use crate::commands::scheduler::definition::parse_amount;
-use crate::print::TextTable;
+use crate::print::{TextTable, mebibytes};
 
 pub const HELP: &str = "Persistent volume of each instance, such as data:/var/lib/db,1GiB. Without PATH, as for an app \
-                        without an image, it is the directory NAME in the sandbox. An instance stays on the agent that has its data; repeatable.";
-pub const FORM: &str = "NAME[:PATH],SIZE";
+                        without an image, it is the directory NAME in the sandbox. An instance stays on the agent that has its data. \
+                        Without SIZE it is a named volume of the agent, data:/path[:ro], or a bind mount, /host/path:/path[:ro]. Repeatable.";
+pub const FORM: &str = "NAME[:PATH][,SIZE]";
 
 /// A persistent volume, as a flag defines it.
 #[derive(Clone, PartialEq, Debug)]
@@ -68,7 +69,7 @@ impl Volume {
 pub fn table(volumes: &[VolumeRow]) -> TextTable {
     let mut table = TextTable::new(&["VOLUME", "SIZE", "HOST", "STATE", "INSTANCE"]);
     for VolumeRow { name, size, host, state, instance, .. } in volumes {
-        table.row([name.clone(), format!("{size} MB"), host.clone(), state.clone(), instance.clone()]);
+        table.row([name.clone(), mebibytes(*size), host.clone(), state.clone(), instance.clone()]);
     }
     table
 }

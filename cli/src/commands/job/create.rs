@@ -12,15 +12,18 @@ use model::secrets::{SecretTarget, SecretUse};
 use model::time::parse_duration;
 use serde_json::{Map, Value, json};
 
-use crate::api::{self, ChronosFlag, Connection, Job, view};
+use super::container;
+use crate::api::{self, Chronos, ChronosFlag, Connection, Diff, Job, parse, view};
+use crate::commands::app::status;
 use crate::commands::run::options::{CommandFlag, ImageFlag};
 use crate::commands::scheduler::definition::{
     amount, file_argument, program_arguments, read_file, refuse_unknown, variables,
 };
+use crate::commands::scheduler::mounts::Mount;
 use crate::commands::secret::uses;
 use crate::context::{CommandError, CommandResult, block_on, failed, usage};
-use crate::flags::{FlagSet, Flags, all_values};
-use crate::print;
+use crate::flags::{FlagSet, Flags, all_values, repeatable};
+use crate::print::{self, visible};
 
 model::flags! {
     pub struct CreateFlags {
@@ -48,18 +51,24 @@ model::flags! {
         cpus: Option<String>,
         /// Memory to request in MB, or as 512M or 2G.
         mem | memory: Option<String>,
+        /// Names of the networks that each run joins, separated by commas; `tepui network list` shows them. Also host,
+        /// or bridge for a network of its own.
+        network | networks: Option<String>,
         connection: api::ConnectionFlags,
     }
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<CreateFlags>();
+const VOLUME_HELP: &str =
+    "Named volume of the agent, such as data:/data, or a bind mount, /host/path:/data; repeatable.";
 
 pub(super) fn describe(command: Command) -> Command {
     let file =
         "Definition in Chronos' JSON; `-` is standard input. Flags are put over the one of a single job.";
     program_arguments(command.arg(file_argument(file)), "Environment variable of its tasks; repeatable.")
         .mut_arg("mem", |mem| mem.short('m'))
-        .about("Create a job, or replace the one of that name")
+        .arg(repeatable("volume", "SOURCE:PATH[:ro]", VOLUME_HELP).short('v'))
+        .about("Create a job, or replace the one of that name and say what changes")
         .after_help(
             "FILE may also hold a list of jobs, as `tepui job list --json` and Chronos print it.\n\nExample: tepui job \
              create --name=nightly --schedule='30 2 * * *' --image=busybox --command='echo done'",
@@ -76,10 +85,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             let Job { name, parents, .. } = view(job);
             let is_dependent = !parents.is_empty();
             let path = if is_dependent { "/dependency" } else { "/iso8601" };
+            let replacement = describe_replacement(&chronos, &name, path, job).await;
             chronos.send(Method::POST, path, Some(job)).await.map_err(|error| match &jobs[..] {
                 [_] => error,
                 _ => error.context(format!("job '{name}'")),
             })?;
+            replacement.iter().for_each(print::note);
             let Ok(name) = JobName::new(&name) else { continue };
             let history = chronos.history(&name).await?;
             if as_json {
@@ -105,16 +116,37 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Says what a POST of `job` to `path` changes in the existing job of its name; `None` if there is none.
+async fn describe_replacement(chronos: &Chronos, name: &str, path: &str, job: &Value) -> Option<String> {
+    // Only tepui's Chronos has this route. Another one would ignore `dryRun`.
+    chronos.history(&JobName::new(name).ok()?).await.ok()?;
+    let dry_run = chronos.send(Method::POST, &format!("{path}?dryRun=true"), Some(job)).await;
+    let changes = dry_run.ok().and_then(|response| parse::<Diff>(&response.body).ok()?.changes);
+    let headline = format!("{}: replaced the existing job", visible(name));
+    Some(match changes.as_deref() {
+        None => headline,
+        Some([]) => format!("{headline}, which had the same definition"),
+        Some(changes) => changes
+            .iter()
+            .fold(headline + ":", |text, change| format!("{text}\n  {}", visible(&status::change(change)))),
+    })
+}
+
 /// The jobs to create, parents first.
 fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError> {
     let given = read_file(matches)?;
     given.iter().try_for_each(|given| refuse_unknown(given, &JOB))?;
     let has_file = given.is_some();
     let changes = changes(flags, matches)?;
+    let own: CreateFlags = flags.typed();
+    let networks = own.network.text();
+    let mounts = all_values(matches, "volume");
+    let mounts: Vec<Mount> = mounts.iter().map(|text| Mount::parse(text)).collect::<Result<_, _>>()?;
+    let has_flags = !changes.is_empty() || networks.is_some() || !mounts.is_empty();
     let mut job = match given {
         None => Map::new(),
         Some(Value::Object(job)) => job,
-        Some(Value::Array(jobs)) if changes.is_empty() => return Ok(in_order(jobs)),
+        Some(Value::Array(jobs)) if !has_flags => return Ok(in_order(jobs)),
         Some(Value::Array(_)) => {
             return Err(usage("FILE has a list of jobs, to which flags such as --name don't apply"));
         }
@@ -135,6 +167,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError>
             return Err(usage("when is it to run? Give --schedule='30 2 * * *' or --parents=JOB"));
         }
     }
+    container::apply(&mut job, networks, &mounts)?;
     Ok(vec![Value::Object(job)])
 }
 

@@ -64,9 +64,9 @@ fn find(history: &History, wanted: Option<&str>) -> Option<(TaskLocation, bool)>
     let mut tasks =
         history.runs.iter().filter_map(|run| Some((run.task.as_ref()?, run.outcome == "running")));
     let (task, runs) = tasks.find(|(task, _)| wanted.is_none_or(|wanted| task.id == wanted))?;
-    let JobTask { id, agent, .. } = task.clone();
+    let JobTask { id, agent, host } = task.clone();
     // Mesos: a command task's executor has the task's id.
-    Some((TaskLocation { executor: id.clone(), task: id, agent }, runs))
+    Some((TaskLocation { executor: id.clone(), task: id, agent, host }, runs))
 }
 
 /// Sets `end` once the task has terminated. Returns only if Chronos stops responding.

@@ -1,5 +1,6 @@
 //! `tepui job …`: manages the jobs of a Chronos, one file for each command.
 
+mod container;
 mod create;
 mod delete;
 mod history;

@@ -70,7 +70,7 @@ pub const REFUSED: &[(&str, &str)] = &[
         "name the capabilities that the task keeps: --bounding_capabilities='{\"capabilities\":[\"CHOWN\"]}'",
     ),
     ("cpu_shares", "give --cpus, such as --cpus=0.5"),
-    ("health_cmd", "only apps have health checks: `healthChecks` in the file for `tepui app create`"),
+    ("health_cmd", "only apps have health checks: use `tepui app create --health_cmd`"),
     ("ip6", "overlay networks have IPv4 addresses; give --ip"),
     ("log_driver", "the agent keeps the output; `tepui logs` prints it"),
     ("memory_reservation", "give this as --mem, and the limit as --limits=mem:256"),

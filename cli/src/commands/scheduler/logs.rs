@@ -10,6 +10,8 @@ pub struct TaskLocation {
     pub task: String,
     pub executor: String,
     pub agent: String,
+    /// The hostname of the agent.
+    pub host: String,
 }
 
 #[derive(Clone, Debug)]
@@ -37,7 +39,7 @@ impl TaskLogs {
         ended: watch::Receiver<bool>,
     ) -> anyhow::Result<()> {
         let Registration { master, framework } = &self.registration;
-        let agent = master.agent(&location.agent).await?;
+        let agent = master.agent_with_sandbox(&location.agent, &location.host).await?;
         let sandbox = Sandbox::of_task(agent, framework, &location.executor, &location.task);
         self.options.print(sandbox, label, ended).await
     }

@@ -3,6 +3,7 @@
 pub mod definition;
 pub mod login;
 pub mod logs;
+pub mod mounts;
 
 use std::future::Future;
 use std::process::ExitCode;

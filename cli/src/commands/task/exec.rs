@@ -36,7 +36,7 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Run a command in a running task, such as a shell")
         .after_help(
-            "The command is killed when `tepui task exec` exits. Exit code: that of the command, 128 + n if signal n \
+            "Of several instances of an app, a healthy one is picked. The command is killed when `tepui task exec` exits. Exit code: that of the command, 128 + n if signal n \
              ended it.\n\nExample: tepui task exec -it web sh",
         )
         .mut_arg("interactive", |flag| flag.short('i'))
@@ -89,7 +89,7 @@ async fn exec(
     workdir: Option<&str>,
     streams: Streams,
 ) -> anyhow::Result<ExitCode> {
-    let task = master.find_running(wanted).await?;
+    let task = master.pick_running(wanted).await?;
     let (client, id) = (task.containers(), task.nested_id()?);
     let usual = WindowSize { rows: 24, columns: 80 };
     let size = streams.is_terminal.then(|| terminal::size().unwrap_or(usual));

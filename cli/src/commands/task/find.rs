@@ -1,14 +1,14 @@
 //! Finds the tasks that a user's text refers to. Pure.
 
 use anyhow::{anyhow, bail};
-use marathon::logic::PathId;
+use marathon::logic::{InstanceId, PathId};
 
+use super::names::{JOB_PREFIX, fixed_name};
 use crate::api::Task;
 use crate::print::visible;
 
 /// Maximum number of tasks that an error about several matches lists.
 const MAX_SHOWN: usize = 5;
-const JOB_PREFIX: &str = "ChronosTask:";
 
 /// The only task that matches. Several are an error.
 pub fn find<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<&'a Task> {
@@ -25,6 +25,26 @@ pub fn find<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<&'a Task> {
     }
 }
 
+/// Like [`find`], but of several instances of one app it picks a running one: a healthy one if possible, and of those
+/// the oldest, which is the least likely to be a failing new version. Also returns whether there was a choice.
+pub fn pick<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<(&'a Task, bool)> {
+    let found = find_all(all, wanted)?;
+    let app = app_of(found[0]);
+    let is_one_app = app.is_some() && found.iter().all(|task| app_of(task) == app);
+    let rank = |task: &&&Task| {
+        let health = task.statuses.iter().rev().find_map(|status| status.healthy);
+        (task.state != "TASK_RUNNING", health == Some(false), health.is_none())
+    };
+    match found.iter().min_by_key(rank).filter(|_| is_one_app) {
+        Some(task) => Ok((task, found.len() > 1)),
+        None => Ok((find(all, wanted)?, false)),
+    }
+}
+
+fn app_of(task: &Task) -> Option<PathId> {
+    InstanceId::of_task(&task.id).map(|instance| instance.app)
+}
+
 /// All matching tasks, at least one: the task with this id, or else those with this name, or else those whose ids begin
 /// with the text. Terminal tasks are left out if others match; if all tasks of a name are terminal, the newest is returned.
 pub fn find_all<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<Vec<&'a Task>> {
@@ -36,11 +56,17 @@ pub fn find_all<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<Vec<&'a Tas
         return Ok(vec![task]);
     }
     let path = name_of_app(wanted);
+    let app = PathId::new(wanted);
     let is_named = |task: &&Task| {
         let name = task.name.as_str();
         // The path of the root is empty, like the names that some frameworks give their tasks.
         let is_app = name == path && !path.is_empty();
-        name == wanted || is_app || name.strip_prefix(JOB_PREFIX) == Some(wanted)
+        // The tasks of a pod have the names of its containers.
+        let is_app = is_app || app_of(task).is_some_and(|own| own == app);
+        name == wanted
+            || is_app
+            || name.strip_prefix(JOB_PREFIX) == Some(wanted)
+            || fixed_name(task).is_some_and(|name| name == wanted)
     };
     let active = |tasks: &[&'a Task]| -> Vec<&'a Task> {
         tasks.iter().copied().filter(|task| !task.is_terminal()).collect()
@@ -90,6 +116,27 @@ mod tests {
         for nothing in ["", " "] {
             assert!(found(&json!({"tasks": [{"id": "web-1"}]}), nothing).contains("empty"));
         }
+    }
+
+    #[test]
+    fn a_healthy_running_instance_is_picked() {
+        let uuid = |last: u8| format!("2c2ab1f{last}-5d4e-4f6b-9a3c-0d9f1e6b7a58");
+        let task = |id: String, name: &str, state: &str, healthy: bool| json!({"id": id, "name": name, "state": state, "statuses": [{"healthy": healthy}]});
+        let web =
+            |last: u8, state, healthy| task(format!("shop_web.{}", uuid(last)), "web.shop", state, healthy);
+        let tasks: Vec<Task> = view(&json!([
+            web(1, "TASK_KILLING", true),
+            web(2, "TASK_RUNNING", false),
+            web(3, "TASK_RUNNING", true),
+            web(4, "TASK_RUNNING", true),
+            task(format!("shop_pod.instance-{}.a", uuid(5)), "a", "TASK_RUNNING", true),
+            task(format!("shop_pod.instance-{}.b", uuid(5)), "b", "TASK_RUNNING", true),
+        ]));
+        let picked = |wanted| pick(&tasks, wanted).ok().map(|(task, _)| fixed_name(task).unwrap());
+        assert_eq!(picked("shop/web").unwrap(), "shop_web.2c2ab1f3");
+        assert_eq!(picked("/shop/pod").unwrap(), "shop_pod.2c2ab1f5.a");
+        assert_eq!(picked("shop_pod.2c2ab1f5.b").unwrap(), "shop_pod.2c2ab1f5.b");
+        assert_eq!(picked("shop_"), None, "tasks of two apps");
     }
 
     #[test]

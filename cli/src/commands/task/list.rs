@@ -33,8 +33,8 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("List tasks")
         .after_help(
-            "Where several tasks have the same name, NAME is the beginning of their ids. All commands for tasks take what \
-             stands there.",
+            "For instances of apps, runs of jobs and tasks that share their name, NAME is a short form of the id. All \
+             commands for tasks accept it.",
         )
         .mut_arg("all", |all| all.short('a'))
         .mut_arg("quiet", |quiet| quiet.short('q'))

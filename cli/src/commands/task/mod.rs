@@ -7,6 +7,7 @@ mod find;
 mod kill;
 mod list;
 mod logs;
+mod names;
 mod stop;
 mod table;
 mod top;
@@ -24,7 +25,7 @@ use crate::container_io::attach::Outcome;
 use crate::container_io::{ContainerClient, ContainerEnd};
 use crate::context::{CommandResult, Invocation};
 use crate::print;
-use find::find;
+use find::{find, pick};
 
 const COMMANDS: &[Member] = members![list, logs, exec, attach, cp, top, stop, kill];
 
@@ -62,6 +63,18 @@ impl Master {
         RunningTask::new(task, container, agent)
     }
 
+    /// Like [`Master::find_running`], but picks one of several instances of an app, and says which.
+    pub async fn pick_running(&self, wanted: &str) -> anyhow::Result<RunningTask> {
+        let tasks = self.tasks().await?;
+        let (task, is_choice) = pick(&tasks, wanted)?;
+        let agent = self.agent_of_active(task).await?;
+        let running = RunningTask::new(task.clone(), task.container_id().map(str::to_owned), agent)?;
+        if is_choice {
+            print::note(format_args!("tepui: using {}", print::visible(&running.name())));
+        }
+        Ok(running)
+    }
+
     /// Finds a task that runs or is being launched. Until it runs, only its agent knows the container.
     async fn find_launched(&self, wanted: &str) -> anyhow::Result<RunningTask> {
         let (task, agent) = self.find_active(wanted).await?;
@@ -76,11 +89,14 @@ impl Master {
     async fn find_active(&self, wanted: &str) -> anyhow::Result<(Task, AgentClient)> {
         let tasks = self.tasks().await?;
         let task = find(&tasks, wanted)?;
+        Ok((task.clone(), self.agent_of_active(task).await?))
+    }
+
+    async fn agent_of_active(&self, task: &Task) -> anyhow::Result<AgentClient> {
         if task.is_terminal() {
             bail!("task {} has ended: {}", task.id, task.state);
         }
-        let agent = self.agent(&task.slave_id).await?;
-        Ok((task.clone(), agent))
+        self.agent(&task.slave_id).await
     }
 }
 
@@ -91,7 +107,12 @@ impl RunningTask {
         Ok(RunningTask { id, description, container: ContainerId { value, parent: None }, agent })
     }
 
-    fn containers(&self) -> ContainerClient {
+    /// Its name in `tepui ps`, or its id.
+    pub fn name(&self) -> String {
+        names::fixed_name(&self.description).unwrap_or_else(|| self.id.clone())
+    }
+
+    pub fn containers(&self) -> ContainerClient {
         ContainerClient::new(self.agent.clone())
     }
 

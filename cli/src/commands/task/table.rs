@@ -1,8 +1,8 @@
 //! Formats the table of `tepui ps`. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::collections::BTreeMap;
 
+use super::names::names;
 use crate::api::{Agent, Task};
 use crate::print::TextTable;
 
@@ -10,41 +10,26 @@ use crate::print::TextTable;
 pub(super) fn table(tasks: &[&Task], agents: &[Agent], now: f64, is_wide: bool) -> TextTable {
     let hosts: BTreeMap<&str, &str> =
         agents.iter().map(|agent| (agent.id.as_str(), agent.hostname.as_str())).collect();
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    tasks.iter().for_each(|task| *counts.entry(task.name.as_str()).or_default() += 1);
-    let ids: BTreeSet<&str> = tasks.iter().map(|task| task.id.as_str()).collect();
-    let row = |task: &&Task| {
-        let [id, name, state, agent] =
-            [&task.id, &task.name, &task.state, &task.slave_id].map(String::as_str);
-        let name = if name.is_empty() || counts[name] > 1 { short(id, &ids) } else { name };
+    let row = |task: &Task, name: String| {
+        let agent = task.slave_id.as_str();
         let host = hosts.get(agent).copied().filter(|host| !host.is_empty()).unwrap_or(agent);
         let image = if task.image().is_empty() { "-" } else { task.image() };
-        [name.to_owned(), state.to_owned(), age(task, now), host.to_owned(), ports(task), image.to_owned()]
+        [name, task.state.clone(), age(task, now), host.to_owned(), ports(task), image.to_owned()]
     };
     if !is_wide {
         let mut table = TextTable::new(&["NAME", "STATE", "AGE", "HOST", "PORTS", "IMAGE"]);
-        tasks.iter().for_each(|task| table.row(row(task)));
+        tasks.iter().zip(names(tasks)).for_each(|(task, name)| table.row(row(task, name)));
         return table;
     }
     let heading = ["NAME", "STATE", "AGE", "HOST", "PORTS", "IMAGE", "RESOURCES", "ID", "AGENT", "FRAMEWORK"];
     let mut table = TextTable::new(&heading);
-    for task in tasks {
-        let [name, state, age, host, ports, image] = row(task);
+    for (task, name) in tasks.iter().zip(names(tasks)) {
+        let [name, state, age, host, ports, image] = row(task, name);
         let [id, agent, framework] = [&task.id, &task.slave_id, &task.framework_id].map(String::clone);
         let resources = task.resources.to_string();
         table.row([name, state, age, host, ports, image, resources, id, agent, framework]);
     }
     table
-}
-
-/// The shortest unique beginning of an id, up to the end of a word.
-fn short<'a>(id: &'a str, all: &BTreeSet<&str>) -> &'a str {
-    let before = all.range::<str, _>((Bound::Unbounded, Bound::Excluded(id))).next_back();
-    let after = all.range::<str, _>((Bound::Excluded(id), Bound::Unbounded)).next();
-    let common = |other: &&str| id.char_indices().zip(other.chars()).take_while(|((_, a), b)| a == b).count();
-    let length = before.into_iter().chain(after).map(common).max().unwrap_or(0);
-    let is_end = |(at, (_, c)): &(usize, (usize, char))| *at > length && !c.is_alphanumeric();
-    id.char_indices().enumerate().find(is_end).map_or(id, |(_, (end, _))| &id[..end])
 }
 
 /// Time since the task began, such as `45s`, `90m`, `5h` or `3d`.
@@ -132,18 +117,6 @@ mod tests {
         assert!(
             lines(true)[3].ends_with("cpus:0.5 ports:[31000-31000, 31002-31005] shop_web.2d2ab1f6-5d4f S0 F")
         );
-    }
-
-    #[test]
-    fn the_beginning_of_an_id_is_enough() {
-        let of = |id: &'static str, others: &[&'static str]| {
-            short(id, &others.iter().copied().chain([id]).collect())
-        };
-        assert_eq!(of("web-k3f9", &["web-k3zz", "db-1"]), "web-k3f9");
-        assert_eq!(of("a.12-34", &["a.13-34"]), "a.12");
-        assert_eq!(of("a.12-34", &["a.12-35"]), "a.12-34");
-        assert_eq!(of("a", &["ab"]), "a");
-        assert_eq!(of("ü.1-2", &["ü.3-4"]), "ü.1");
     }
 
     #[test]

@@ -45,7 +45,7 @@ fn table(volumes: Vec<Volume>) -> TextTable {
             one.state,
             or_dash(one.app),
             one.host,
-            or_dash((one.kind == Kind::Persistent).then(|| format!("{} MB", one.size))),
+            or_dash((one.kind == Kind::Persistent).then(|| print::mebibytes(one.size))),
             or_dash(destroyed),
             one.volume,
         ]);

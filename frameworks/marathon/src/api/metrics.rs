@@ -19,20 +19,24 @@ impl Api {
     }
 }
 
-fn gauges(leader: &LeaderHandle, view: &View, now: Timestamp) -> [(&'static str, f64); 12] {
+fn gauges(leader: &LeaderHandle, view: &View, now: Timestamp) -> [(&'static str, f64); 14] {
     let count = |number: usize| u32::try_from(number).map_or(f64::MAX, f64::from);
     let root = PathId::root();
     let waiting = view.apps.values().filter_map(|app| app.missing);
     let waiting: usize = waiting.map(|(missing, _)| missing as usize).sum();
     let started = view.instances.values().filter(|instance| instance.has_started()).count();
     let is_healthy = |alive| view.instances.values().filter(|i| i.is_alive() == Some(alive)).count();
+    let looping = view.apps.values().filter(|app| app.is_crash_looping(now)).count();
+    let restarts: usize = view.apps.values().map(|app| app.restarts.count as usize).sum();
     [
         ("marathon.apps.active.gauge", count(view.apps_below(&root).count())),
         ("marathon.apps.unavailable.gauge", count(count_unavailable(view))),
+        ("marathon.apps.crash-looping.gauge", count(looping)),
         ("marathon.pods.active.gauge", count(view.pods_below(&root).count())),
         ("marathon.deployments.active.gauge", count(view.deployments.len())),
         ("marathon.http.event-streams.active.gauge", count(leader.events.clients())),
         ("marathon.instances.launch-waiting.gauge", count(waiting)),
+        ("marathon.instances.restarts.gauge", count(restarts)),
         ("marathon.instances.running.gauge", count(started)),
         ("marathon.instances.staged.gauge", count(view.instances.len() - started)),
         ("marathon.instances.healthy.gauge", count(is_healthy(true))),

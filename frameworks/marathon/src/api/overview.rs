@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::Refusal;
 use super::admission::check_policy;
-use super::json::{addresses, vip_ports};
+use super::json::{addresses, dns_names, vip_ports};
 use super::server::{Api, ApiRequest, ok};
 use crate::logic::{PathId, View};
 
@@ -27,7 +27,9 @@ impl Api {
             true => VirtualAddresses::default(),
             false => self.context.master.get("/virtual_addresses", MASTER_TIMEOUT).await.unwrap_or_default(),
         };
-        Ok(ok(&addresses(&goal.spec, framework, gateway, &known)))
+        let mut answer = addresses(&goal.spec, framework, gateway, &known);
+        answer["names"] = json!(dns_names(&id, &goal.spec, framework));
+        Ok(ok(&answer))
     }
 }
 

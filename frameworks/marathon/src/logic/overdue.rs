@@ -32,7 +32,12 @@ impl State {
             let message = format!("The task was killed because it did not run {seconds} s after its launch");
             self.dirty.insert(id.app.clone());
             self.stop(now, &id, out);
-            let end = TaskEnd { task: instance.late_task(), state: TaskState::Killed, message };
+            let end = TaskEnd {
+                task: instance.late_task(),
+                state: TaskState::Killed,
+                message,
+                is_unhealthy: false,
+            };
             self.note_failure(now, &id, &instance, end, true, out);
         }
     }

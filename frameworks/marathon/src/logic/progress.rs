@@ -254,6 +254,7 @@ impl State {
         let config = |goal: &Option<Goal>| goal.as_ref().map(|goal| goal.config);
         if config(&app.record.active) != config(&app.record.desired) {
             app.backoff = Backoff::default();
+            app.restarts = super::Restarts::default();
         }
         (app.record.active, app.record.any_config) = (app.record.desired.clone(), any_config);
         app.converged = false;

@@ -163,7 +163,12 @@ impl State {
         let cause = instance.failed_check();
         // Marathon: this is a failure of the app, but doesn't delay launches.
         let message = format!("Task was killed since health check failed. Reason: {cause}");
-        let end = TaskEnd { task: instance.unhealthy_task(), state: TaskState::Killed, message };
+        let end = TaskEnd {
+            task: instance.unhealthy_task(),
+            state: TaskState::Killed,
+            message,
+            is_unhealthy: true,
+        };
         self.note_failure(now, id, &instance, end, false, out);
         // Marathon: there are events about the checks of apps only.
         if !instance.spec.is_pod() {

@@ -36,7 +36,7 @@ pub(super) fn check_change(
             ));
         }
         if volume.size < size && !is_rollback() {
-            return refuse(format!("The persistent volume {name} has {size} MB, and can't shrink"));
+            return refuse(format!("The persistent volume {name} has {size} MiB, and can't shrink"));
         }
     }
     let (before, after) = (settings.role_of(old), settings.role_of(new));

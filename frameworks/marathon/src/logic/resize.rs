@@ -19,7 +19,7 @@ use super::state::State;
 
 /// Names of the scalar resources of an instance, with their units.
 const SCALARS: [(&str, &str); 4] =
-    [("cpus", "cpus"), ("mem", "MB of memory"), ("disk", "MB of disk"), ("gpus", "gpus")];
+    [("cpus", "cpus"), ("mem", "MiB of memory"), ("disk", "MiB of disk"), ("gpus", "gpus")];
 
 /// Progress of enlarging the volumes of a reservation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,7 +70,7 @@ pub fn take_room(spec: &Spec, held: &Resources, free: &mut Resources) -> Result<
     let lacking =
         lacking.map(|((name, unit), amount)| (Resource::scalar(name, amount - plain.scalar(name)), unit));
     let disks =
-        additions(spec, held).into_iter().map(|(_, disk)| (disk.without_last_reservation(), "MB of disk"));
+        additions(spec, held).into_iter().map(|(_, disk)| (disk.without_last_reservation(), "MiB of disk"));
     for (wanted, unit) in lacking.chain(disks) {
         if !free.try_subtract(&std::iter::once(wanted.clone()).collect()) {
             let same = free.filter(|resource| resource.kind == wanted.kind);

@@ -13,6 +13,8 @@ pub(super) struct TaskEnd {
     pub task: usize,
     pub state: TaskState,
     pub message: String,
+    /// It was killed because its health check failed.
+    pub is_unhealthy: bool,
 }
 
 impl State {
@@ -44,13 +46,17 @@ impl State {
             }
             return;
         }
-        if instance.record.is_stopping() {
-            return;
-        }
-        let end = TaskEnd { task, state: status.state, message: status.message.clone() };
-        self.note_failure(now, id, &instance, end, failed, out);
         // The agent killed it because its health check failed.
         let is_unhealthy = status.state == TaskState::Killed && status.healthy == Some(false);
+        let end = TaskEnd { task, state: status.state, message: status.message.clone(), is_unhealthy };
+        if instance.record.is_stopping() {
+            if is_over {
+                self.note_end(now, id, &instance, &end, false);
+                self.store_last_instance(id, out);
+            }
+            return;
+        }
+        self.note_failure(now, id, &instance, end, failed, out);
         let app = self.apps.get(&id.app);
         let is_current = app.is_some_and(|app| app.record.is_up_to_date(instance.record.config));
         if is_unhealthy && is_current && !instance.was_healthy() {
@@ -68,13 +74,14 @@ impl State {
         now: Timestamp,
         id: &InstanceId,
         instance: &InstanceState,
-        TaskEnd { task, state, message }: TaskEnd,
+        end: TaskEnd,
         counts: bool,
         out: &mut Vec<Effect>,
     ) {
+        let TaskEnd { task, state, .. } = end;
         // A command that succeeded or a task that was killed is no evidence against the agent.
         if counts && state != TaskState::Finished || state == TaskState::Dropped {
-            self.failing_agents.on_failure(now, id, instance, &message);
+            self.failing_agents.on_failure(now, id, instance, &end.message);
         }
         let Some(app) = self.apps.get_mut(&id.app) else { return };
         let record = &instance.record;
@@ -86,14 +93,14 @@ impl State {
             agent: record.agent.clone(),
             started: record.started.unwrap_or(record.launched),
             state,
-            message,
+            message: end.message.clone(),
             at: now,
         });
-        if counts && app.record.is_up_to_date(config) {
-            let is_new = app.backoff.on_failure(now, record, &instance.spec);
-            if is_new {
-                self.count_failure(now, &id.app, out);
-            }
+        let is_current = app.record.is_up_to_date(config);
+        let is_new = counts && is_current && app.backoff.on_failure(now, record, &instance.spec);
+        self.note_end(now, id, instance, &end, counts || end.is_unhealthy);
+        if is_new {
+            self.count_failure(now, &id.app, out);
         }
     }
 }

@@ -22,8 +22,8 @@ fn each_agent_has_its_reason_in_words() {
     };
     for (more, expected) in [
         (json!({"cpus": 4}), "1.75 cpus free, 4 asked for"),
-        (json!({"mem": 3000}), "2000 MB of memory free, 3000 asked for"),
-        (json!({"disk": 64}), "0 MB of disk free, 64 asked for"),
+        (json!({"mem": 3000}), "2000 MiB of memory free, 3000 asked for"),
+        (json!({"disk": 64}), "0 MiB of disk free, 64 asked for"),
         (json!({"ports": [80], "requirePorts": true}), "port 80 isn't free, or isn't offered"),
         (mapping([80, 81]), "one of the ports 80, 81 isn't free, or isn't offered"),
         (

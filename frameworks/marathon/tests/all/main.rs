@@ -25,6 +25,7 @@ mod pods;
 mod queue;
 mod resident;
 mod resident_data;
+mod restarts;
 mod roles;
 mod rollbacks;
 mod rules;

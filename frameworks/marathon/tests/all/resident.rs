@@ -382,7 +382,7 @@ fn changes_that_reservations_cannot_follow_are_refused() {
     let mut smaller = database();
     smaller["container"]["volumes"][0]["persistent"]["size"] = 50.into();
     for (body, path, rule) in [
-        (smaller, "/", "has 100 MB, and can't shrink"),
+        (smaller, "/", "has 100 MiB, and can't shrink"),
         (json!({"container": {"type": "MESOS"}, "role": "*"}), "/", "Persistent volumes can not be changed!"),
         (json!({"role": "*"}), "/role", "Resident apps cannot have the role *"),
         (json!({"instances": "all"}), "/instances", "needs a number"),
@@ -439,6 +439,6 @@ fn a_limit_of_the_role_is_named() {
     let disk = QuotaLimit { limit: Milli::from_millis(150_000), consumed: Milli::from_millis(100_000) };
     let quotas = [("marathon".to_owned(), [("disk".to_owned(), disk)].into())].into();
     fixture.scheduler.step(Event::Check(CheckEvent::Quotas(Arc::new(quotas))));
-    let expected = "1 instance waits for quota: the role marathon has a limit of 150 MB of disk and uses 100; an instance needs 100";
+    let expected = "1 instance waits for quota: the role marathon has a limit of 150 MiB of disk and uses 100; an instance needs 100";
     assert_eq!(fixture.headline(), expected);
 }

@@ -156,9 +156,9 @@ fn growth_needs_only_the_difference() {
     ports["requirePorts"] = true.into();
     ports["portDefinitions"] = json!([{"port": 80}]);
     for (mut body, expected) in [
-        (sized(4001, 100), Some("it needs 3873 more MB of memory, and 3872 are free")),
+        (sized(4001, 100), Some("it needs 3873 more MiB of memory, and 3872 are free")),
         (sized(4000, 4000), None),
-        (sized(128, 4001), Some("it needs 3901 more MB of disk, and 3900 are free")),
+        (sized(128, 4001), Some("it needs 3901 more MiB of disk, and 3900 are free")),
         (ports, Some("its host ports are in use there, or are not among the agent's ports")),
     ] {
         body["id"] = "/db".into();

@@ -104,6 +104,8 @@ fn shells_logs_and_tokens_follow_the_grants() {
     let refused = shop.command("vera", "task exec web -- true");
     assert_ne!(refused.code, 0);
     assert_has(&refused.stderr, "this needs the role edit at /shop/web");
+    let refused = shop.command("vera", "port-forward web 0:80").expect(1);
+    assert_has(&refused.stderr, "this needs the role edit at /shop/web");
     assert_eq!(shop.command("ed", "task exec web -- echo in").expect(0).stdout, "in\n");
 
     let token = file(&shop.cluster, "token", &shop.access("ops", "token ci edit /shop").expect(0).stdout);

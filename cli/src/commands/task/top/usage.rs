@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::super::names::names;
 use crate::api::{Agent, ExecutorUsage, Task};
 use crate::print::{TextTable, bytes, plain};
 
@@ -24,11 +25,19 @@ struct TaskName {
     id: String,
 }
 
+#[derive(Clone, PartialEq, Debug)]
+struct RunningTask {
+    /// The name that its framework gave it.
+    name: String,
+    /// The name in tables.
+    shown: String,
+    agent: String,
+}
+
 /// All running tasks at one time.
 #[derive(Default, Debug)]
 pub(super) struct Snapshot {
-    /// Name and agent of each task.
-    tasks: BTreeMap<TaskName, (String, String)>,
+    tasks: BTreeMap<TaskName, RunningTask>,
     samples: BTreeMap<TaskName, Sample>,
     agents: usize,
     /// Used and total resources of the cluster: processors, and memory in MB.
@@ -38,8 +47,7 @@ pub(super) struct Snapshot {
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Usage {
     task: TaskName,
-    name: String,
-    agent: String,
+    about: RunningTask,
     /// Number of processors in use; none in the first snapshot.
     cpus: Option<f64>,
     memory: u64,
@@ -49,10 +57,10 @@ pub(super) struct Usage {
 impl Snapshot {
     /// Reads the master's `/tasks` and `/slaves`, and the agents' `/monitor/statistics`.
     pub(super) fn new(tasks: &[Task], agents: &[Agent], statistics: &[ExecutorUsage]) -> Snapshot {
-        let running = tasks.iter().filter(|task| !task.is_terminal());
-        let named = running.map(|task| {
+        let running: Vec<&Task> = tasks.iter().filter(|task| !task.is_terminal()).collect();
+        let named = running.iter().zip(names(&running)).map(|(task, shown)| {
             let name = TaskName { framework: task.framework_id.clone(), id: task.id.clone() };
-            (name, (task.name.clone(), task.slave_id.clone()))
+            (name, RunningTask { name: task.name.clone(), shown, agent: task.slave_id.clone() })
         });
         let given = |name: &str| -> (f64, f64) {
             let used = agents.iter().filter_map(|agent| agent.used_resources.scalar(name)).sum();
@@ -69,19 +77,19 @@ impl Snapshot {
     pub(super) fn summary(&self) -> String {
         let [cpus, mem] = self.given.map(|(used, all)| format!("{} of {}", plain(used), plain(all)));
         let (agents, tasks) = (self.agents, self.tasks.len());
-        format!("agents: {agents}  tasks: {tasks}  given to tasks: {cpus} CPUs, {mem} MB")
+        format!("agents: {agents}  tasks: {tasks}  given to tasks: {cpus} CPUs, {mem} MiB")
     }
 
     /// The usage of each task since an earlier snapshot, the busiest first.
     pub(super) fn usages(&self, before: &Snapshot) -> Vec<Usage> {
-        let usage = |(task, (name, agent)): (&TaskName, &(String, String))| {
+        let usage = |(task, about): (&TaskName, &RunningTask)| {
             let now = self.samples.get(task)?;
             let cpus = before.samples.get(task).and_then(|before| {
                 let time = now.at - before.at;
                 (time > 0.0).then(|| ((now.cpu - before.cpu) / time).max(0.0))
             });
             let (memory, limit) = (now.memory, now.limit);
-            Some(Usage { task: task.clone(), name: name.clone(), agent: agent.clone(), cpus, memory, limit })
+            Some(Usage { task: task.clone(), about: about.clone(), cpus, memory, limit })
         };
         let mut all: Vec<Usage> = self.tasks.iter().filter_map(usage).collect();
         let busy = |usage: &Usage| usage.cpus.unwrap_or_default();
@@ -103,11 +111,11 @@ pub(super) fn table(usages: &[Usage]) -> TextTable {
     for usage in usages {
         table.row([
             usage.task.id.clone(),
-            usage.name.clone(),
+            usage.about.shown.clone(),
             usage.cpus.map_or_else(|| "-".to_owned(), |cpus| format!("{:.1} %", cpus * 100.0)),
             bytes(usage.memory),
             usage.limit.map_or_else(|| "-".to_owned(), bytes),
-            usage.agent.clone(),
+            usage.about.agent.clone(),
         ]);
     }
     table
@@ -117,9 +125,9 @@ pub(super) fn json(usages: &[Usage]) -> Value {
     let task = |usage: &Usage| {
         json!({
             "id": usage.task.id,
-            "name": usage.name,
+            "name": usage.about.name,
             "framework_id": usage.task.framework,
-            "agent_id": usage.agent,
+            "agent_id": usage.about.agent,
             "cpus": usage.cpus,
             "mem_bytes": usage.memory,
             "mem_limit_bytes": usage.limit,
@@ -153,13 +161,13 @@ mod tests {
     #[test]
     fn the_busiest_task_comes_first() {
         let (before, now) = (snapshot(10.0, [1.0, 1.0]), snapshot(12.0, [1.0, 4.0]));
-        assert_eq!(now.summary(), "agents: 1  tasks: 3  given to tasks: 0.2 of 4 CPUs, 64 of 1024 MB");
+        assert_eq!(now.summary(), "agents: 1  tasks: 3  given to tasks: 0.2 of 4 CPUs, 64 of 1024 MiB");
         let shown = table(&now.usages(&before)).text(usize::MAX);
         let lines: Vec<String> =
             shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(
             lines,
-            ["ID NAME CPU MEMORY LIMIT AGENT", "b n 150.0 % 1.5 MB 33.5 MB S", "a n 0.0 % 1.5 MB 33.5 MB S"]
+            ["ID NAME CPU MEMORY LIMIT AGENT", "b b 150.0 % 1.4 MiB 32 MiB S", "a a 0.0 % 1.4 MiB 32 MiB S"]
         );
         let json = json(&now.usages(&before));
         assert_eq!((&json["tasks"][0]["id"], &json["tasks"][0]["cpus"]), (&json!("b"), &json!(1.5)));

@@ -7,14 +7,14 @@ use scheduling::json::Field;
 
 use crate::logic::spec::{Container, Network, OverlayNetwork, PortMapping, Volume};
 
-/// Reads a container. Chronos: without an image there is none. Here a container of type MESOS with volumes needs no
-/// image, because its command would miss them.
+/// Reads a container. Chronos: without an image there is none. Here a container of type MESOS with volumes or networks
+/// needs no image, because its command would miss them.
 pub(super) fn read(field: &Field<'_>) -> Option<Container> {
     if !field.expect_object() {
         return None;
     }
     let image = field.get("image").loose_text().unwrap_or_default().trim().to_owned();
-    if image.is_empty() && !has_only_volumes(field) {
+    if image.is_empty() && !needs_no_image(field) {
         return None;
     }
     let kinds = [("DOCKER", true), ("MESOS", false)];
@@ -39,10 +39,11 @@ pub(super) fn read(field: &Field<'_>) -> Option<Container> {
     Some(container)
 }
 
-/// Whether it only mounts volumes, and otherwise uses the host's files.
-fn has_only_volumes(field: &Field<'_>) -> bool {
+/// Whether it only mounts volumes or joins networks, and otherwise uses the host's files.
+fn needs_no_image(field: &Field<'_>) -> bool {
     let kind = field.get("type").loose_text().unwrap_or_default();
-    kind.trim().eq_ignore_ascii_case("MESOS") && !field.get("volumes").items().is_empty()
+    let has = |list: &str| !field.get(list).items().is_empty();
+    kind.trim().eq_ignore_ascii_case("MESOS") && (has("volumes") || has("networkInfos"))
 }
 
 /// Names and values: a list of objects with `key` and `value`, or one object.

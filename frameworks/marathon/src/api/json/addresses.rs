@@ -1,14 +1,19 @@
-//! The JSON of `/overview/addresses`: the ingress host names and VIPs of an app. Marathon has no such API.
+//! The JSON of `/overview/addresses`: the ingress host names, VIPs and DNS names of an app. Marathon has no such API.
 
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::overview::VirtualAddresses;
 use model::virtual_addresses::{self, DOMAIN, VirtualName, VirtualPort};
+use routing::dns_labels::{ALIASES_LABEL, LabelRule, alias_names};
 use sdk::launch;
 use serde_json::{Value, json};
 
+use crate::logic::PathId;
 use crate::logic::spec::Spec;
+
+/// The default domain of the DNS server. Marathon doesn't know if it has another one.
+const DNS_DOMAIN: &str = "mesos";
 
 type Labels = BTreeMap<String, String>;
 
@@ -26,6 +31,16 @@ pub fn addresses(
     let mut all: Vec<Value> = hosts.map(|(host, path)| host_name(host, path, gateway)).collect();
     all.extend(vip_ports(spec, framework).iter().map(|port| vip_json(port, known)));
     json!({ "addresses": all })
+}
+
+/// The DNS names that resolve to an app's instances, beginning with the one that has its path.
+pub fn dns_names(id: &PathId, spec: &Spec, framework: &str) -> Vec<String> {
+    let rule = LabelRule::default();
+    let name = id.task_name();
+    let own = rule.task_names(&name, Some(&name)).into_iter().rev();
+    let aliases = spec.labels.get(ALIASES_LABEL).map(|aliases| alias_names(id.as_str(), aliases));
+    let framework = rule.labels(framework);
+    own.chain(aliases.into_iter().flatten()).map(|name| format!("{name}.{framework}.{DNS_DOMAIN}")).collect()
 }
 
 /// The VIP ports of an app.
@@ -130,6 +145,16 @@ mod tests {
         ];
         let gateway = "127.0.0.1:8081".parse().ok();
         assert_eq!(addresses(&spec, "marathon", gateway, &known)["addresses"], json!(expected));
+    }
+
+    #[test]
+    fn dns_names_follow_path_and_aliases() {
+        let spec = Spec { labels: labels(&[(ALIASES_LABEL, "my_db")]), ..Spec::default() };
+        assert_eq!(
+            dns_names(&PathId::new("/shop/db"), &spec, "marathon"),
+            ["db.shop.marathon.mesos", "db-shop.marathon.mesos", "my_db.shop.marathon.mesos"]
+        );
+        assert_eq!(dns_names(&PathId::new("/web"), &Spec::default(), "Other"), ["web.other.mesos"]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod changes;
 mod deployments;
 mod events;
 mod groups;
+mod instance_details;
 mod overview;
 mod pod_status;
 mod pods;
@@ -16,7 +17,7 @@ mod queue;
 mod stats;
 mod tasks;
 
-pub use addresses::{addresses, vip_ports};
+pub use addresses::{addresses, dns_names, vip_ports};
 pub use apps::Embed;
 pub(super) use changes::goal_changes;
 pub(super) use deployments::steps_json;

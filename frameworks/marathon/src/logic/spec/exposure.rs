@@ -17,6 +17,28 @@ impl Spec {
         ports.enumerate().any(|(index, port)| exposes(&self.labels, port, index))
     }
 
+    /// The TCP ports on which an instance with these host ports should listen, in its own network. Marathon gives each
+    /// app a host port by default, so a port definition counts only if it is fixed or exposed.
+    pub(crate) fn served_ports(&self, host_ports: &[u16]) -> Vec<u16> {
+        let definitions = self.port_definitions.iter().flatten().enumerate().map(|(index, one)| {
+            let is_served = self.require_ports && one.port > 0 || exposes(&self.labels, &one.labels, index);
+            (is_served && one.protocol.contains("tcp")).then_some(0)
+        });
+        let mappings =
+            self.port_mappings().iter().map(|one| one.protocol.contains("tcp").then_some(one.container_port));
+        let endpoints = self.pod.iter().flat_map(|pod| pod.endpoints()).map(|one| {
+            let is_tcp = one.protocol.is_empty() || one.protocol.iter().any(|protocol| protocol != "udp");
+            is_tcp.then_some(one.container_port.unwrap_or(0))
+        });
+        let all = definitions.chain(mappings).chain(endpoints).enumerate();
+        // 0 stands for the host port.
+        let numbers = all.filter_map(|(index, port)| match port? {
+            0 => host_ports.get(index).copied().filter(|port| *port > 0),
+            port => Some(port),
+        });
+        numbers.collect()
+    }
+
     /// The index of the health check that is delegated from Marathon to the agent. Mesos: an agent runs only one health
     /// check per task.
     pub(crate) fn delegated_check(&self) -> Option<usize> {
@@ -99,6 +121,15 @@ mod tests {
             let found = [0, 1].map(|index| exposes(&labels(task), &labels(port), index));
             assert_eq!(found, expected, "{task:?} {port:?}");
         }
+    }
+
+    #[test]
+    fn only_ports_that_something_leads_to_need_a_server() {
+        let definitions = Some(vec![PortDefinition::default(); 2]);
+        let worker = Spec { port_definitions: definitions, ..Spec::default() };
+        assert!(worker.served_ports(&[31_000, 31_001]).is_empty());
+        let exposed = Spec { labels: labels(&["HAPROXY_1_VHOST"]), ..worker };
+        assert_eq!(exposed.served_ports(&[31_000, 31_001]), [31_001]);
     }
 
     #[test]

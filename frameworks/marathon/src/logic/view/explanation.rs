@@ -41,6 +41,12 @@ impl View {
             delayed(id, app, waiting, delay.as_secs())
         } else if let Some(explained) = self.without_agent(now, id, &active.spec) {
             explained
+        } else if app.is_crash_looping(now)
+            && app.missing.is_none_or(|(_, since)| now.since(since) <= OFFER_DELAY)
+        {
+            let wanted = goal.count.number().unwrap_or(app.agents);
+            let running = counts.tasks_running;
+            Explanation::new(format!("is in a crash loop; {running} of {wanted} instances run at the moment"))
         } else if waiting > 0 {
             let without_address = self.without_address(id, app, active, waiting);
             without_address.unwrap_or_else(|| self.unplaced(now, id, app, &active.spec, with_offers))
@@ -64,6 +70,8 @@ impl View {
                 )),
             }
         };
+        let is_delayed = counts.tasks_unhealthy == 0 && waiting > 0 && !delay.is_zero();
+        let explained = if is_delayed { explained } else { with_restarts(explained, now, id, app) };
         if !with_offers {
             return explained;
         }
@@ -205,11 +213,11 @@ impl View {
         let lack = |free: Milli, unit: &str, needed: Milli| format!("{free} {unit} free, {needed} asked for");
         match why {
             Mismatch::Cpus => lack(free.cpus, "cpus", spec.cpus),
-            Mismatch::Mem => lack(free.mem, "MB of memory", spec.mem),
+            Mismatch::Mem => lack(free.mem, "MiB of memory", spec.mem),
             Mismatch::Disk if free.disk >= spec.root_disk() => {
                 "no free disk fits its persistent volumes".to_owned()
             }
-            Mismatch::Disk => lack(free.disk, "MB of disk", spec.root_disk()),
+            Mismatch::Disk => lack(free.disk, "MiB of disk", spec.root_disk()),
             Mismatch::Gpus => lack(free.gpus, "gpus", whole(spec.gpus)),
             Mismatch::Ports => {
                 let fixed = spec.fixed_ports().map(|port| port.to_string());
@@ -248,6 +256,17 @@ fn delayed(id: &PathId, app: &AppState, waiting: u32, seconds: u64) -> Explanati
     explained
         .with_remedy(format!("The last one: {} on {}{message}", failure.state.name(), failure.agent.host))
         .with_remedy(logs(id))
+}
+
+/// Adds the failures of the last minutes, which the state of the moment may not show.
+fn with_restarts(explained: Explanation, now: Timestamp, id: &PathId, app: &AppState) -> Explanation {
+    let last = app.ended_instances().find(|one| one.is_failure);
+    let Some(last) = last.filter(|_| app.restarts.is_recent(now)) else { return explained };
+    let failed = instances(app.restarts.count, "has failed", "have failed");
+    let seconds = now.since(last.at.time()).as_secs();
+    let separator = if last.message.is_empty() { "" } else { ": " };
+    let cause = format!("{} on {}{separator}{}", last.state, last.agent.host, last.message);
+    explained.with_remedy(format!("{failed}, the last one {seconds} s ago: {cause}")).with_remedy(logs(id))
 }
 
 fn logs(id: &PathId) -> String {

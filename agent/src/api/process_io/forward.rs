@@ -1,0 +1,107 @@
+//! `/api/forward?container_id=…&port=…`: port forwarding. Each request carries one TCP connection to a container.
+//!
+//! The request's body is the data for the server, and its end closes that direction. The response has the server's data
+//! as ProcessIO messages, with heartbeats for proxies. Without `port` it only checks that the client may connect.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+
+use bytes::BytesMut;
+use http::{Response, StatusCode};
+use hyper::body::Body as _;
+use model::{ContainerId, error_chain};
+use security::Caller;
+use serving::audit;
+use serving::server::{ConnectionHandle, RequestBody};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::mpsc;
+use wire::media::{BodyFormat, ContentType};
+use wire::query::Query;
+
+use super::super::admission::{NewProcess, admit};
+use super::super::checks::FORWARD_ACTIONS;
+use super::super::network::{find_target, not_running};
+use super::super::{Api, Body, ErrorResponse, bad_request, empty, required};
+use super::output::respond;
+use crate::service::Output;
+
+/// Size limit of one read.
+const BUFFER_SIZE: usize = 32 << 10;
+
+/// Connects a client to a port of a container, if it could run a command there.
+pub(in crate::api) async fn forward(
+    api: &Api,
+    caller: &Caller,
+    query: &Query,
+    body: RequestBody,
+    connection: &ConnectionHandle,
+) -> Result<Response<Body>, ErrorResponse> {
+    let id = required(query.get("container_id"), "container_id")?;
+    audit::set_target(Some(ContainerId::new(id)));
+    let permit = api.check_container(caller, &ContainerId::new(id), FORWARD_ACTIONS, None).await?;
+    let view = api.view(caller).await?;
+    let (container, target) = find_target(api, &view, id)?;
+    admit(api, &view, caller, &NewProcess { parent: Some(&container), command: None, is_session: true })?;
+    let Some(port) = query.get("port") else { return Ok(empty(StatusCode::OK)) };
+    let port: u16 = port.parse().map_err(|_| bad_request("Expecting a port number in 'port'"))?;
+    let network = api.context.containers.network().ok_or_else(|| not_running(&container))?;
+    let connected = network.connect_to_port(target, port).await;
+    let connected = connected
+        .map_err(|error| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &error_chain(&error)))?;
+    let (from_server, to_server) =
+        connected.and_then(register).map_err(|error| refusal(port, &error))?.into_split();
+    let (client, output) = mpsc::channel(1);
+    tokio::spawn(async move {
+        tokio::select! {
+            () = download(from_server, &client) => {}
+            () = upload(body, to_server) => {}
+            () = client.closed() => {}
+            _ = permit.revoked() => {}
+        }
+    });
+    Ok(respond(api, BodyFormat::Message(ContentType::Protobuf), output, connection))
+}
+
+fn register(stream: std::net::TcpStream) -> io::Result<TcpStream> {
+    stream.set_nonblocking(true)?;
+    stream.set_nodelay(true)?;
+    TcpStream::from_std(stream)
+}
+
+fn refusal(port: u16, error: &io::Error) -> ErrorResponse {
+    let why = match error.kind() {
+        io::ErrorKind::ConnectionRefused => format!("nothing listens on port {port} in the container"),
+        _ => format!("failed to connect to port {port} in the container: {error}"),
+    };
+    ErrorResponse::new(StatusCode::CONFLICT, &why)
+}
+
+/// Sends the server's data to the client, until either closes its connection.
+async fn download(mut from_server: OwnedReadHalf, client: &mpsc::Sender<Output>) {
+    loop {
+        let mut data = BytesMut::with_capacity(BUFFER_SIZE);
+        let has_data = from_server.read_buf(&mut data).await.is_ok_and(|length| length > 0);
+        if !has_data || client.send(Output { is_error: false, data: data.freeze() }).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Sends the client's data to the server. Returns only if the request breaks off: after its regular end, or when the
+/// server reads no more, the server's data may still be on its way.
+async fn upload(mut body: RequestBody, mut to_server: OwnedWriteHalf) {
+    while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+        let Ok(frame) = frame else { return };
+        if let Ok(data) = frame.into_data()
+            && to_server.write_all(&data).await.is_err()
+        {
+            break;
+        }
+    }
+    // Dropping this half shuts the direction down.
+    drop(to_server);
+    std::future::pending().await
+}

@@ -1,0 +1,46 @@
+//! Recognizes a server of another kind than a command expects, such as a master at the address in `--marathon`.
+
+use coordination::HostPort;
+use http::StatusCode;
+use sdk::http::{HttpClient, HttpRequest};
+
+/// A kind of server.
+struct Kind {
+    /// Its name in messages. In lower case it is the flag with its address.
+    name: &'static str,
+    article: &'static str,
+    /// A path that only this kind serves.
+    path: &'static str,
+}
+
+const KINDS: [Kind; 4] = [
+    Kind { name: "master", article: "a", path: "/master/health" },
+    Kind { name: "agent", article: "an", path: "/slave(1)/health" },
+    Kind { name: "Marathon", article: "a", path: "/v2/leader" },
+    Kind { name: "Chronos", article: "a", path: "/v1/scheduler/info" },
+];
+
+/// The cause of a 404 from `address`, if the server there is of another kind than `expected`.
+pub(super) async fn wrong_server(http: &HttpClient, address: &HostPort, expected: &str) -> Option<String> {
+    if http.gateway().is_some() {
+        return None;
+    }
+    let own = KINDS.iter().find(|kind| kind.name == expected)?;
+    if status(http, address, own).await? != StatusCode::NOT_FOUND {
+        return None;
+    }
+    for kind in KINDS.iter().filter(|kind| kind.name != expected) {
+        if status(http, address, kind).await?.is_success() {
+            let flag = expected.to_lowercase();
+            return Some(format!(
+                "{address} is {} {}, not {} {expected}; give the address of the {expected} with --{flag}",
+                kind.article, kind.name, own.article
+            ));
+        }
+    }
+    None
+}
+
+async fn status(http: &HttpClient, address: &HostPort, kind: &Kind) -> Option<StatusCode> {
+    Some(http.send_request(address, &HttpRequest::get(kind.path)).await.ok()?.status)
+}
