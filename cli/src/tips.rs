@@ -10,15 +10,13 @@ use crate::names::SHORT;
 
 /// Commands of other tools, and subcommands that our groups lack, each with the equivalent.
 const EQUIVALENTS: &[(&str, &str)] = &[
-    ("apply", "`tepui app create FILE` and `tepui job create FILE` take definitions"),
     ("build", "build images with another tool and push them to a registry, or `tepui run oci:/DIRECTORY`"),
     ("compose", "`tepui app create FILE` takes a group of apps"),
     (
         "create",
         "`tepui app create` starts an app, `tepui job create` makes a job, `tepui run` runs a task once",
     ),
-    ("delete", "`tepui app delete APP`, `tepui job delete JOB`, or `tepui stop TASK`"),
-    ("deploy", "`tepui app create` starts an app, `tepui app update` changes it"),
+    ("deploy", "`tepui apply -f FILE` deploys a stack, `tepui app create` starts one app"),
     ("describe", "`tepui app show APP`, `tepui job show JOB`, or `tepui ps -o wide`"),
     ("expose", "`tepui app update APP --expose=HOST` gives an app a host name at the gateway"),
     ("events", "`tepui app explain APP` and `tepui job history JOB` say what happened"),

@@ -99,7 +99,13 @@ responses! {
         deployments: Vec<IdOnly>,
     }
     #[serde(rename_all = "camelCase")]
-    struct Deployment { id: String, current_actions: Vec<Action> }
+    struct Deployment {
+        id: String,
+        version: String,
+        affected_apps: Vec<String>,
+        affected_pods: Vec<String>,
+        current_actions: Vec<Action>,
+    }
     struct Action { app: Option<String>, pod: Option<String> }
 
     /// The versions of an app, newest first. Only tepui's Marathon sends the other fields.
@@ -115,6 +121,10 @@ responses! {
         /// The reason why the new instances fit on no agent.
         obstacle: Option<String>,
     }
+
+    /// The dry run of many apps and pods, in the order of the request.
+    #[serde(rename_all = "camelCase")]
+    struct StackDiff { apps: Vec<Diff>, pods: Vec<Diff>, destroys_volumes: Vec<VolumeRow> }
 
     /// `/v2/queue`.
     struct Queue { queue: Vec<WithJson<Queued>> }
@@ -183,6 +193,17 @@ impl App {
     /// The last failure of an instance, if it happened after `version`, the time of a change.
     pub fn failure_since(&self, version: &str) -> Option<&Failure> {
         self.last_task_failure.as_ref().filter(|failure| failure.timestamp.as_str() > version)
+    }
+}
+
+impl Deployment {
+    /// The ids of its apps and pods.
+    pub fn affected(&self) -> impl Iterator<Item = &String> {
+        self.affected_apps.iter().chain(&self.affected_pods)
+    }
+
+    pub fn affects(&self, id: &str) -> bool {
+        self.affected().any(|own| own == id)
     }
 }
 

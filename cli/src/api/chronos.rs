@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use chronos::logic::JobName;
 use http::{Method, StatusCode};
 use sdk::http::HttpResponse;
 use serde_json::Value;
 
 use super::jobs::History;
-use super::scheduler::{ErrorBody, Info, SchedulerClient};
-use super::{Masters, Outage, Registration, Response, WithJson, escape, needs_credentials, parse};
+use super::scheduler::{ErrorBody, Info, Rejected, SchedulerClient, is_rejection};
+use super::{Diff, Masters, Outage, Registration, Response, WithJson, escape, needs_credentials, parse};
 use crate::print::visible;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -33,6 +33,22 @@ impl Chronos {
 
     pub async fn get<T: Response>(&self, path: &str) -> anyhow::Result<T> {
         self.0.parse(&self.send(Method::GET, path, None).await?)
+    }
+
+    /// The changes that sending a job would make, or the reasons why it would be refused. Only for tepui's Chronos:
+    /// another one would apply them.
+    pub async fn dry_run(&self, job: &Value) -> anyhow::Result<Result<Diff, Vec<Rejected>>> {
+        let response = self.0.send(Method::POST, "/v1/scheduler/iso8601?dryRun=true", Some(job)).await?;
+        if is_rejection(response.status) {
+            return Ok(Err(by_field(&refusal(response.status, &response.body), job)));
+        }
+        ensure!(response.status.is_success(), refusal(response.status, &response.body));
+        self.0.parse(&response).map(Ok)
+    }
+
+    /// Fails unless this is tepui's Chronos, which alone has `/info`.
+    pub async fn require_dry_runs(&self) -> anyhow::Result<()> {
+        self.get::<Info>("/info").await.map(drop).context("this Chronos has no dry runs")
     }
 
     pub async fn history(&self, job: &JobName) -> anyhow::Result<WithJson<History>> {
@@ -78,6 +94,24 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
         }
         message => visible(message),
     }
+}
+
+/// Splits a message such as `mem: why; container.image: why` at the fields of the job.
+fn by_field(message: &str, job: &Value) -> Vec<Rejected> {
+    let is_path = |path: &str| {
+        !path.contains(' ') && path.split(['.', '(']).next().is_some_and(|key| job.get(key).is_some())
+    };
+    let mut reasons: Vec<Rejected> = Vec::new();
+    for part in message.split("; ") {
+        match (part.split_once(": ").filter(|(path, _)| is_path(path)), reasons.last_mut()) {
+            (Some((path, text)), _) => {
+                reasons.push(Rejected { path: path.to_owned(), text: text.to_owned() })
+            }
+            (None, Some(last)) => last.text = format!("{}; {part}", last.text),
+            (None, None) => reasons.push(Rejected { path: String::new(), text: part.to_owned() }),
+        }
+    }
+    reasons
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use model::overview::VolumeRow;
 use sdk::http::HttpResponse;
 use serde_json::Value;
 
-use super::apps::{Accepted, AddressList, App, Details, Diff, SingleApp, Versions, Volumes};
-use super::scheduler::{ErrorBody, ErrorDetail, Info, SchedulerClient};
+use super::apps::{Accepted, AddressList, App, Details, Diff, SingleApp, StackDiff, Versions, Volumes};
+use super::scheduler::{ErrorBody, ErrorDetail, Info, Rejected, SchedulerClient, is_rejection};
 use super::{Masters, Registration, Response, WithJson, escape, needs_credentials, parse, view};
 use crate::print::visible;
 
@@ -40,6 +40,30 @@ impl Marathon {
         // Not PUT, which a Marathon that ignores `dryRun` would apply.
         let response = self.0.send(Method::POST, &format!("{path}?dryRun=true{query}"), Some(body)).await?;
         (response.status != StatusCode::METHOD_NOT_ALLOWED).then(|| self.read(&response)).transpose()
+    }
+
+    /// The changes that sending all definitions of `body` would make, or the reasons why they would be refused.
+    pub async fn dry_run_all(
+        &self,
+        body: &Value,
+        force: bool,
+    ) -> anyhow::Result<Result<StackDiff, Vec<Rejected>>> {
+        let path = format!("/v2/apps?dryRun=true&partialUpdate=false&force={force}");
+        let response = self.0.send(Method::POST, &path, Some(body)).await?;
+        if !is_rejection(response.status) {
+            return self.read(&response).map(Ok);
+        }
+        let details: Vec<ErrorDetail> = view(&parse::<ErrorBody>(&response.body).unwrap_or_default().details);
+        if details.is_empty() {
+            return Ok(Err(vec![Rejected {
+                path: String::new(),
+                text: refusal(response.status, &response.body),
+            }]));
+        }
+        Ok(Err(details
+            .iter()
+            .map(|one| Rejected { path: one.path.clone(), text: detail_text(one) })
+            .collect()))
     }
 
     pub async fn app(&self, id: &PathId) -> anyhow::Result<WithJson<App>> {
@@ -145,11 +169,15 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
 }
 
 fn describe_detail(detail: &ErrorDetail) -> String {
+    format!("{}: {}", detail.path, detail_text(detail))
+}
+
+fn detail_text(detail: &ErrorDetail) -> String {
     // Codes such as `error.expected.jsstring` precede a text with the same meaning.
     let texts: Vec<String> =
         detail.errors.iter().filter(|error| !error.starts_with("error.")).cloned().collect();
     let shown = if texts.is_empty() { &detail.errors } else { &texts };
-    format!("{}: {}", detail.path, shown.join("; "))
+    shown.join("; ")
 }
 
 #[cfg(test)]

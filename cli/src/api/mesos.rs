@@ -36,6 +36,7 @@ responses! {
         deactivated: bool,
         drain_info: DrainInfo,
         moving_tasks: bool,
+        attributes: BTreeMap<String, Value>,
         resources: ResourceSummary,
         used_resources: ResourceSummary,
         unreserved_resources: ResourceSummary,
@@ -123,8 +124,14 @@ responses! {
     }
 
     /// An agent's `/flags`.
-    struct AgentFlags { flags: AgentPaths }
-    struct AgentPaths { docker_store_dir: Option<PathBuf>, work_dir: Option<PathBuf> }
+    struct AgentFlags { flags: AgentSettings }
+    struct AgentSettings {
+        docker_store_dir: Option<PathBuf>,
+        work_dir: Option<PathBuf>,
+        host_path_volume_dirs: String,
+        dns: String,
+        default_container_dns: String,
+    }
 
     /// An entry of an agent's `/monitor/statistics`. `source` is the task's id.
     struct ExecutorUsage { framework_id: String, source: String, statistics: Statistics }
@@ -207,6 +214,14 @@ impl ResourceSummary {
     /// Port ranges such as `[31000-31000, 31002-31005]`; empty without ports.
     pub fn ports(&self) -> &str {
         self.0.get("ports").and_then(Value::as_str).unwrap_or_default()
+    }
+
+    pub fn has_port(&self, port: u16) -> bool {
+        let ranges =
+            self.ports().trim_matches(['[', ']']).split(',').filter_map(|range| range.trim().split_once('-'));
+        let mut ranges =
+            ranges.filter_map(|(first, last)| Some(first.parse::<u64>().ok()?..=last.parse().ok()?));
+        ranges.any(|range| range.contains(&u64::from(port)))
     }
 }
 

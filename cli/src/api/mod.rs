@@ -31,7 +31,7 @@ pub use self::marathon::{Marathon, app_path, group_path, pod_path};
 pub use self::master::{Master, Masters};
 pub use self::mesos::*;
 pub use self::sandbox::{CHUNK, Sandbox};
-pub use self::scheduler::Registration;
+pub use self::scheduler::{Registration, Rejected};
 
 /// How long a server may be unreachable while a command polls it.
 const MAX_OUTAGE: Duration = Duration::from_secs(60);

@@ -36,6 +36,19 @@ responses! {
     struct ErrorDetail { path: String, errors: Vec<String> }
 }
 
+/// A reason why a scheduler refuses a definition.
+#[derive(Debug)]
+pub struct Rejected {
+    /// The path of the field in the request; empty or `/` if the reason isn't about one.
+    pub path: String,
+    pub text: String,
+}
+
+/// Whether a status means that the request's content is refused, and not that the server is unavailable.
+pub(super) fn is_rejection(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 400 | 403 | 409 | 422)
+}
+
 /// The leading master of a scheduler, and the scheduler's framework id there.
 #[derive(Clone, Debug)]
 pub struct Registration {

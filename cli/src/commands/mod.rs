@@ -10,6 +10,7 @@ mod chronos;
 mod claim;
 mod cluster_api;
 mod completion;
+mod compose;
 mod composition;
 mod contexts;
 mod dev;
@@ -43,6 +44,7 @@ mod secret;
 mod server;
 mod servers;
 mod service;
+mod stack;
 mod status;
 mod supervise;
 mod task;
@@ -76,10 +78,14 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "chronos", describe: chronos::describe, run: chronos::run },
     Entry { name: "dev", describe: dev::describe, run: dev::run },
     Entry { name: "run", describe: run::describe, run: run::run },
+    Entry { name: "apply", describe: stack::apply::describe, run: stack::apply::run },
+    Entry { name: "diff", describe: stack::diff::describe, run: stack::diff::run },
+    Entry { name: "delete", describe: stack::delete::describe, run: stack::delete::run },
     Entry { name: "app", describe: app::describe, run: app::run },
     Entry { name: "job", describe: job::describe, run: job::run },
     Entry { name: "task", describe: task::describe, run: task::run },
     Entry { name: "port-forward", describe: port_forward::describe, run: port_forward::run },
+    Entry { name: "compose", describe: compose::describe, run: compose::run },
     Entry { name: "status", describe: status::describe, run: status::run },
     Entry { name: "agents", describe: agents::describe, run: agents::run },
     Entry { name: "servers", describe: servers::describe, run: servers::run },

@@ -61,6 +61,13 @@ impl Dev {
         TestCommand::start(command.current_dir(self.env.dir()), self.env.dir())
     }
 
+    /// Starts `tepui apply`, `diff` or `delete`.
+    pub fn start_stack_command(&self, arguments: &[&str]) -> TestCommand {
+        let mut command = pdeathsig_command(binary());
+        command.args(arguments).env("TEPUI_MARATHON", &self.marathon).env("TEPUI_CHRONOS", &self.chronos);
+        TestCommand::start(command.current_dir(self.env.dir()), self.env.dir())
+    }
+
     /// The completions that a shell offers for the last of these words, one on each line.
     #[track_caller]
     pub fn completions(&self, arguments: &[&str]) -> String {

@@ -44,6 +44,7 @@ pages! {
     quick_start: "docs/quick-start.md",
     running_tasks: "docs/running-tasks.md",
     apps: "docs/apps.md",
+    stacks: "docs/stacks.md",
     jobs: "docs/jobs.md",
     compose: "docs/compose.md",
     images: "docs/images.md",

@@ -75,6 +75,7 @@ mod scheduler_calls;
 mod secrets;
 mod server;
 mod several_masters;
+mod stack_commands;
 mod stalled_clients;
 mod subscriptions;
 mod task_sessions;

@@ -24,6 +24,7 @@ mod pull;
 mod reads;
 mod scale;
 mod server;
+mod stack;
 mod stalls;
 mod throughput;
 
@@ -48,6 +49,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("allocator", allocator::run),
     ("marathon", marathon::run),
     ("jobs", jobs::run),
+    ("stack", stack::run),
     ("names", names::run),
     ("gateway", gateway::run),
     ("console", console::run),

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
+use super::group_file::defines_group;
 use super::pods::defines_pod;
 use super::ports::ImpliedNetwork;
 use crate::api::{self, Connection, IdOnly, MarathonFlag, group_path, view};
@@ -100,7 +101,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
         refuse_unknown(&given, &POD)?;
         return Ok(New::Pod(given));
     }
-    if ["apps", "groups"].iter().any(|list| given.get(list).is_some_and(Value::is_array)) {
+    if defines_group(&given) {
         if id.is_some() || !changes.is_empty() {
             return Err(usage("FILE defines a group of apps, to which flags such as --id don't apply"));
         }

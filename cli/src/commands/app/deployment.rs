@@ -49,6 +49,9 @@ pub struct ChangeOptions {
 }
 
 impl ChangeOptions {
+    /// Wait without a timeout, and print text.
+    pub const WAIT: ChangeOptions = ChangeOptions { wait: true, timeout: None, force: false, json: false };
+
     pub fn read(flags: &Flags) -> Result<ChangeOptions, CommandError> {
         let own: ChangeFlags = flags.typed();
         Ok(ChangeOptions {

@@ -3,10 +3,11 @@
 mod create;
 mod definition;
 mod delete;
-mod deployment;
+pub(super) mod deployment;
 mod explain;
 mod expose;
 mod failed_output;
+mod group_file;
 mod health;
 mod list;
 mod listeners;

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::rollback::ToVersionFlag;
-use super::{app_argument, app_of, pods, status};
+use super::{app_argument, app_of, group_file, pods, status};
 use crate::api::{
     self, Accepted, App, Connection, Diff, Marathon, MarathonFlag, Versions, WithJson, app_path, escape,
     pod_path, view,
@@ -43,7 +43,7 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<UpdateFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    let file = "Fields to change, in Marathon's JSON, or the definition of a pod; `-` is standard input. Flags are put \
+    let file = "Fields to change, in Marathon's JSON, or the definition of a pod or a group; `-` is standard input. Flags are put \
                 over the fields.";
     definition::describe(command.arg(app_argument()).arg(file_argument(file)))
         .about("Change an app, and replace its instances in a rolling update, by its upgradeStrategy")
@@ -63,7 +63,11 @@ pub(super) enum Update {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let id = app_of(matches)?;
-    let update = read(&id, flags, matches)?;
+    let given = read_file(matches)?;
+    if let Some(group) = given.as_ref().filter(|given| group_file::defines_group(given)) {
+        return group_file::update(flags, matches, &id, group);
+    }
+    let update = read(&id, given, flags, matches)?;
     execute(flags, &id, update)
 }
 
@@ -125,10 +129,14 @@ fn print_preview(preview: Option<WithJson<Diff>>, options: ChangeOptions) -> any
     Ok(())
 }
 
-fn read(id: &PathId, flags: &Flags, matches: &ArgMatches) -> Result<Update, CommandError> {
+fn read(
+    id: &PathId,
+    given: Option<Value>,
+    flags: &Flags,
+    matches: &ArgMatches,
+) -> Result<Update, CommandError> {
     let own: UpdateFlags = flags.typed();
     let changes = Changes::read(flags, matches)?;
-    let given = read_file(matches)?;
     let rollback = own.rollback.get()?;
     let version = own.to_version.text().map(str::trim);
     match (given, version) {

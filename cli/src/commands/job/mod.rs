@@ -6,7 +6,7 @@ mod delete;
 mod history;
 mod list;
 mod logs;
-mod run;
+pub(super) mod run;
 mod show;
 
 use chronos::logic::JobName;

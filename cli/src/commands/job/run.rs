@@ -63,17 +63,34 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 anyhow!("the run has not ended after {limit:?} and goes on; see `tepui job history {job}`")
             })??,
         };
-        let has_succeeded = run.outcome == "succeeded";
-        if as_json {
-            print::json(&run.json)?;
-        } else if has_succeeded {
-            print::line(&format!("{job}: succeeded"))?;
-        }
-        if !has_succeeded {
-            bail!("{job}: {}; `tepui job logs {job}` shows what it printed", visible(&outcome(&run)));
-        }
-        Ok(())
+        report(&job, &run, as_json)
     })
+}
+
+/// Prints the outcome of a run, and fails unless it has succeeded.
+fn report(job: &JobName, run: &WithJson<JobRun>, as_json: bool) -> anyhow::Result<()> {
+    let has_succeeded = run.outcome == "succeeded";
+    if as_json {
+        print::json(&run.json)?;
+    } else if has_succeeded {
+        print::line(&format!("{job}: succeeded"))?;
+    }
+    if !has_succeeded {
+        bail!("{job}: {}; `tepui job logs {job}` shows what it printed", visible(&outcome(run)));
+    }
+    Ok(())
+}
+
+/// Runs a job and waits for its success. A run that is queued already counts instead, and with `joins_active` also one
+/// that has started.
+pub async fn run_once(chronos: &Chronos, job: &JobName, joins_active: bool) -> anyhow::Result<()> {
+    let mut history = chronos.history(job).await?.typed;
+    let count = history.runs.len();
+    history.runs.retain(|run| !(joins_active && run.requested && run.ended.is_empty()));
+    if history.runs.len() == count && history.waiting.is_none() {
+        chronos.send(Method::PUT, &format!("/job/{}", escape(job.as_str())), None).await?;
+    }
+    report(job, &wait_for_end(chronos, job, &last_requested(&history)).await?, false)
 }
 
 /// Runs that users requested, newest first.

@@ -67,7 +67,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         // The restrictions come first, so that members never have the grant without them.
         settings.set_quota(&master).await?;
-        create_network(&master, settings.name, subnet, &workloads).await?;
+        create_network(&master, settings.name, subnet).await?;
         let mut policy = grants.policies.get(&path).cloned().unwrap_or_default();
         let is_new = policy.role.is_none();
         policy.role.get_or_insert_with(|| settings.name.to_owned());
@@ -119,17 +119,12 @@ fn unrestricted_grants<'a>(grants: &'a AccessRecord, team: &str) -> Vec<&'a Gran
 }
 
 /// Creates the team's network unless it exists. The master refuses another subnet for an existing one.
-async fn create_network(
-    master: &Master,
-    name: &str,
-    subnet: Option<Subnet>,
-    workloads: &Workloads,
-) -> anyhow::Result<()> {
+async fn create_network(master: &Master, name: &str, subnet: Option<Subnet>) -> anyhow::Result<()> {
     let networks: Networks = master.networks().await?;
     let subnet = match subnet {
         Some(subnet) => subnet,
         None if networks.networks.iter().any(|network| network.name == name) => return Ok(()),
-        None => subnet::choose(master, &networks, workloads).await?,
+        None => subnet::choose(master, &networks).await?,
     };
     master.create_network(&json!({"name": name, "subnet": subnet.to_string()})).await.map(drop)
 }

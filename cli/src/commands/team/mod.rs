@@ -10,7 +10,7 @@ mod delete;
 mod list;
 mod settings;
 mod show;
-mod subnet;
+pub(super) mod subnet;
 mod update;
 
 use std::collections::BTreeSet;

@@ -26,7 +26,7 @@ use super::reservation;
 use crate::api::{AgentClient, Framework, Marathon, Master, Trash, TrashEntry, Volumes, parse};
 use crate::context::{CommandResult, Invocation};
 use crate::print::{self, visible};
-pub(super) use named::paths_on;
+pub(super) use named::{change as change_named, paths_on};
 
 const COMMANDS: &[Member] = members![list, create, delete, restore, purge];
 const ORPHANED: &str = "orphaned";

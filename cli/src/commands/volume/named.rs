@@ -40,6 +40,6 @@ fn id_of(agent_id: &str, path: &str) -> String {
 }
 
 /// Creates or deletes a volume.
-pub(super) async fn change(agent: &AgentClient, action: &str, path: &str) -> anyhow::Result<()> {
+pub(crate) async fn change(agent: &AgentClient, action: &str, path: &str) -> anyhow::Result<()> {
     post(agent, format!("/api/volumes?action={action}&volume={}", encode(path))).await
 }

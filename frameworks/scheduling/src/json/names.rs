@@ -111,6 +111,13 @@ pub struct UnknownField {
     near: Option<&'static str>,
 }
 
+impl UnknownField {
+    /// Its place in the definition, such as `/healthChecks(0)/pth`.
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+}
+
 impl fmt::Display for UnknownField {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "unknown field {}", self.path)?;

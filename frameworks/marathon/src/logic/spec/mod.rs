@@ -32,7 +32,8 @@ pub use count::Count;
 pub(crate) use exposure::exposes;
 pub(crate) use networks::{BRIDGE_NAME, IP_ADDRESS};
 pub use numbers::Share;
-pub(crate) use options::{INSTANCES_LABEL, MAX_DRAIN_DELAY, MAX_READY_DELAY};
+pub use options::INSTANCES_LABEL;
+pub(crate) use options::{MAX_DRAIN_DELAY, MAX_READY_DELAY};
 pub use options::{OnFailure, Options};
 pub use pod::{
     Endpoint, Exec, Image, ImageKind, Lifecycle, Pod, PodCommand, PodContainer, PodResources, PodVolume,

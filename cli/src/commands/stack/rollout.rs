@@ -1,0 +1,123 @@
+//! Carries out a plan, except for its removals. Each step can be repeated, so a second `apply` resumes after a failure.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, anyhow, bail};
+use chronos::logic::JobName;
+use compose::stack::{Kind, Object};
+use futures_util::future::join_all;
+use http::Method;
+use marathon::logic::PathId;
+use serde_json::{Value, json};
+
+use super::plan::{self, Action, Plan};
+use super::snapshot::Key;
+use super::{Clients, secrets};
+use crate::api::{Accepted, Deployment, Marathon, app_path, escape, pod_path};
+use crate::commands::app::deployment::{Change, ChangeOptions};
+use crate::commands::job::run::run_once;
+use crate::commands::volume;
+
+pub(super) async fn run(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
+    let Clients { marathon, master, .. } = clients;
+    for (network, _) in
+        plan.steps().filter(|(object, action)| object.kind == Kind::Network && action.is_change())
+    {
+        master.create_network(&network.definition).await.with_context(|| failed_to_send(network))?;
+    }
+    for new in &plan.volumes {
+        volume::change_named(&master.agent(&new.agent_id).await?, "create", &new.path).await?;
+    }
+    for new in &plan.secrets {
+        secrets::create(master, &new.path, &plan.stack.secrets[new.entry].content).await?;
+    }
+    for key in &plan.blockers {
+        let path = format!("{}?force=true", app_path(&PathId::new(&key.id)));
+        marathon.send(Method::PATCH, &path, Some(&json!({"instances": 0}))).await?;
+    }
+    for phase in plan.stack.objects.iter().map(|object| object.phase).collect::<BTreeSet<_>>() {
+        deploy(marathon, plan, phase).await?;
+        run_jobs(clients, plan, phase).await?;
+    }
+    Ok(())
+}
+
+fn failed_to_send(object: &Object) -> String {
+    format!("{}: failed to apply {}", object.location, Key::of(object))
+}
+
+/// Sends the changed apps and pods of a phase, and waits for them and for those that were being deployed already.
+async fn deploy(marathon: &Marathon, plan: &Plan, phase: usize) -> anyhow::Result<()> {
+    let of_phase = || plan.steps().filter(|(object, _)| object.phase == phase);
+    let changed = |kind| of_phase().filter(move |(object, action)| object.kind == kind && action.is_change());
+    let force = plan.is_resumed;
+    let mut sent: Vec<(Accepted, Vec<PathId>)> = Vec::new();
+    // Pods go first, since apps can depend on them.
+    for (pod, _) in changed(Kind::Pod) {
+        let id = PathId::new(&pod.id);
+        let path = format!("{}?force={force}", pod_path(&id));
+        let accepted = marathon.send(Method::PUT, &path, Some(&pod.definition)).await;
+        sent.push((accepted.with_context(|| failed_to_send(pod))?, vec![id]));
+    }
+    let apps: Vec<&Value> = changed(Kind::App).map(|(app, _)| &app.definition).collect();
+    if !apps.is_empty() {
+        // Never `PUT /v2/groups`, which deletes omitted apps with their persistent volumes.
+        let path = format!("/v2/apps?partialUpdate=false&force={force}");
+        let accepted = marathon.send(Method::PUT, &path, Some(&json!(apps))).await?;
+        sent.push((accepted, changed(Kind::App).map(|(app, _)| PathId::new(&app.id)).collect()));
+    }
+    if plan.is_resumed {
+        for deployment in marathon.get::<Vec<Deployment>>("/v2/deployments").await? {
+            let mut affected = plan.steps().filter(|(object, _)| deployment.affects(&object.id));
+            let is_replaced_later =
+                affected.any(|(object, action)| object.phase > phase && action.is_change());
+            let kept =
+                of_phase().filter(|(object, action)| !action.is_change() && deployment.affects(&object.id));
+            let kept: Vec<PathId> = kept.map(|(object, _)| PathId::new(&object.id)).collect();
+            if !kept.is_empty() && !is_replaced_later {
+                let Deployment { id, version, .. } = deployment;
+                sent.push((Accepted { deployment_id: id, version, ..Accepted::default() }, kept));
+            }
+        }
+    }
+    let changes: Vec<(Change, Vec<PathId>)> =
+        sent.into_iter().map(|(one, ids)| (Change::of(one), ids)).collect();
+    for (change, _) in changes.iter().rev() {
+        change.finish(marathon, ChangeOptions::WAIT).await?;
+    }
+    for (change, ids) in &changes {
+        change.report(marathon, ChangeOptions::WAIT, ids).await?;
+    }
+    Ok(())
+}
+
+/// Sends the changed jobs of a phase, and runs its one-shot jobs in parallel.
+async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize) -> anyhow::Result<()> {
+    let chronos = &clients.chronos;
+    let mut due = Vec::new();
+    for (job, action) in
+        plan.job_order.iter().map(|index| (&plan.stack.objects[*index], &plan.actions[*index]))
+    {
+        if job.phase != phase || matches!(action, Action::Keep) {
+            continue;
+        }
+        if job.one_shot && matches!(action, Action::Update(_)) {
+            // A run of the old definition may hang, and its success must not count for the new one.
+            chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(&job.id)), None).await?;
+        }
+        if action.is_change() {
+            let body = plan::job_body(job);
+            chronos.send(Method::POST, "/iso8601", Some(&body)).await.with_context(|| failed_to_send(job))?;
+        }
+        if job.one_shot {
+            due.push((JobName::new(&job.id).map_err(|why| anyhow!(why))?, !action.is_change()));
+        }
+    }
+    let runs = due.iter().map(|(job, is_unchanged)| Box::pin(run_once(chronos, job, *is_unchanged)));
+    let failures: Vec<String> =
+        join_all(runs).await.into_iter().filter_map(|run| Some(format!("{:#}", run.err()?))).collect();
+    if !failures.is_empty() {
+        bail!("{}", failures.join("\n"));
+    }
+    Ok(())
+}
