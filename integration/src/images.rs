@@ -1,5 +1,6 @@
 //! Makes test images as OCI layouts: busybox in layers with whiteouts, and Debian.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -101,6 +102,24 @@ impl Layer {
     #[must_use]
     pub fn owned(self, path: &str, mode: u32, owner: u64, content: impl AsRef<[u8]>) -> Layer {
         self.entry(path, EntryType::Regular, mode, owner, None, content.as_ref())
+    }
+
+    /// Adds files of this machine, separated by white space, at their own paths.
+    #[must_use]
+    #[track_caller]
+    pub fn host_files(self, files: &str) -> Layer {
+        let files: BTreeSet<&str> = files.split_whitespace().collect();
+        files
+            .into_iter()
+            .fold(self, |layer, file| layer.owned(&file[1..], 0o755, 0, fs::read(file).or_fail(file)))
+    }
+
+    /// Adds programs of this machine, separated by spaces, with their shared libraries.
+    #[must_use]
+    #[track_caller]
+    pub fn host_programs(self, programs: &str) -> Layer {
+        let list = format!("echo {programs}; ldd {programs} | grep '^\\s' | grep -o '/[^ ]*'");
+        self.host_files(&check_output(Command::new("sh").args(["-ec", &list])))
     }
 
     #[must_use]

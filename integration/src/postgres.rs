@@ -1,8 +1,6 @@
 //! An image of Debian's PostgreSQL that starts like the official one: as root, which prepares the data directory and then
 //! drops its privileges.
 
-use std::collections::BTreeSet;
-use std::fs;
 use std::process::Command;
 
 use serde_json::json;
@@ -37,16 +35,15 @@ pub fn image() -> Image {
          /usr/bin/setpriv"
     );
     let share = home.replace("/lib/", "/share/");
-    let list = output(&format!(
-        "echo {programs}; ldd {programs} | grep '^\\s' | grep -o '/[^ ]*'; \
-         find {share} -type f ! -path '*/man/*' ! -path '*/extension/*'; ls {share}/extension/plpgsql*"
+    let data = output(&format!(
+        "find {share} -type f ! -path '*/man/*' ! -path '*/extension/*'; ls {share}/extension/plpgsql*"
     ));
-    let mut layer =
-        Layer::new().packed(Packing::Plain).dir("usr/share/zoneinfo").dir("var/lib/postgresql/data");
-    for file in list.split_whitespace().collect::<BTreeSet<_>>() {
-        layer = layer.owned(&file[1..], 0o755, 0, fs::read(file).or_fail(file));
-    }
-    let layer = layer
+    let layer = Layer::new()
+        .packed(Packing::Plain)
+        .dir("usr/share/zoneinfo")
+        .dir("var/lib/postgresql/data")
+        .host_programs(&programs)
+        .host_files(&data)
         .file("etc/passwd", "root:x:0:0::/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n")
         .file("etc/group", "root:x:0:\npostgres:x:999:\n")
         .owned("entrypoint.sh", 0o755, 0, ENTRYPOINT);

@@ -35,6 +35,8 @@ strace|/usr/bin/strace|lets system calls fail
 faketime|/usr/bin/faketime|lets the wall clock jump
 haproxy|/usr/sbin/haproxy|balances the load of an app that is upgraded
 postgresql|/usr/bin/pg_ctlcluster|a database that teams run in a container
+redis-tools|/usr/bin/redis-check-rdb|a cache in a Compose stack
+nginx|/usr/sbin/nginx|its web server
 nodejs|/usr/bin/node|runs another client
 npm|/usr/bin/npm|fetches it
 chromium|/usr/bin/chromium|looks at the web console

@@ -2,6 +2,7 @@
 //! gets one command with a token.
 
 mod authentication;
+mod compose_stack;
 mod joins;
 mod one_server;
 mod shop;

@@ -1,0 +1,220 @@
+//! The desired state of a stack, which `tepui apply` gets from native definitions or from a Compose project.
+
+use std::fmt;
+
+use serde_json::{Value, json};
+
+use crate::{Location, Problem};
+
+/// The label whose value names the stack that owns an object.
+pub const LABEL: &str = "tepui.stack";
+/// Number of characters of a digest in the name of a secret entry.
+const DIGEST_LENGTH: usize = 16;
+
+/// A named set of apps, pods, jobs and networks, with the volumes and secrets that they need.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Stack {
+    /// The value of [`LABEL`].
+    pub name: String,
+    /// The definitions.
+    pub objects: Vec<Object>,
+    /// The workloads that must be [pinned](Stack::pin) to an agent.
+    pub placement_sets: Vec<PlacementSet>,
+    /// The files that travel through the secret store. Each must be [named](Stack::name_secret).
+    pub secrets: Vec<SecretEntry>,
+    /// The secrets that must exist already.
+    pub external_secrets: Vec<Reference>,
+    /// The fixed host ports.
+    pub published_ports: Vec<PublishedPort>,
+    /// Whether services find each other by name, for which agents need `--dns`.
+    pub needs_dns: bool,
+    /// Settings that don't have their usual effect. They are errors with `--strict`.
+    pub warnings: Vec<Problem>,
+    /// Remarks that are never errors.
+    pub notes: Vec<Problem>,
+}
+
+/// The type of an object.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Kind {
+    /// An overlay network.
+    Network,
+    /// An app of Marathon.
+    App,
+    /// A pod of Marathon.
+    Pod,
+    /// A job of Chronos.
+    Job,
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Kind::Network => "network",
+            Kind::App => "app",
+            Kind::Pod => "pod",
+            Kind::Job => "job",
+        })
+    }
+}
+
+/// An app, pod, job or network.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Object {
+    /// Its type.
+    pub kind: Kind,
+    /// The path of an app or pod, or the name of a job or network.
+    pub id: String,
+    /// The request body for its API. The network of a Compose project has no subnet yet.
+    pub definition: Value,
+    /// Phases are applied in ascending order: first the apps of a phase, then its one-shot jobs.
+    pub phase: usize,
+    /// Whether it is a job that runs once, and again only if it has changed or failed.
+    pub one_shot: bool,
+    /// Where it is defined.
+    pub location: Location,
+}
+
+/// Workloads that run on one agent, because they are connected by the volumes or host paths that they use.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct PlacementSet {
+    /// Indexes into [`Stack::objects`].
+    pub members: Vec<usize>,
+    /// Their named volumes; empty if they only write to host paths.
+    pub volumes: Vec<Volume>,
+    /// The CPUs that they request together.
+    pub cpus: f64,
+    /// The memory that they request together, in MB.
+    pub mem: f64,
+    /// Their fixed host ports.
+    pub ports: Vec<u16>,
+    /// Their own `IS` and `UNLIKE` constraints, in Marathon's form.
+    pub constraints: Vec<Vec<String>>,
+    /// Where the first member is defined.
+    pub location: Location,
+}
+
+impl PlacementSet {
+    /// Whether the agent with this hostname and these attributes meets the constraints.
+    pub fn accepts(&self, hostname: &str, attribute: impl Fn(&str) -> Option<String>) -> bool {
+        self.constraints.iter().all(|constraint| {
+            let [field, operator, expected] = constraint.as_slice() else { return true };
+            let actual = if field == "hostname" { Some(hostname.to_owned()) } else { attribute(field) };
+            match operator.as_str() {
+                "UNLIKE" => actual.is_none_or(|actual| escape_regex(&actual) != *expected),
+                _ => actual.as_ref() == Some(expected),
+            }
+        })
+    }
+}
+
+/// A regular expression that matches only this text.
+pub(crate) fn escape_regex(text: &str) -> String {
+    let mut pattern = String::new();
+    for c in text.chars() {
+        if "\\.+*?()|[]{}^$".contains(c) {
+            pattern.push('\\');
+        }
+        pattern.push(c);
+    }
+    pattern
+}
+
+/// A named volume.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Volume {
+    /// Its path, such as `/shop/data`.
+    pub path: String,
+    /// Whether it must exist already. The stack neither creates nor deletes it.
+    pub external: bool,
+    /// Where it is first mounted.
+    pub location: Location,
+}
+
+/// The content of a mounted file.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SecretEntry {
+    /// Its path in the secret store without the digest, such as `/shop/stack-nginx.conf`.
+    pub prefix: String,
+    /// Its value.
+    pub content: Vec<u8>,
+    /// Indexes of the [objects](Stack::objects) that mount it.
+    pub users: Vec<usize>,
+    /// Where it is first mounted.
+    pub location: Location,
+}
+
+impl SecretEntry {
+    /// The path by which definitions refer to the entry with this index until it is named.
+    pub(crate) fn placeholder(&self, index: usize) -> String {
+        format!("{}-{index}", self.prefix)
+    }
+}
+
+impl fmt::Debug for SecretEntry {
+    /// Omits the content, which may be a password.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SecretEntry").field("prefix", &self.prefix).finish_non_exhaustive()
+    }
+}
+
+/// A secret that the stack uses, but doesn't define.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Reference {
+    /// Its path in the secret store.
+    pub path: String,
+    /// Where it is used.
+    pub location: Location,
+}
+
+/// A host port that some agent must offer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PublishedPort {
+    /// Its number.
+    pub port: u16,
+    /// Index of the [object](Stack::objects) that publishes it.
+    pub object: usize,
+    /// Where it is published.
+    pub location: Location,
+}
+
+impl Stack {
+    /// Constrains the members of the placement set with this index to an agent.
+    pub fn pin(&mut self, set: usize, hostname: &str) {
+        for member in &self.placement_sets[set].members {
+            let object = &mut self.objects[*member];
+            let operator = if object.kind == Kind::Job { "EQUALS" } else { "IS" };
+            let constraint = json!(["hostname", operator, hostname]);
+            match &mut object.definition["constraints"] {
+                Value::Array(own) if own.contains(&constraint) => {}
+                Value::Array(own) => own.push(constraint),
+                missing => *missing = json!([constraint]),
+            }
+        }
+    }
+
+    /// Makes the definitions refer to the secret entry with this index by the digest of its content, so that new content
+    /// changes them. Returns the entry's path.
+    pub fn name_secret(&mut self, entry: usize, digest: &str) -> String {
+        let secret = &self.secrets[entry];
+        let placeholder = secret.placeholder(entry);
+        let path = format!("{}-{}", secret.prefix, digest.get(..DIGEST_LENGTH).unwrap_or(digest));
+        for user in &secret.users {
+            let uses: Vec<&mut Value> = match &mut self.objects[*user].definition["secrets"] {
+                Value::Object(of_app) => of_app.values_mut().collect(),
+                Value::Array(of_job) => of_job.iter_mut().collect(),
+                _ => Vec::new(),
+            };
+            for one in uses.into_iter().filter(|one| one["source"] == placeholder) {
+                one["source"] = json!(path);
+            }
+        }
+        path
+    }
+}
+
+/// The agent to which the definition of an app or a job is pinned.
+pub fn pinned_host(definition: &Value) -> Option<&str> {
+    let is_pin = |one: &&Value| one[0] == "hostname" && (one[1] == "IS" || one[1] == "EQUALS");
+    definition["constraints"].as_array()?.iter().rfind(is_pin)?[2].as_str()
+}

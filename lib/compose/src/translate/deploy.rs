@@ -1,0 +1,159 @@
+//! Translates `deploy`: replicas, placement constraints and the update strategy.
+
+use serde_json::{Value, json};
+
+use super::keys::warn_about_others;
+use super::service::{Service, quoted, texts};
+use crate::Node;
+use crate::stack::escape_regex;
+
+/// The number of instances.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replicas {
+    /// One, or as many as the app was scaled to.
+    Unset,
+    Count(i64),
+    /// One on each agent.
+    Global,
+}
+
+impl Replicas {
+    pub fn read(service: &Service<'_>) -> Replicas {
+        let node = service.node;
+        let mode = node.find(&["deploy", "mode"]);
+        let count = node.find(&["deploy", "replicas"]).or(node.get("scale"));
+        let replicas = match mode.and_then(Node::as_str) {
+            Some("global" | "global-job") => Replicas::Global,
+            _ => count.and_then(Node::as_i64).map_or(Replicas::Unset, Replicas::Count),
+        };
+        if let Some(mode) = mode.filter(|mode| mode.as_str() == Some("global-job")) {
+            service.refuse(mode, "a job can't run on every agent; use mode: global or replicated-job");
+        } else if service.is_job && !replicas.is_single() {
+            service.warn(count.or(mode).unwrap_or(node), "a one-shot job runs only once, on one agent");
+        }
+        replicas
+    }
+
+    /// The number on one agent, if all are pinned to it.
+    pub fn count(self) -> i64 {
+        if let Replicas::Count(count) = self { count } else { 1 }
+    }
+
+    pub fn is_single(self) -> bool {
+        self != Replicas::Global && self.count() <= 1
+    }
+
+    /// The field `instances`.
+    pub fn to_json(self) -> Value {
+        match self {
+            Replicas::Unset => Value::Null,
+            Replicas::Count(count) => json!(count),
+            Replicas::Global => json!("all"),
+        }
+    }
+}
+
+pub(super) fn check_keys(service: &Service<'_>) {
+    let handled = "mode replicas labels update_config resources restart_policy placement endpoint_mode";
+    warn_about_others(service, &["deploy"], handled);
+    warn_about_others(service, &["deploy", "update_config"], "parallelism order");
+    warn_about_others(service, &["deploy", "restart_policy"], "condition");
+    warn_about_others(service, &["deploy", "resources", "reservations"], "cpus memory devices");
+    if let Some(mode) =
+        service.node.find(&["deploy", "endpoint_mode"]).filter(|mode| mode.as_str() != Some("dnsrr"))
+    {
+        service.warn(mode, "deploy.endpoint_mode has no effect: the name resolves to all healthy instances");
+    }
+}
+
+/// The constraints in Marathon's form.
+pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
+    let Some(placement) = service.node.find(&["deploy", "placement"]) else { return Vec::new() };
+    let owned = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
+    let mut constraints = Vec::new();
+    let ignore = |node, text| {
+        let reason = "agents have only node.hostname, and their attributes as node.labels.NAME";
+        service.warn(node, &format!("the placement {} has no effect: {reason}", quoted(text)));
+    };
+    for (text, item) in texts(placement, "constraints") {
+        let equal = text.split_once("==").map(|(name, value)| (name, "IS", value.trim().to_owned()));
+        let unequal = text.split_once("!=").map(|(name, value)| (name, "UNLIKE", escape_regex(value.trim())));
+        let Some((name, operator, value)) = equal.or(unequal) else {
+            service.refuse(
+                item,
+                &format!("{} is not a constraint such as node.labels.rack == r1", quoted(text)),
+            );
+            continue;
+        };
+        match attribute(name) {
+            Some(attribute) => constraints.push(owned(&[attribute, operator, &value])),
+            None => ignore(item, text),
+        }
+    }
+    for preference in placement.list("preferences") {
+        let name = preference.text("spread").unwrap_or_default();
+        match attribute(name) {
+            Some(attribute) => constraints.push(owned(&[attribute, "GROUP_BY"])),
+            None => ignore(preference, name),
+        }
+    }
+    if let Some(most) = placement.get("max_replicas_per_node").and_then(Node::as_i64).filter(|most| *most > 0)
+    {
+        constraints.push(owned(&["hostname", "MAX_PER", &most.to_string()]));
+    }
+    constraints
+}
+
+/// Whether a constraint selects agents, instead of spreading instances over them.
+pub(super) fn selects_agents(constraint: &[String]) -> bool {
+    matches!(constraint[1].as_str(), "IS" | "UNLIKE")
+}
+
+/// The field of a constraint for a property of Swarm's nodes.
+fn attribute(property: &str) -> Option<&str> {
+    match property.trim() {
+        "node.hostname" => Some("hostname"),
+        other => other.strip_prefix("node.labels.").or(other.strip_prefix("engine.labels.")),
+    }
+}
+
+/// What an instance holds that its replacement needs as well.
+#[derive(Clone, Copy)]
+pub(super) struct Exclusive {
+    /// Whether it has volumes, and so runs on a fixed agent.
+    pub is_pinned: bool,
+    pub has_fixed_port: bool,
+}
+
+/// Whether an old instance stops before its replacement starts.
+pub(super) fn stops_first(service: &Service<'_>, replicas: Replicas, exclusive: Exclusive) -> bool {
+    let Exclusive { is_pinned, has_fixed_port } = exclusive;
+    match service.node.find(&["deploy", "update_config", "order"]) {
+        Some(order) if order.as_str() == Some("stop-first") => true,
+        Some(order) if is_pinned && has_fixed_port => {
+            service.warn(
+                order,
+                "start-first has no effect: the new instance needs the same port on the same agent",
+            );
+            true
+        }
+        Some(_) => false,
+        None => replicas.is_single() || is_pinned || has_fixed_port,
+    }
+}
+
+/// The field `upgradeStrategy`.
+pub(super) fn upgrade_strategy(service: &Node, replicas: Replicas, stops_first: bool) -> Value {
+    // The number of agents is unknown, so half of them are updated at a time.
+    let count = if replicas == Replicas::Global { 2 } else { replicas.count().max(1) };
+    let parallelism = service.find(&["deploy", "update_config", "parallelism"]).and_then(Node::as_i64);
+    // Swarm: 1 is the default, and 0 means all.
+    let batch = parallelism.map_or(1, |batch| if batch > 0 { batch.min(count) } else { count });
+    // Marathon keeps six decimals, and rounds the minimum up and the surplus down.
+    let share = (batch as f64 * 1e6 / count as f64).ceil();
+    if stops_first {
+        json!({"minimumHealthCapacity": (1e6 - share) / 1e6, "maximumOverCapacity": 0})
+    } else {
+        json!({"minimumHealthCapacity": 1, "maximumOverCapacity": share / 1e6})
+    }
+}

@@ -1,0 +1,108 @@
+//! Reads the files of a project that its services mount, within the limits of the secret store.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+/// The secret store's limit for a value.
+const MAX_FILE_BYTES: usize = 256 << 10;
+/// An agent's limit for the secret files of a task.
+const MAX_SERVICE_BYTES: usize = 512 << 10;
+/// Maximum number of files and directories of a service, since each file is a mount. It also ends loops of symlinks.
+const MAX_ENTRIES: usize = 256;
+
+/// Why a file or directory can't be mounted.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FileError {
+    #[error("{0}")]
+    Read(#[from] io::Error),
+    #[error("it is not a regular file")]
+    Special,
+    #[error(
+        "a service can mount {MAX_ENTRIES} project files, of {} kB each and {} kB together; put larger ones into the \
+         image, and data into a named volume",
+        MAX_FILE_BYTES >> 10,
+        MAX_SERVICE_BYTES >> 10
+    )]
+    TooLarge,
+}
+
+/// A file and its path in the container.
+pub(super) struct Content {
+    pub target: String,
+    pub bytes: Vec<u8>,
+    pub is_executable: bool,
+}
+
+/// Reads the files of one service.
+#[derive(Default)]
+pub(super) struct Reader {
+    /// The service's mount points, which hide the files of a mounted directory.
+    targets: BTreeSet<String>,
+    bytes: usize,
+    entries: usize,
+}
+
+impl Reader {
+    pub fn new(targets: BTreeSet<String>) -> Reader {
+        Reader { targets, ..Reader::default() }
+    }
+
+    /// Counts content against the limits.
+    pub fn accept(
+        &mut self,
+        target: &str,
+        bytes: Vec<u8>,
+        is_executable: bool,
+    ) -> Result<Content, FileError> {
+        self.count_entry()?;
+        if bytes.len() > MAX_FILE_BYTES || self.bytes + bytes.len() > MAX_SERVICE_BYTES {
+            return Err(FileError::TooLarge);
+        }
+        self.bytes += bytes.len();
+        Ok(Content { target: target.to_owned(), bytes, is_executable })
+    }
+
+    fn count_entry(&mut self) -> Result<(), FileError> {
+        self.entries += 1;
+        if self.entries > MAX_ENTRIES { Err(FileError::TooLarge) } else { Ok(()) }
+    }
+
+    /// Reads a file, or all files below a directory. A failure uses up nothing of the limits.
+    pub fn read(&mut self, source: &Path, target: &str) -> Result<Vec<Content>, FileError> {
+        let bytes = self.bytes;
+        let entries = self.entries;
+        let mut files = Vec::new();
+        self.visit(source, target, &mut files).inspect_err(|_| {
+            self.bytes = bytes;
+            self.entries = entries;
+        })?;
+        Ok(files)
+    }
+
+    fn visit(&mut self, source: &Path, target: &str, files: &mut Vec<Content>) -> Result<(), FileError> {
+        let metadata = fs::metadata(source)?;
+        if metadata.is_file() {
+            let mut bytes = Vec::new();
+            File::open(source)?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+            files.push(self.accept(target, bytes, metadata.permissions().mode() & 0o100 != 0)?);
+            return Ok(());
+        }
+        if !metadata.is_dir() {
+            return Err(FileError::Special);
+        }
+        self.count_entry()?;
+        for entry in fs::read_dir(source)? {
+            let entry = entry?;
+            let path = entry.path();
+            let below = format!("{}/{}", target.trim_end_matches('/'), entry.file_name().to_string_lossy());
+            // Sockets and dangling symlinks, such as the lock files of editors, have no content.
+            if !self.targets.contains(&below) && (path.is_file() || path.is_dir()) {
+                self.visit(&path, &below, files)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,83 @@
+//! Reports the keys of a service that have no effect or can't work.
+
+use super::service::Service;
+use crate::{Node, Value};
+
+/// The keys of a service that are translated, or that change nothing on a cluster. Keys that become Docker parameters
+/// unchanged are in [`super::parameters`].
+const HANDLED: &str = "attach command configs container_name cpus depends_on deploy devices dns dns_search entrypoint \
+    environment expose extends gpus healthcheck hostname image init ipc labels links mem_limit mem_reservation \
+    network_mode networks oom_score_adj pid ports privileged profiles pull_policy restart runtime scale secrets \
+    security_opt stop_grace_period sysctls tmpfs ulimits volumes";
+
+/// Keys that can't work, with advice.
+const REFUSED: [(&str, &str); 3] = [
+    ("volumes_from", "mount the same named volumes in both services"),
+    ("use_api_socket", "agents run no Docker daemon"),
+    ("provider", "run the service from an image"),
+];
+
+/// Keys without effect for which there is a specific reason.
+const REASONS: [(&str, &str); 6] = [
+    ("build", "the image is pulled from its registry, so build and push it first"),
+    ("logging", "output is kept in the task's sandbox; see `tepui app logs`"),
+    ("stdin_open", "use `tepui exec` for interactive programs"),
+    ("platform", "each agent pulls the image for its own platform"),
+    ("memswap_limit", "containers never swap"),
+    ("cpu_shares", "shares follow from deploy.resources.reservations.cpus"),
+];
+
+pub(super) fn check(service: &Service<'_>) {
+    let node = service.node;
+    let has_image = node.text("image").is_some_and(|image| !image.is_empty());
+    if !has_image {
+        let message =
+            "it needs an image, since tepui builds none: build it, push it to a registry, and add image:";
+        service.refuse(node.get("build").unwrap_or(node), message);
+    }
+    let find = |table: &[(&str, &'static str)], key| table.iter().find(|row| row.0 == key).map(|row| row.1);
+    for (key, value) in others(node, HANDLED).filter(|(key, _)| !super::parameters::is_copied(key)) {
+        match (find(&REFUSED, key), find(&REASONS, key)) {
+            (Some(advice), _) => service.refuse(value, &format!("{key} is not supported: {advice}")),
+            (_, Some(reason)) => service.warn(value, &format!("{key} has no effect: {reason}")),
+            _ => service.warn(value, &format!("{key} has no effect")),
+        }
+    }
+    if let Some(policy) = node.get("pull_policy")
+        && !matches!(policy.as_str(), Some("always" | "missing" | "if_not_present"))
+    {
+        service.warn(policy, "this pull_policy has no effect: an agent pulls the image if it is missing");
+    }
+    let values = node.map("environment").map(|(_, value)| value).chain(node.get("hostname"));
+    for value in values.filter(|value| value.as_str().is_some_and(has_template)) {
+        service.warn(value, "Swarm's templates such as {{.Task.Slot}} are not expanded");
+    }
+}
+
+/// Warns about the keys of the mapping at a path, except for the handled ones, which are separated by spaces.
+pub(super) fn warn_about_others(service: &Service<'_>, path: &[&str], handled: &str) {
+    for (key, value) in service.node.find(path).into_iter().flat_map(|node| others(node, handled)) {
+        service.warn(value, &format!("{}.{key} has no effect", path.join(".")));
+    }
+}
+
+/// The entries that ask for something, except for the handled ones, which are separated by spaces.
+pub(super) fn others<'n>(node: &'n Node, handled: &'n str) -> impl Iterator<Item = (&'n str, &'n Node)> {
+    node.entries().filter(move |(key, value)| is_set(value) && !handled.split(' ').any(|known| known == *key))
+}
+
+/// Whether a value is neither false nor empty.
+pub(super) fn is_set(node: &Node) -> bool {
+    match &node.value {
+        Value::Null | Value::Bool(false) => false,
+        Value::Text(text) => !text.is_empty(),
+        Value::List(items) => !items.is_empty(),
+        Value::Map(entries) => !entries.is_empty(),
+        _ => true,
+    }
+}
+
+pub(super) fn has_template(text: &str) -> bool {
+    let mut actions = text.split("{{").skip(1).map(str::trim_start);
+    actions.any(|action| [".Service.", ".Node.", ".Task."].iter().any(|object| action.starts_with(object)))
+}

@@ -1,0 +1,106 @@
+//! Translates a Compose project into apps, one-shot jobs and a network. `docs/compose.md` describes the mapping.
+//!
+//! The result depends only on the project, the files that it mounts, and the [`Options`].
+
+mod definition;
+mod deploy;
+mod files;
+mod health;
+mod keys;
+mod mounts;
+mod network;
+mod order;
+mod parameters;
+mod placement;
+mod ports;
+mod resources;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use crate::stack::{Kind, Object, PublishedPort, Stack};
+use crate::{Problems, Project};
+
+use definition::Workload;
+use mounts::Storage;
+use service::Context;
+
+/// The flags of `tepui apply` and the facts about the cluster that affect the translation.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The memory limit in MB of services that have none.
+    pub default_memory_limit: Option<f64>,
+    /// Whether published ports take any free host port.
+    pub dynamic_ports: bool,
+    /// The names of the cluster's networks.
+    pub networks: BTreeSet<String>,
+    /// An existing network to use instead of the stack's own, such as that of a workload policy.
+    pub network: Option<String>,
+    /// Whether a workload policy forbids limits above the requests.
+    pub limits_are_requests: bool,
+    /// Whether all agents allow mounting `/etc/localtime` and `/etc/timezone`.
+    pub time_zone_files: bool,
+}
+
+/// The name of a project's stack, which is also its group and its network.
+pub fn stack_name(project: &str) -> String {
+    service::id_segment(project)
+}
+
+/// The id of a service as an app, and its name as a job.
+pub fn ids(stack: &str, service: &str) -> [String; 2] {
+    let segment = service::app_segment(service);
+    [format!("/{stack}/{segment}"), format!("{stack}-{segment}")]
+}
+
+/// Translates a project.
+///
+/// # Errors
+/// All settings that can't work on a cluster, each with advice.
+pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems> {
+    let context = Context::new(project, options);
+    let services = order::services(&context);
+    let mut stack = Stack { name: context.stack.clone(), ..Stack::default() };
+    let mut storage = Storage::new(&services);
+    // The index of a service is that of its object.
+    let workloads: Vec<Workload<'_>> = services
+        .values()
+        .enumerate()
+        .map(|(index, service)| Workload::read(service, index, &services, &mut storage))
+        .collect();
+    for (index, workload) in workloads.iter().enumerate() {
+        let service = workload.service;
+        let [app, job] = ids(&stack.name, service.name);
+        let (kind, id) = if service.is_job { (Kind::Job, job) } else { (Kind::App, app) };
+        stack.objects.push(Object {
+            kind,
+            definition: if service.is_job { workload.job(&id) } else { workload.app(&id) },
+            id,
+            phase: service.phase,
+            one_shot: service.is_job && workload.replicas.count() > 0,
+            location: service.node.at.clone(),
+        });
+        let fixed = workload.ports.fixed();
+        stack.published_ports.extend(fixed.map(|(port, at)| PublishedPort {
+            port,
+            object: index,
+            location: at.clone(),
+        }));
+    }
+    stack.objects.extend(network::object(&context, &workloads));
+    stack.needs_dns = workloads.iter().filter(|workload| workload.network.is_overlay()).count() > 1;
+    stack.placement_sets = placement::sets(&workloads);
+    stack.notes.extend(resources::note(&context, &workloads));
+    (stack.secrets, stack.external_secrets) = storage.into_secrets();
+
+    let errors = context.errors.take();
+    if !errors.is_empty() {
+        return Err(Problems(errors.into_iter().collect()));
+    }
+    let mut warnings = context.warnings.take();
+    warnings.extend(project.warnings.iter().cloned());
+    stack.warnings = warnings.into_iter().collect();
+    Ok(stack)
+}

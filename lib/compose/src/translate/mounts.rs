@@ -1,0 +1,414 @@
+//! Translates `volumes`, `tmpfs`, `configs` and `secrets` into named volumes, host paths and secret files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Component, Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::files::{Content, FileError, Reader};
+use super::service::{Service, Services, quoted, texts};
+use crate::Node;
+use crate::stack::{Reference, SecretEntry, Volume};
+
+const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
+/// Maximum length of the name of a volume.
+const MAX_VOLUME_NAME: usize = 128;
+/// Maximum length of a file's name in that of its secret entry.
+const MAX_ENTRY_NAME: usize = 64;
+
+/// The volumes and secret entries of all services.
+#[derive(Default)]
+pub(super) struct Storage {
+    /// The sources of all writable bind mounts. Services that only read one need the same data.
+    written: BTreeSet<PathBuf>,
+    /// What each volume's path stands for under Docker, to detect collisions.
+    origins: BTreeMap<String, String>,
+    entries: Vec<SecretEntry>,
+    entries_by_prefix: BTreeMap<String, Vec<usize>>,
+    external: BTreeMap<String, Reference>,
+}
+
+impl Storage {
+    pub fn new(services: &Services<'_>) -> Storage {
+        let mounts = services.values().flat_map(|service| service.node.list("volumes"));
+        let binds = mounts.filter(|mount| mount.text("type") == Some("bind") && !mount.flag("read_only"));
+        let written = binds.filter_map(|mount| mount.text("source")).map(PathBuf::from).collect();
+        Storage { written, ..Storage::default() }
+    }
+
+    pub fn into_secrets(self) -> (Vec<SecretEntry>, Vec<Reference>) {
+        (self.entries, self.external.into_values().collect())
+    }
+
+    /// Adds an entry unless there is an equal one. Returns its placeholder.
+    fn add_entry(&mut self, entry: SecretEntry) -> String {
+        let similar = self.entries_by_prefix.entry(entry.prefix.clone()).or_default();
+        if let Some(index) =
+            similar.iter().copied().find(|index| self.entries[*index].content == entry.content)
+        {
+            self.entries[index].users.extend(entry.users);
+            return self.entries[index].placeholder(index);
+        }
+        similar.push(self.entries.len());
+        let placeholder = entry.placeholder(self.entries.len());
+        self.entries.push(entry);
+        placeholder
+    }
+}
+
+/// A file from the secret store.
+pub(super) struct SecretFile {
+    pub source: String,
+    /// Octal digits.
+    pub mode: String,
+}
+
+/// The mounts of a service.
+#[derive(Default)]
+pub(super) struct Mounts {
+    /// Host paths and named volumes, in the form of both apps and jobs.
+    pub volumes: Vec<Value>,
+    /// By path in the container.
+    pub files: BTreeMap<String, SecretFile>,
+    /// Values of the Docker parameter `tmpfs`.
+    pub tmpfs: Vec<String>,
+    pub named: Vec<Volume>,
+    /// The host paths to which this or another service writes.
+    pub shared_host_paths: Vec<String>,
+}
+
+/// Collects the mounts of one service.
+struct Builder<'a> {
+    service: &'a Service<'a>,
+    /// The index of the service's object.
+    index: usize,
+    storage: &'a mut Storage,
+    reader: Reader,
+    mounts: Mounts,
+}
+
+/// An item of `volumes`.
+#[derive(Clone, Copy)]
+struct Mount<'a> {
+    node: &'a Node,
+    target: &'a str,
+    is_writable: bool,
+}
+
+impl Mount<'_> {
+    fn to_json(self, key: &str, source: Value) -> Value {
+        json!({"containerPath": self.target, key: source, "mode": if self.is_writable { "RW" } else { "RO" }})
+    }
+}
+
+pub(super) fn read(service: &Service<'_>, index: usize, storage: &mut Storage) -> Mounts {
+    let node = service.node;
+    let tmpfs =
+        || texts(node, "tmpfs").map(|(text, item)| (text.split_once(':').unwrap_or((text, "")), item));
+    let targets = node.list("volumes").iter().filter_map(|mount| mount.text("target"));
+    let targets = targets.chain(tmpfs().map(|((target, _), _)| target));
+    let reader = Reader::new(targets.map(|target| target.trim_end_matches('/').to_owned()).collect());
+    let mut builder = Builder { service, index, storage, reader, mounts: Mounts::default() };
+    tmpfs().for_each(|((target, options), item)| builder.add_tmpfs(item, target, options));
+    node.list("volumes").iter().for_each(|mount| builder.add_mount(mount));
+    let project = service.context.project;
+    for (key, directory, definitions) in
+        [("configs", "", &project.configs), ("secrets", "/run/secrets", &project.secrets)]
+    {
+        for item in node.list(key) {
+            let source = item.text("source").unwrap_or_default();
+            let target = item.text("target").filter(|target| !target.is_empty()).unwrap_or(source);
+            let target =
+                if target.starts_with('/') { target.to_owned() } else { format!("{directory}/{target}") };
+            if let Some(definition) = definitions.get(source) {
+                builder.add_secret(item, definition, &target);
+            }
+        }
+    }
+    builder.mounts
+}
+
+impl Builder<'_> {
+    fn add_mount(&mut self, node: &Node) {
+        let service = self.service;
+        let target = node.text("target").unwrap_or_default();
+        if !target.starts_with('/') {
+            return service
+                .refuse(node, &format!("the mount point {} is not an absolute path", quoted(target)));
+        }
+        let mount = Mount { node, target, is_writable: !node.flag("read_only") };
+        if let Some(propagation) = node.find(&["bind", "propagation"])
+            && !matches!(propagation.as_str(), Some("private" | "rprivate"))
+        {
+            service.warn(propagation, "mount propagation has no effect");
+        }
+        if let Some(subpath) = node.find(&["volume", "subpath"]).or(node.find(&["image", "subpath"])) {
+            return service.refuse(subpath, "subpath is not supported; use a separate volume");
+        }
+        match (node.text("type").unwrap_or_default(), node.text("source").filter(|source| !source.is_empty()))
+        {
+            ("bind", Some(source)) => self.add_bind(mount, Path::new(source)),
+            ("volume", Some(key)) => self.add_named(mount, key),
+            ("volume", None) if service.node.flag("read_only") => {
+                service.warn(node, "with read_only, an anonymous volume is an empty tmpfs");
+                self.add_tmpfs(node, target, "exec");
+            }
+            // The container's own filesystem lives as long as an anonymous volume.
+            ("volume", None) => {}
+            ("tmpfs", _) => {
+                let size = node.find(&["tmpfs", "size"]).and_then(Node::bytes).filter(|size| *size > 0);
+                let mode = node.find(&["tmpfs", "mode"]).and_then(Node::as_i64);
+                let options =
+                    [size.map(|size| format!("size={size}")), mode.map(|mode| format!("mode={mode:o}"))];
+                self.add_tmpfs(node, target, &options.into_iter().flatten().collect::<Vec<_>>().join(","));
+            }
+            ("image", Some(image)) if !service.is_job => {
+                self.mounts
+                    .volumes
+                    .push(Mount { is_writable: false, ..mount }.to_json("image", json!(image)));
+            }
+            (other, _) => {
+                service.refuse(
+                    node,
+                    &format!("a mount of type {} is not supported; use a volume", quoted(other)),
+                );
+            }
+        }
+    }
+
+    fn add_tmpfs(&mut self, node: &Node, target: &str, options: &str) {
+        let is_known = |option: &&str| {
+            let name = option.split('=').next().unwrap_or_default();
+            matches!(name, "" | "size" | "mode" | "exec" | "noexec" | "rw" | "nosuid" | "nodev")
+        };
+        let (mut known, unknown): (Vec<&str>, Vec<&str>) =
+            options.split(',').map(str::trim).partition(is_known);
+        if !unknown.is_empty() {
+            self.service
+                .warn(node, &format!("the tmpfs options {} have no effect", quoted(&unknown.join(","))));
+        }
+        // It belongs to root, so the intended owner needs the default mode to write to it.
+        if unknown.iter().any(|option| option.starts_with("uid=") || option.starts_with("gid=")) {
+            known.retain(|option| !option.starts_with("mode="));
+        }
+        self.mounts.tmpfs.push(format!("{target}:{}", known.join(",")).trim_end_matches(':').to_owned());
+    }
+
+    fn add_named(&mut self, mount: Mount<'_>, key: &str) {
+        let context = self.service.context;
+        let Some(volume) = context.project.volumes.get(key) else { return };
+        let option = |name| volume.find(&["driver_opts", name]).and_then(Node::as_str).unwrap_or_default();
+        if let Some(driver) =
+            volume.get("driver").filter(|driver| !matches!(driver.as_str(), Some("" | "local")))
+        {
+            let advice = "mount the storage on the agents, and use its absolute path";
+            return context.refuse(driver, &format!("volume {key}: the only driver is local; {advice}"));
+        }
+        if option("o").split(',').any(|word| word.trim() == "bind") && option("device").starts_with('/') {
+            self.storage.written.insert(option("device").into());
+            return self.add_host_path(mount, Path::new(option("device")));
+        }
+        if let Some(options) = volume.get("driver_opts").filter(|options| options.entries().next().is_some())
+        {
+            let advice = "mount the storage on the agents and use its absolute path, or use tmpfs";
+            return context.refuse(options, &format!("volume {key}: driver_opts is not supported; {advice}"));
+        }
+        // Docker prefixes the project's name, for which the volume's directory stands here.
+        let origin = volume.text("name").unwrap_or(key);
+        let name = if origin == format!("{}_{key}", context.project.name) { key } else { origin };
+        let copies = mount.node.get("volume").is_none_or(|options| !options.flag("nocopy"));
+        let path = format!("/{}/{name}", context.stack);
+        let volume = Volume { path, external: volume.flag("external"), location: mount.node.at.clone() };
+        self.add_volume(mount, volume, origin, copies);
+    }
+
+    fn add_volume(&mut self, mount: Mount<'_>, volume: Volume, origin: &str, copies: bool) {
+        let name = &volume.path[self.service.context.stack.len() + 2..];
+        let is_valid = name.len() <= MAX_VOLUME_NAME
+            && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name.chars().all(is_name_char);
+        let first = self.storage.origins.entry(volume.path.clone()).or_insert_with(|| origin.to_owned());
+        if !is_valid {
+            let rule =
+                format!("up to {MAX_VOLUME_NAME} letters, digits, '_', '.' and '-', with no sign first");
+            self.service
+                .refuse(mount.node, &format!("{} is not a valid volume name: use {rule}", quoted(name)));
+        } else if first != origin {
+            let message = format!(
+                "{} and {} would both be the volume {}; rename one",
+                quoted(first),
+                quoted(origin),
+                volume.path
+            );
+            self.service.refuse(mount.node, &message);
+        }
+        let mut options = json!({"dvdi/driver": "local", "dvdi/create": "false"});
+        if !copies {
+            options["dvdi/copy"] = json!("false");
+        }
+        let external = json!({"name": volume.path[1..], "provider": "dvdi", "options": options});
+        self.mounts.volumes.push(mount.to_json("external", external));
+        self.mounts.named.push(volume);
+    }
+
+    fn add_bind(&mut self, mount: Mount<'_>, source: &Path) {
+        let service = self.service;
+        let directory = &service.context.project.directory;
+        let is_written = self.storage.written.contains(source);
+        // Such as ${PWD}/nginx.conf.
+        let is_project_config = directory.parent().is_some()
+            && source.starts_with(directory)
+            && (source.is_file() || source.is_dir() && !is_written);
+        if !mount.node.flag("relative") && !is_project_config {
+            return self.add_host_path(mount, source);
+        }
+        let relative = relative_path(source, directory);
+        let shown = quoted(&relative);
+        let exists = source.exists();
+        if !exists && mount.node.find(&["bind", "create_host_path"]).and_then(Node::as_bool) == Some(false) {
+            return service.refuse(mount.node, &format!("{shown} doesn't exist"));
+        }
+        if !exists && (!is_written || source.extension().is_some()) {
+            service.warn(mount.node, &format!("{shown} doesn't exist, so an empty directory is mounted"));
+        }
+        if exists {
+            let files = self.reader.read(source, mount.target);
+            self.add_files(mount.node, &shown, files, None);
+        }
+        if exists && !source.is_dir() {
+            return;
+        }
+        if source
+            .ancestors()
+            .skip(1)
+            .any(|parent| self.storage.written.contains(parent) && parent.starts_with(directory))
+        {
+            service.warn(
+                mount.node,
+                &format!("{shown} doesn't share new files with the mount of its parent directory"),
+            );
+        }
+        if is_written || !exists {
+            let name = relative.trim_start_matches("./").replace('/', ".").replace(|c| !is_name_char(c), "_");
+            let path = format!("/{}/bind.{name}", service.context.stack).trim_end_matches('.').to_owned();
+            let volume = Volume { path, external: false, location: mount.node.at.clone() };
+            self.add_volume(mount, volume, &relative, false);
+        } else {
+            // Like a bind mount, it hides the image's files.
+            self.add_tmpfs(mount.node, mount.target, "mode=755");
+        }
+    }
+
+    fn add_host_path(&mut self, mut mount: Mount<'_>, source: &Path) {
+        let text = source.to_string_lossy();
+        if source.ends_with("docker.sock") || source.ends_with("podman.sock") {
+            let message = "agents have no Docker socket; remove the mount, or the service if it manages containers. The \
+                           gateway replaces Traefik and reads its labels";
+            return self.service.refuse(mount.node, message);
+        }
+        if TIME_ZONE_FILES.contains(&&*text) {
+            if !self.service.context.options.time_zone_files {
+                return;
+            }
+            mount.is_writable = false;
+        } else if let Some(written) =
+            source.ancestors().filter(|path| self.storage.written.contains(*path)).last()
+        {
+            self.mounts.shared_host_paths.push(written.to_string_lossy().into_owned());
+        }
+        self.mounts.volumes.push(mount.to_json("hostPath", json!(text)));
+    }
+
+    /// Adds an item of `secrets` or `configs`.
+    fn add_secret(&mut self, item: &Node, definition: &Node, target: &str) {
+        let context = self.service.context;
+        let key = item.text("source").unwrap_or_default();
+        let mode =
+            item.text("mode").and_then(|mode| u32::from_str_radix(mode, 8).ok()).map(|mode| mode & 0o777);
+        let mode = match ["uid", "gid"]
+            .into_iter()
+            .filter_map(|key| item.get(key))
+            .find(|id| id.as_str() != Some("0"))
+        {
+            Some(id) => {
+                self.service.warn(
+                    id,
+                    "uid and gid have no effect: the file is readable by all users of the container",
+                );
+                mode.map(|mode| mode | 0o444 | if mode & 0o111 == 0 { 0 } else { 0o111 })
+            }
+            None => mode,
+        };
+        for (setting, value) in
+            super::keys::others(definition, "name external file content environment labels")
+        {
+            context.warn(value, &format!("{key}: {setting} has no effect"));
+        }
+        if definition.flag("external") {
+            let path = format!("/{}/{}", context.stack, definition.text("name").unwrap_or(key));
+            let reference = Reference { path: path.clone(), location: item.at.clone() };
+            self.storage.external.entry(path.clone()).or_insert(reference);
+            let mode = format!("{:04o}", mode.unwrap_or(0o444));
+            self.mounts.files.insert(target.to_owned(), SecretFile { source: path, mode });
+            return;
+        }
+        if let Some(file) = definition.text("file").map(Path::new) {
+            let files = self.reader.read(file, target);
+            return self.add_files(
+                item,
+                &quoted(&relative_path(file, &context.project.directory)),
+                files,
+                mode,
+            );
+        }
+        let variable = definition.text("environment").unwrap_or_default();
+        let text =
+            definition.text("content").or(context.project.environment.get(variable).map(String::as_str));
+        let Some(text) = text else {
+            return context
+                .refuse(definition, &format!("{key}: the variable {} is not set", quoted(variable)));
+        };
+        let content = self.reader.accept(target, text.as_bytes().to_vec(), false);
+        self.add_files(item, key, content.map(|content| vec![content]), mode);
+    }
+
+    fn add_files(
+        &mut self,
+        node: &Node,
+        shown: &str,
+        files: Result<Vec<Content>, FileError>,
+        mode: Option<u32>,
+    ) {
+        let mut files = match files {
+            Ok(files) => files,
+            Err(why) => return self.service.refuse(node, &format!("failed to mount {shown}: {why}")),
+        };
+        files.sort_by(|a, b| a.target.cmp(&b.target));
+        for Content { target, bytes, is_executable } in files {
+            let name = target.rsplit('/').next().unwrap_or_default().chars().take(MAX_ENTRY_NAME);
+            let name: String = name.map(|c| if is_name_char(c) { c } else { '_' }).collect();
+            let source = self.storage.add_entry(SecretEntry {
+                prefix: format!("/{}/stack-{name}", self.service.context.stack),
+                content: bytes,
+                users: vec![self.index],
+                location: node.at.clone(),
+            });
+            let mode = format!("{:04o}", mode.unwrap_or(if is_executable { 0o555 } else { 0o444 }));
+            self.mounts.files.insert(target, SecretFile { source, mode });
+        }
+    }
+}
+
+/// Whether names of volumes and secrets may have this character.
+fn is_name_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "_.-".contains(c)
+}
+
+/// A path as seen from the project's directory, so that it is the same in every checkout: `./data` or `../shared`.
+fn relative_path(path: &Path, directory: &Path) -> String {
+    let common = path.components().zip(directory.components()).take_while(|(a, b)| a == b).count();
+    let up = directory.components().skip(common).map(|_| Component::ParentDir);
+    let relative: PathBuf = up.chain(path.components().skip(common)).collect();
+    let prefix = if path.starts_with(directory) { "./" } else { "" };
+    format!("{prefix}{}", relative.display())
+}

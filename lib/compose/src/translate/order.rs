@@ -1,0 +1,115 @@
+//! Decides which services are one-shot jobs, and divides the stack into phases.
+//!
+//! Marathon orders apps by their dependencies, but knows nothing about jobs. So each dependency on a job starts a phase.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::service::{Context, Service, Services, app_segment, texts};
+use super::{health, ids};
+use crate::Node;
+
+pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
+    let all = &context.project.services;
+    let targets = |condition: &str| -> BTreeSet<&str> {
+        let dependencies = all.values().flat_map(|node| node.map("depends_on"));
+        dependencies
+            .filter(|(_, how)| how.text("condition") == Some(condition))
+            .map(|(name, _)| name)
+            .collect()
+    };
+    let must_complete = targets("service_completed_successfully");
+    let must_be_healthy = targets("service_healthy");
+    let mut services = Services::new();
+    for (name, node) in all {
+        let mut service = Service { context, name, node, is_job: false, phase: 0, link_aliases: Vec::new() };
+        service.is_job = must_complete.contains(name.as_str())
+            || runs_once(&service, must_be_healthy.contains(name.as_str()));
+        services.insert(name.as_str(), service);
+    }
+    let links = all.values().flat_map(|node| texts(node, "links"));
+    for (target, alias) in links.filter_map(|(link, _)| link.split_once(':')) {
+        if let Some(service) = services.get_mut(target) {
+            service.link_aliases.push(alias);
+        }
+    }
+    check_ids(&services);
+    set_phases(&mut services);
+    services
+}
+
+/// Whether the service's own settings make it a job.
+fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
+    let node = service.node;
+    if node.find(&["deploy", "mode"]).and_then(Node::as_str) == Some("replicated-job") {
+        return true;
+    }
+    let policy = node.find(&["deploy", "restart_policy", "condition"]).or(node.get("restart"));
+    let Some(policy) = policy else { return false };
+    match policy.as_str().unwrap_or_default() {
+        // `apply` would wait forever for a server to exit.
+        "no" | "none" if must_be_healthy || !node.list("ports").is_empty() => {
+            service.warn(policy, "it is restarted anyway: with ports or awaited health it is not a one-shot job");
+        }
+        "no" | "none" => return true,
+        text if text.starts_with("on-failure") => service.warn(
+            policy,
+            "on-failure also restarts it after exit code 0, and without limit; use restart: \"no\" for a one-shot job",
+        ),
+        _ => {}
+    }
+    false
+}
+
+fn check_ids(services: &Services<'_>) {
+    let mut taken = BTreeMap::new();
+    for service in services.values() {
+        let segment = app_segment(service.name);
+        if segment.is_empty() {
+            service.refuse(service.node, "its name needs a letter or a digit");
+        } else if let Some(other) = taken.insert(segment.clone(), service.name) {
+            service
+                .refuse(service.node, &format!("it and {other} would both get the id {segment}; rename one"));
+        }
+    }
+}
+
+/// Visits the services in topological order. The loader has refused cycles.
+fn set_phases(services: &mut Services<'_>) {
+    let mut dependents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut waiting = BTreeMap::new();
+    for service in services.values() {
+        let node = service.node;
+        let known = node.map("depends_on").filter(|(name, _)| services.contains_key(name));
+        let count = known.map(|(name, _)| dependents.entry(name).or_default().push(service.name)).count();
+        waiting.insert(service.name, count);
+    }
+    let mut ready: Vec<&str> =
+        waiting.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
+    while let Some(name) = ready.pop() {
+        let earliest = services[name].phase + usize::from(services[name].is_job);
+        for dependent in dependents.remove(name).unwrap_or_default() {
+            if let Some((service, count)) = services.get_mut(dependent).zip(waiting.get_mut(dependent)) {
+                service.phase = service.phase.max(earliest);
+                *count -= 1;
+                ready.extend((*count == 0).then_some(dependent));
+            }
+        }
+    }
+}
+
+/// The ids of the apps on which a service depends.
+pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Vec<String> {
+    let mut apps = Vec::new();
+    for (name, how) in service.node.map("depends_on") {
+        let Some(other) = services.get(name).filter(|other| !other.is_job) else { continue };
+        if how.text("condition") == Some("service_healthy") && health::test(other.node).is_none() {
+            let message = format!(
+                "it waits only until {name} runs, since an image's HEALTHCHECK isn't used; give {name} a healthcheck.test"
+            );
+            service.warn(how, &message);
+        }
+        let [id, _] = ids(&service.context.stack, name);
+        apps.push(id);
+    }
+    apps
+}

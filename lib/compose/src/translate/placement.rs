@@ -1,0 +1,91 @@
+//! Groups the services that must run on one agent: volumes are local, so all services that mount one need its agent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::definition::Workload;
+use super::deploy::{Replicas, selects_agents};
+use crate::stack::PlacementSet;
+
+/// The connected components of the services and their volumes. Members are indexes into `workloads`.
+pub(super) fn sets(workloads: &[Workload<'_>]) -> Vec<PlacementSet> {
+    let mut users: BTreeMap<Data<'_>, Vec<usize>> = BTreeMap::new();
+    for (index, workload) in workloads.iter().enumerate() {
+        data(workload).for_each(|key| users.entry(key).or_default().push(index));
+    }
+    let mut sets = Vec::new();
+    while let Some((_, mut pending)) = users.pop_first() {
+        let mut members = BTreeSet::new();
+        while let Some(index) = pending.pop() {
+            if members.insert(index) {
+                pending.extend(data(&workloads[index]).filter_map(|key| users.remove(&key)).flatten());
+            }
+        }
+        sets.push(describe(workloads, members.into_iter().collect()));
+    }
+    sets
+}
+
+/// Data on an agent.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Data<'a> {
+    Volume(&'a str),
+    HostPath(&'a str),
+}
+
+fn data<'a>(workload: &'a Workload<'_>) -> impl Iterator<Item = Data<'a>> {
+    let volumes = workload.mounts.named.iter().map(|volume| Data::Volume(&volume.path));
+    let paths = workload.mounts.shared_host_paths.iter().map(|path| Data::HostPath(path));
+    let is_pinned = workload.is_pinned();
+    volumes.chain(paths).filter(move |_| is_pinned)
+}
+
+fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
+    let mut set =
+        PlacementSet { location: workloads[members[0]].service.node.at.clone(), ..PlacementSet::default() };
+    let mut volumes = BTreeMap::new();
+    let mut ports = BTreeMap::new();
+    for workload in members.iter().map(|index| &workloads[*index]) {
+        let service = workload.service;
+        let count = if service.is_job { 1 } else { workload.replicas.count() };
+        set.cpus += workload.resources.cpus.request * count as f64;
+        set.mem += workload.resources.mem.request * count as f64;
+        set.constraints.extend(workload.constraints.iter().filter(|one| selects_agents(one)).cloned());
+        for volume in &workload.mounts.named {
+            volumes.entry(&volume.path).or_insert(volume);
+        }
+        for (port, _) in workload.ports.fixed().filter(|_| count > 0) {
+            let other = ports.insert(port, service.name).or((count > 1).then_some("its other replicas"));
+            if let Some(other) = other {
+                let message = format!(
+                    "it and {other} need port {port} on the one agent that has their volumes; change the port, or use \
+                     --dynamic_ports"
+                );
+                service.refuse(service.node.get("ports").unwrap_or(service.node), &message);
+            }
+        }
+        if let Some(most) = service.node.find(&["deploy", "placement", "max_replicas_per_node"])
+            && most.as_i64().is_some_and(|most| (1..count).contains(&most))
+        {
+            service.refuse(
+                most,
+                "all its replicas run on the one agent that has its volumes; raise this number",
+            );
+        }
+    }
+    set.volumes = volumes.into_values().cloned().collect();
+    set.ports = ports.into_keys().collect();
+    PlacementSet { members, ..set }
+}
+
+/// Refuses the named volumes of a service that runs on every agent.
+pub(super) fn check_global(workload: &Workload<'_>) {
+    let service = workload.service;
+    if let Some(volume) = workload.mounts.named.first().filter(|_| workload.replicas == Replicas::Global) {
+        let message = format!(
+            "with mode: global it can't mount the volume {}, which is on one agent; use an absolute host path, or :ro \
+             for a directory of the project",
+            volume.path
+        );
+        service.refuse(service.node.get("volumes").unwrap_or(service.node), &message);
+    }
+}

@@ -1,0 +1,131 @@
+//! Translates reservations, limits and GPUs.
+
+use serde_json::{Value, json};
+
+use super::definition::Workload;
+use super::service::{Context, Service, texts};
+use crate::{Node, Problem};
+
+const DEFAULT_CPUS: f64 = 0.1;
+const DEFAULT_MEGABYTES: f64 = 128.0;
+/// Maximum number of services that the note about memory limits names.
+const MAX_NAMED: usize = 5;
+
+/// A request and its limit.
+#[derive(Clone, Copy)]
+pub(super) struct Amount {
+    pub request: f64,
+    pub limit: Option<f64>,
+}
+
+pub(super) struct Resources {
+    pub cpus: Amount,
+    /// In MB.
+    pub mem: Amount,
+    pub gpus: i64,
+}
+
+impl Resources {
+    pub fn read(service: &Service<'_>) -> Resources {
+        let node = service.node;
+        let number = |path: &[&str], read: fn(&Node) -> Option<f64>| {
+            node.find(path).and_then(read).filter(|number| *number > 0.0)
+        };
+        let of_deploy = |kind, key, read| number(&["deploy", "resources", kind, key], read);
+        let cpus = amount(
+            service,
+            of_deploy("reservations", "cpus", Node::as_f64),
+            of_deploy("limits", "cpus", Node::as_f64).or(number(&["cpus"], Node::as_f64)),
+            DEFAULT_CPUS,
+        );
+        let reserved =
+            of_deploy("reservations", "memory", megabytes).or(number(&["mem_reservation"], megabytes));
+        let default_limit = service.context.options.default_memory_limit;
+        let limit = of_deploy("limits", "memory", megabytes)
+            .or(number(&["mem_limit"], megabytes))
+            .or(default_limit.map(|limit| limit.max(reserved.unwrap_or_default())));
+        Resources { cpus, mem: amount(service, reserved, limit, DEFAULT_MEGABYTES), gpus: gpus(service) }
+    }
+
+    /// The field `resourceLimits`; null if the limits are the requests.
+    pub fn limits(&self, context: &Context<'_>) -> Value {
+        if context.options.limits_are_requests {
+            return Value::Null;
+        }
+        let limit = |amount: Amount| amount.limit.map_or(json!("unlimited"), |limit| json!(limit));
+        json!({"cpus": limit(self.cpus), "mem": limit(self.mem)})
+    }
+}
+
+fn megabytes(size: &Node) -> Option<f64> {
+    Some((size.bytes()? as f64 / f64::from(1 << 20)).ceil())
+}
+
+fn amount(service: &Service<'_>, reserved: Option<f64>, limit: Option<f64>, default: f64) -> Amount {
+    if let Some((reserved, limit)) = reserved.zip(limit).filter(|(reserved, limit)| reserved > limit) {
+        let node = service.node;
+        let at = node.find(&["deploy", "resources", "reservations"]).or(node.get("mem_reservation"));
+        service.refuse(at.unwrap_or(node), &format!("the reservation {reserved} is above its limit {limit}"));
+    }
+    let request = match limit {
+        Some(limit) if service.context.options.limits_are_requests => limit,
+        _ => reserved.unwrap_or(default.min(limit.unwrap_or(default))),
+    };
+    Amount { request, limit }
+}
+
+pub(super) fn reserved_devices(service: &Node) -> &[Node] {
+    service.find(&["deploy", "resources", "reservations", "devices"]).map_or(&[], Node::items)
+}
+
+fn gpus(service: &Service<'_>) -> i64 {
+    let node = service.node;
+    let mut requests: Vec<&Node> = match node.get("gpus") {
+        Some(all) if all.as_str().is_some() => vec![all],
+        _ => node.list("gpus").iter().collect(),
+    };
+    for device in reserved_devices(node).iter().filter(|device| device.text("driver") != Some("cdi")) {
+        if device.text("driver") == Some("nvidia")
+            || texts(device, "capabilities").any(|(one, _)| one == "gpu")
+        {
+            requests.push(device);
+        } else {
+            service.refuse(device, "only GPUs and CDI devices can be reserved; list others under devices:");
+        }
+    }
+    if requests.is_empty() {
+        requests.extend(node.get("runtime").filter(|runtime| runtime.as_str() == Some("nvidia")));
+    }
+    let count = |request: &Node| {
+        if service.is_job {
+            service.refuse(request, "a one-shot job can't have GPUs; use `tepui run --gpus`");
+        }
+        request.get("count").and_then(Node::as_i64).filter(|count| *count >= 0).unwrap_or_else(|| {
+            let count = request.list("device_ids").len().max(1);
+            service.warn(
+                request,
+                &format!("it gets {count} of the agent's GPUs, whichever are free; set a count"),
+            );
+            i64::try_from(count).unwrap_or(1)
+        })
+    };
+    requests.into_iter().map(count).fold(0, i64::saturating_add)
+}
+
+/// One remark about all services without a memory limit.
+pub(super) fn note(context: &Context<'_>, workloads: &[Workload<'_>]) -> Option<Problem> {
+    let unlimited = workloads.iter().filter(|workload| workload.resources.mem.limit.is_none());
+    let services: Vec<&Service<'_>> = unlimited.map(|workload| workload.service).collect();
+    let mut names =
+        services.iter().take(MAX_NAMED).map(|service| service.name).collect::<Vec<_>>().join(", ");
+    if services.len() > MAX_NAMED {
+        names += &format!(" and {} more", services.len() - MAX_NAMED);
+    }
+    let effect = if context.options.limits_are_requests {
+        format!("the workload policy limits each to its reservation, by default {DEFAULT_MEGABYTES} MB")
+    } else {
+        "each may use all memory of its agent".to_owned()
+    };
+    let message = format!("no memory limit for {names}: {effect}; set mem_limit or --default_memory_limit");
+    Some(services.first()?.node.at.problem(message))
+}
