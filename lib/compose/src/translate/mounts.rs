@@ -276,6 +276,10 @@ impl Builder<'_> {
             self.add_files(mount.node, &shown, files, None);
         }
         if exists && !source.is_dir() {
+            // Most config files lack `:ro`, but an empty file was made to be written.
+            if mount.is_writable && source.metadata().is_ok_and(|file| file.is_file() && file.len() == 0) {
+                service.warn(mount.node, &format!("{shown} is read-only; mount a directory to keep changes"));
+            }
             return;
         }
         if source
