@@ -11,7 +11,6 @@ use crate::names::SHORT;
 /// Commands of other tools, and subcommands that our groups lack, each with the equivalent.
 const EQUIVALENTS: &[(&str, &str)] = &[
     ("build", "build images with another tool and push them to a registry, or `tepui run oci:/DIRECTORY`"),
-    ("compose", "`tepui app create FILE` takes a group of apps"),
     (
         "create",
         "`tepui app create` starts an app, `tepui job create` makes a job, `tepui run` runs a task once",

@@ -1,0 +1,229 @@
+//! Checks a file against [`crate::schema`] and rewrites it to the long syntax, so that files can be merged key by key.
+
+use std::path::Path;
+
+use crate::interpolate::Variables;
+use crate::node::Tag;
+use crate::problem::{Report, quote};
+use crate::schema::Shape;
+use crate::{Location, Map, Node, Problem, Value, files, units};
+
+/// Limit of the names of services, networks, volumes, secrets and configs.
+const MAX_NAME_LENGTH: usize = 255;
+
+/// What the relative paths and variables of a file refer to.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub directory: &'a Path,
+    pub variables: &'a Variables,
+}
+
+/// Checks the values of one file.
+pub(crate) struct Checker<'a> {
+    pub scope: Scope<'a>,
+    pub report: &'a mut Report,
+    /// The keys that lead to the current value.
+    pub keys: Vec<String>,
+}
+
+impl Checker<'_> {
+    /// Checks and rewrites a value. An invalid one is reported and tagged.
+    pub fn check(&mut self, node: &mut Node, shape: &Shape) {
+        if matches!(node.tag, Tag::Reset | Tag::Invalid) || self.report.is_stopped() {
+            return;
+        }
+        if let Err(problem) = self.convert(node, shape) {
+            self.error(&problem.at, &problem.message);
+            node.clear(Tag::Invalid);
+        }
+    }
+
+    pub fn error(&mut self, at: &Location, message: &str) {
+        self.report.error(self.problem(at, message));
+    }
+
+    pub fn warn(&mut self, at: &Location, message: &str) {
+        self.report.warn(self.problem(at, message));
+    }
+
+    fn problem(&self, at: &Location, message: &str) -> Problem {
+        if self.keys.is_empty() {
+            at.problem(message)
+        } else {
+            at.problem(format!("{}: {message}", self.keys.join(".")))
+        }
+    }
+
+    /// Makes a path absolute. `~` is the home directory.
+    pub fn resolve(&self, path: &str) -> String {
+        let path = match (Path::new(path).strip_prefix("~"), self.scope.variables.get("HOME")) {
+            (Ok(rest), Some(home)) => Path::new(home).join(rest),
+            _ => path.into(),
+        };
+        files::clean(&self.scope.directory.join(path)).to_string_lossy().into_owned()
+    }
+
+    fn convert(&mut self, node: &mut Node, shape: &Shape) -> Result<(), Problem> {
+        match shape {
+            Shape::Any => {}
+            Shape::Required(shape) => self.convert(node, shape)?,
+            Shape::Before(rewrite, shape) => {
+                rewrite(self, node)?;
+                self.check(node, shape);
+            }
+            Shape::After(shape, rewrite) => {
+                self.convert(node, shape)?;
+                if node.entries().all(|(_, child)| child.tag != Tag::Invalid) {
+                    rewrite(self, node)?;
+                }
+            }
+            Shape::List(shape) | Shape::OneOrList(shape) if matches!(node.value, Value::List(_)) => {
+                node.for_children(&mut |item| self.check(item, shape));
+            }
+            Shape::List(_) => return Err(expected("a list", node)),
+            Shape::OneOrList(shape) => {
+                let mut item = Node::new(&node.at, std::mem::take(&mut node.value));
+                self.check(&mut item, shape);
+                node.value = Value::List(vec![item]);
+            }
+            Shape::Record(_) | Shape::Named(_) if node.as_map().is_none() => {
+                return Err(expected("a mapping", node));
+            }
+            Shape::Record(fields) => self.record(node, fields),
+            Shape::Named(shape) => self.named(node.make_map(), shape),
+            _ => node.value = self.scalar(node, shape)?,
+        }
+        Ok(())
+    }
+
+    fn scalar(&self, node: &Node, shape: &Shape) -> Result<Value, Problem> {
+        let text = node.scalar();
+        let word = text.as_deref().unwrap_or_default().trim();
+        let (value, description) = match shape {
+            Shape::Path => (text.as_deref().map(|path| Value::Text(self.resolve(path))), "a path"),
+            Shape::Flag => (parse_flag(word).map(Value::Bool), "true or false"),
+            Shape::Integer => (word.parse().ok().map(Value::Int), "a whole number"),
+            Shape::Number => {
+                let number = word.parse().ok().filter(|number: &f64| number.is_finite() && *number >= 0.0);
+                (number.map(Value::Float), "a number that is not negative")
+            }
+            Shape::Size => {
+                (node.bytes().map(|bytes| Value::Text(bytes.to_string())), "a size such as 512m or 2g")
+            }
+            Shape::Duration => (
+                node.duration().map(units::format_duration).map(Value::Text),
+                "a duration such as 10s or 1m30s",
+            ),
+            Shape::Mode => {
+                let mode =
+                    node.as_i64().or_else(|| i64::from_str_radix(word.trim_start_matches("0o"), 8).ok());
+                let mode = mode.filter(|mode| (0..=0o7777).contains(mode));
+                (mode.map(|mode| Value::Text(format!("0{mode:o}"))), "permissions such as 0440")
+            }
+            Shape::Choice(words) if has_word(words, word) => return Ok(word.into()),
+            Shape::Choice(words) => return Err(expected(&words.replace(' ', " or "), node)),
+            _ => (text.map(Value::Text), "a string"),
+        };
+        value.ok_or_else(|| expected(description, node))
+    }
+
+    fn record(&mut self, node: &mut Node, fields: &[(&'static str, Shape)]) {
+        let mut checked = Map::new();
+        for (key, mut child) in std::mem::take(node.make_map()) {
+            match fields.iter().find(|(keys, _)| has_word(keys, &key)) {
+                Some((_, shape)) => {
+                    self.keys.push(key.clone());
+                    self.field(&key, &mut child, shape);
+                    self.keys.pop();
+                    if !child.is_null() || child.tag != Tag::Merge {
+                        checked.insert(key, child);
+                    }
+                }
+                None if key.starts_with("x-") => {}
+                None => {
+                    let similar =
+                        most_similar(&key, &mut fields.iter().flat_map(|(keys, _)| keys.split(' ')));
+                    let advice =
+                        similar.map(|known| format!("; did you mean {known:?}?")).unwrap_or_default();
+                    self.error(&child.at, &format!("unknown key {}{advice}", quote(&key)));
+                    child.clear(Tag::Invalid);
+                    checked.entry(similar.map_or(key, str::to_owned)).or_insert(child);
+                }
+            }
+        }
+        let required = fields.iter().filter(|(_, shape)| matches!(shape, Shape::Required(_)));
+        for key in required.flat_map(|(keys, _)| keys.split(' ')) {
+            if checked.get(key).is_none_or(|child| child.is_null() && child.tag != Tag::Invalid) {
+                self.error(&node.at, &format!("{key:?} is missing or empty"));
+                checked.insert(key.to_owned(), Node { tag: Tag::Invalid, ..Node::default() });
+            }
+        }
+        node.value = Value::Map(checked);
+    }
+
+    /// Compose: an empty string or a size of zero is the same as no value, and a null command restores the image's.
+    fn field(&mut self, key: &str, node: &mut Node, shape: &Shape) {
+        if node.tag == Tag::Invalid {
+            return;
+        }
+        let is_command = matches!(key, "command" | "entrypoint");
+        let is_empty = node.as_str() == Some("") && !is_command && key != "content";
+        if is_empty || node.is_null() && (is_command || node.tag == Tag::Override) {
+            node.clear(Tag::Reset);
+        } else if !node.is_null() {
+            self.check(node, shape);
+            let is_amount = matches!(shape, Shape::Number | Shape::Size)
+                || matches!(key, "memory" | "max_replicas_per_node");
+            if is_amount && node.scalar().as_deref() == Some("0") {
+                node.clear(Tag::Reset);
+            }
+        }
+    }
+
+    fn named(&mut self, map: &mut Map, shape: &Shape) {
+        for (name, node) in map {
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+            if name.is_empty() || name.len() > MAX_NAME_LENGTH || !name.chars().all(is_allowed) {
+                let rule =
+                    format!("use up to {MAX_NAME_LENGTH} letters, digits, dots, dashes and underscores");
+                self.error(&node.at, &format!("invalid name {}: {rule}", quote(name)));
+                node.clear(Tag::Invalid);
+            } else if !node.is_null() {
+                self.keys.push(name.clone());
+                self.check(node, shape);
+                self.keys.pop();
+            }
+        }
+    }
+}
+
+/// The error for a value of the wrong type.
+pub(crate) fn expected(description: &str, node: &Node) -> Problem {
+    let found = match &node.value {
+        Value::Null => "nothing".to_owned(),
+        Value::List(_) => "a list".to_owned(),
+        Value::Map(_) => "a mapping".to_owned(),
+        _ => quote(&node.scalar().unwrap_or_default()),
+    };
+    node.at.problem(format!("expected {description}, found {found}"))
+}
+
+fn has_word(words: &str, word: &str) -> bool {
+    words.contains(word) && words.split(' ').any(|known| known == word)
+}
+
+fn parse_flag(word: &str) -> Option<bool> {
+    match word.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "y" | "on" => Some(true),
+        "false" | "no" | "n" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+/// The known key that a misspelt one probably stands for.
+fn most_similar<'a>(key: &str, known: &mut dyn Iterator<Item = &'a str>) -> Option<&'a str> {
+    let key = key.to_ascii_lowercase();
+    let close = known.filter(|known| known.len().abs_diff(key.len()) <= 2);
+    let (distance, nearest) = close.map(|known| (strsim::osa_distance(&key, known), known)).min()?;
+    (distance <= 2 && distance * 2 < key.len()).then_some(nearest)
+}

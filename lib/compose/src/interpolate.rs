@@ -1,0 +1,128 @@
+//! Substitutes variables: `$NAME`, `${NAME}`, and `${NAME:-default}` with the other operators of the shell.
+
+use std::collections::BTreeMap;
+
+use crate::node::Tag;
+use crate::problem::{MAX_DEPTH, Report};
+use crate::{Location, Node, Value};
+
+/// Variables by name.
+pub(crate) type Variables = BTreeMap<String, String>;
+
+/// Substitutes the variables in all strings of a tree. Keys stay as they are.
+pub(crate) fn interpolate(node: &mut Node, variables: &Variables, report: &mut Report) {
+    match &mut node.value {
+        Value::Text(text) if text.contains('$') => match substitute(text, &node.at, &[variables], report) {
+            Some(expanded) => *text = expanded,
+            None => node.clear(Tag::Invalid),
+        },
+        _ => node.for_children(&mut |child| interpolate(child, variables, report)),
+    }
+}
+
+/// Substitutes the variables in a text; the first of `sources` that has a name wins. None after an error.
+pub(crate) fn substitute(
+    text: &str,
+    at: &Location,
+    sources: &[&Variables],
+    report: &mut Report,
+) -> Option<String> {
+    Template { at, sources, report }.expand(text, 0)
+}
+
+/// Looks up a variable in the first source that has it.
+pub(crate) fn lookup<'a>(sources: &[&'a Variables], name: &str) -> Option<&'a str> {
+    sources.iter().find_map(|source| source.get(name)).map(String::as_str)
+}
+
+struct Template<'a> {
+    at: &'a Location,
+    sources: &'a [&'a Variables],
+    report: &'a mut Report,
+}
+
+impl Template<'_> {
+    fn expand(&mut self, text: &str, depth: usize) -> Option<String> {
+        if depth > MAX_DEPTH {
+            return self.fail(format!("variables are nested more than {MAX_DEPTH} levels deep"));
+        }
+        self.report.spend(self.at, text.len()).then_some(())?;
+        let mut expanded = String::new();
+        let mut rest = text;
+        let mut is_valid = true;
+        while let Some((before, after)) = rest.split_once('$') {
+            expanded.push_str(before);
+            let (name, tail) = split_name(after);
+            let value;
+            (value, rest) = if let Some(inner) = after.strip_prefix('{') {
+                let Some(end) = closing_brace(inner) else { return self.invalid() };
+                (self.evaluate(&inner[..end], depth), &inner[end + 1..])
+            } else if name.is_empty() {
+                (Some("$".to_owned()), after.strip_prefix('$').unwrap_or(after))
+            } else {
+                (self.evaluate(name, depth), tail)
+            };
+            // The remaining variables may have errors of their own.
+            is_valid &= value.is_some();
+            let value = value.unwrap_or_default();
+            self.report.spend(self.at, value.len()).then_some(())?;
+            expanded.push_str(&value);
+        }
+        is_valid.then(|| expanded + rest)
+    }
+
+    /// Evaluates what stands between `${` and `}`.
+    fn evaluate(&mut self, expression: &str, depth: usize) -> Option<String> {
+        let (name, operation) = split_name(expression);
+        if name.is_empty() {
+            return self.invalid();
+        }
+        let value = lookup(self.sources, name);
+        if operation.is_empty() {
+            if value.is_none() {
+                self.report.unset_variable(self.at, name);
+            }
+            return Some(value.unwrap_or_default().to_owned());
+        }
+        // With a colon, an empty variable counts as unset.
+        let value = value.filter(|value| !value.is_empty() || !operation.starts_with(':'));
+        match (operation.strip_prefix(':').unwrap_or(operation).split_at_checked(1), value) {
+            (Some(("-" | "?", _)), Some(value)) => Some(value.to_owned()),
+            (Some(("-", word)), None) | (Some(("+", word)), Some(_)) => self.expand(word, depth + 1),
+            (Some(("+", _)), None) => Some(String::new()),
+            (Some(("?", word)), None) => {
+                let reason = self.expand(word, depth + 1)?;
+                let reason = if reason.is_empty() { "set it in the shell or in .env" } else { &reason };
+                self.fail(format!("the required variable {name} has no value: {reason}"))
+            }
+            _ => self.invalid(),
+        }
+    }
+
+    /// The message doesn't repeat the text, which is often a password.
+    fn invalid(&mut self) -> Option<String> {
+        self.fail("invalid variable: write ${NAME} or ${NAME:-default}, or $$ for a literal $".to_owned())
+    }
+
+    fn fail(&mut self, message: String) -> Option<String> {
+        self.report.error(self.at.problem(message));
+        None
+    }
+}
+
+fn split_name(text: &str) -> (&str, &str) {
+    if text.starts_with(|c: char| c.is_ascii_digit()) {
+        return ("", text);
+    }
+    text.split_at(text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len()))
+}
+
+/// The brace that balances an opening one before the text, or else the last one.
+fn closing_brace(text: &str) -> Option<usize> {
+    let mut open = 1;
+    let balanced = text.bytes().position(|byte| {
+        open += i32::from(byte == b'{') - i32::from(byte == b'}');
+        open == 0
+    });
+    balanced.or_else(|| text.rfind('}'))
+}

@@ -1,0 +1,40 @@
+//! Compose files: loads a project as Docker Compose does, and translates it to apps, jobs and networks. It reads files,
+//! but does no network I/O. Native definitions use its YAML reader too.
+//!
+//! All steps work on one tree of [`Node`]s, so each error has a file and a line. [`load`] parses each file, substitutes
+//! its variables, checks it and rewrites it to the long syntax, resolves `include` and `extends`, and merges it with the
+//! earlier ones. Then it selects the services by profile and validates the result. A step reports an error and goes on,
+//! so that one run finds all of them.
+
+mod check;
+mod dotenv;
+mod extends;
+mod files;
+mod interpolate;
+mod legacy;
+mod load;
+mod merge;
+mod node;
+mod normalize;
+mod problem;
+mod project;
+mod schema;
+mod short;
+mod short_mounts;
+mod short_ports;
+mod source;
+pub mod stack;
+pub mod translate;
+#[cfg(test)]
+mod tests;
+mod units;
+mod validate;
+mod yaml;
+
+pub use files::{MAX_FILE_SIZE, default_files, read};
+pub use legacy::is_compose;
+pub use load::{Options, load, project_name};
+pub use node::{Map, Node, Value};
+pub use problem::{Location, Problem, Problems};
+pub use project::Project;
+pub use yaml::parse;

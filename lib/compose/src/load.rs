@@ -1,0 +1,279 @@
+//! Loads a project: finds its files, variables and name, and merges the files with those that they include.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::check::{Checker, Scope};
+use crate::files::{STDIN, clean, default_files};
+use crate::interpolate::{Variables, interpolate};
+use crate::merge::{merge, settle};
+use crate::node::Tag;
+use crate::problem::{MAX_DEPTH, Report, quote};
+use crate::source::Source;
+use crate::{Location, Node, Problems, Project, Value, extends, normalize, schema, validate};
+
+/// Limit of included files. A file counts each time it is included.
+const MAX_INCLUDES: usize = 1000;
+const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+
+/// What selects a project: the command line and the environment.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The current directory, absolute.
+    pub directory: PathBuf,
+    /// Files, directories with default files, or `-`. If empty: `COMPOSE_FILE`, or else the default files of the current
+    /// directory or of the nearest parent that has some.
+    pub files: Vec<PathBuf>,
+    /// The content of `-`, if the caller has already read it.
+    pub stdin: Option<Vec<u8>>,
+    /// The project's name, instead of the one in the files.
+    pub name: Option<String>,
+    /// The active profiles. If empty: `COMPOSE_PROFILES`.
+    pub profiles: Vec<String>,
+    /// Files with variables, instead of `.env`.
+    pub env_files: Vec<PathBuf>,
+    /// The shell's variables.
+    pub environment: BTreeMap<String, String>,
+}
+
+/// Loads and validates a project.
+///
+/// # Errors
+/// All errors of its files, sorted by file and line.
+pub fn load(options: &Options) -> Result<Project, Problems> {
+    let source = Source { options, report: Report::default() };
+    let mut loader = Loader { source, chain: Vec::new(), includes: 0, inherited: Variables::new() };
+    let mut project = loader.project().unwrap_or_default();
+    project.warnings = loader.source.report.finish()?;
+    Ok(project)
+}
+
+/// Derives a project's name from a text such as a directory's name: lower-case letters, digits, `_` and `-`.
+pub fn project_name(text: &str) -> String {
+    let mut name = text.to_ascii_lowercase();
+    name.retain(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
+    name.trim_start_matches(['_', '-']).to_owned()
+}
+
+/// The items of a variable that holds a list.
+fn split<'a>(variables: &'a Variables, name: &str, separator: &str) -> Vec<&'a str> {
+    let value = variables.get(name).map_or("", String::as_str);
+    value.split(separator).map(str::trim).filter(|item| !item.is_empty()).collect()
+}
+
+struct Loader<'a> {
+    source: Source<'a>,
+    /// The files whose includes are being loaded.
+    chain: Vec<PathBuf>,
+    includes: usize,
+    /// The variables that the secrets and configs of included projects name.
+    inherited: Variables,
+}
+
+impl Loader<'_> {
+    fn project(&mut self) -> Option<Project> {
+        let options = self.source.options;
+        let mut variables = options.environment.clone();
+        // Files often use `$PWD`, which sudo and service managers don't set.
+        variables.entry("PWD".to_owned()).or_insert_with(|| options.directory.to_string_lossy().into_owned());
+        let mut named = options.files.clone();
+        if named.is_empty() {
+            // The variables of the current directory can name the files.
+            variables = self.variables(&variables, &options.directory);
+            let separator = variables.get("COMPOSE_PATH_SEPARATOR").filter(|separator| !separator.is_empty());
+            let paths = split(&variables, "COMPOSE_FILE", separator.map_or(":", String::as_str));
+            named = paths.into_iter().map(PathBuf::from).collect();
+        }
+        let paths = self.find_files(&named)?;
+        let directory = paths.iter().find(|path| path.is_absolute()).and_then(|path| path.parent());
+        let directory = directory.unwrap_or(&options.directory);
+        if !options.files.is_empty() || directory != options.directory {
+            variables = self.variables(&variables, directory);
+        }
+
+        let files: Vec<Vec<Node>> =
+            paths.iter().map(|path| self.source.documents(path, &Location::default())).collect();
+        let name = self.name(&files, &variables, directory);
+        variables.insert(PROJECT_NAME.to_owned(), name.clone());
+        let mut model = Node::default();
+        for (path, documents) in paths.iter().zip(files) {
+            self.add_file(&mut model, path, documents, Scope { directory, variables: &variables });
+        }
+        settle("", &mut model);
+        if model.entry("services").is_none() && !self.source.report.is_incomplete {
+            self.source.report.error(self.source.locate(&paths[0]).problem("the file defines no services"));
+        }
+
+        let mut profiles: Vec<&str> = options.profiles.iter().map(String::as_str).collect();
+        if profiles.is_empty() {
+            profiles = split(&variables, "COMPOSE_PROFILES", ",");
+        }
+        let mut project = Project { name, directory: directory.to_owned(), ..Project::default() };
+        normalize::fill(&mut project, model, &profiles, &variables, &mut self.source);
+        project.environment = std::mem::take(&mut self.inherited);
+        project.environment.extend(variables);
+        if !self.source.report.is_incomplete {
+            validate::validate(&project, &mut self.source.report);
+        }
+        Some(project)
+    }
+
+    /// Adds the variables of `--env-file`, or else of a directory's `.env`.
+    fn variables(&mut self, outer: &Variables, directory: &Path) -> Variables {
+        let options = self.source.options;
+        let mut paths = options.env_files.clone();
+        if paths.is_empty() {
+            paths = split(&options.environment, "COMPOSE_ENV_FILES", ",")
+                .into_iter()
+                .map(PathBuf::from)
+                .collect();
+        }
+        let is_disabled = matches!(split(outer, "COMPOSE_DISABLE_ENV_FILE", ",")[..], ["1" | "true"]);
+        if paths.is_empty() && !is_disabled {
+            return self.source.with_dotenv(outer, directory);
+        }
+        let paths: Vec<PathBuf> = paths.iter().map(|path| options.directory.join(path)).collect();
+        self.source.with_env_files(outer, &paths, &Node::default())
+    }
+
+    /// The absolute paths of the project's files; at least one.
+    fn find_files(&mut self, named: &[PathBuf]) -> Option<Vec<PathBuf>> {
+        let current = &self.source.options.directory;
+        let mut missing = |directory: &Path| {
+            let message = format!(
+                "{} has no compose.yaml or docker-compose.yml; name a file with -f",
+                directory.display()
+            );
+            self.source.report.abandon(Location::default().problem(message));
+            None
+        };
+        if named.is_empty() {
+            return current
+                .ancestors()
+                .map(default_files)
+                .find(|found| !found.is_empty())
+                .or_else(|| missing(current));
+        }
+        let mut paths = Vec::new();
+        for path in named {
+            let absolute = clean(&current.join(path));
+            if path == Path::new(STDIN) {
+                paths.push(path.clone());
+            } else if absolute.is_dir() {
+                paths.extend(
+                    Some(default_files(&absolute))
+                        .filter(|found| !found.is_empty())
+                        .or_else(|| missing(&absolute))?,
+                );
+            } else {
+                paths.push(absolute);
+            }
+        }
+        Some(paths)
+    }
+
+    fn name(&mut self, files: &[Vec<Node>], variables: &Variables, directory: &Path) -> String {
+        let report = &mut self.source.report;
+        let given =
+            self.source.options.name.as_ref().or(variables.get(PROJECT_NAME)).filter(|name| !name.is_empty());
+        if let Some(name) = given {
+            if project_name(name) != *name {
+                let rule = "use lower-case letters, digits, dashes and underscores, and start with a letter or digit";
+                report.error(
+                    Location::default().problem(format!("invalid project name {}: {rule}", quote(name))),
+                );
+            }
+            return name.clone();
+        }
+        let mut written =
+            files.iter().flatten().filter_map(|document| document.get("name")).next_back().cloned();
+        if let Some(node) = &mut written {
+            interpolate(node, variables, report);
+        }
+        let mut name = project_name(&written.and_then(|node| node.scalar()).unwrap_or_default());
+        if name.is_empty() {
+            name = project_name(&directory.file_name().unwrap_or_default().to_string_lossy());
+        }
+        if name.is_empty() {
+            let message =
+                format!("no project name can be derived from {}; give one with -p", directory.display());
+            report.error(Location::default().problem(message));
+        }
+        name
+    }
+
+    /// Merges the documents of a file into `model`.
+    fn add_file(&mut self, model: &mut Node, path: &Path, documents: Vec<Node>, scope: Scope<'_>) {
+        self.chain.push(path.canonicalize().unwrap_or_else(|_| path.to_owned()));
+        for mut document in documents {
+            let report = &mut self.source.report;
+            interpolate(&mut document, scope.variables, report);
+            Checker { scope, report, keys: Vec::new() }.check(&mut document, &schema::FILE);
+            let is_invalid = |node: &Node| node.tag == Tag::Invalid;
+            report.is_incomplete |=
+                is_invalid(&document) || document.entries().any(|(_, section)| is_invalid(section));
+
+            // Compose: a file can override and extend the services that it includes.
+            let mut merged = Node::default();
+            for entry in document.remove("include").unwrap_or_default().items() {
+                match self.include(entry, scope) {
+                    Some(included) => merge("", &mut merged, included),
+                    None => self.source.report.is_incomplete |= entry.tag != Tag::Reset,
+                }
+            }
+            merge("", &mut merged, document);
+            if let Some(Node { value: Value::Map(services), .. }) = merged.entry_mut("services") {
+                extends::resolve(services, scope.variables, &mut self.source);
+            }
+            merge("", model, merged);
+        }
+        self.chain.pop();
+    }
+
+    /// Loads an item of `include`, a project with its own directory and variables.
+    fn include(&mut self, entry: &Node, outer: Scope<'_>) -> Option<Node> {
+        let paths_at = |key: &str| -> Option<Vec<PathBuf>> {
+            entry.list(key).iter().map(|path| path.as_str().map(PathBuf::from)).collect()
+        };
+        let paths = paths_at("path")?;
+        let directory = entry.text("project_directory").map(Path::new).or(paths.first()?.parent())?;
+        let variables = match paths_at("env_file")?.as_slice() {
+            [] => self.source.with_dotenv(outer.variables, directory),
+            env_files => self.source.with_env_files(outer.variables, env_files, entry),
+        };
+        let mut model = Node::default();
+        for path in &paths {
+            self.admit(path, &entry.at)?;
+            let documents = self.source.documents(path, &entry.at);
+            self.add_file(&mut model, path, documents, Scope { directory, variables: &variables });
+        }
+        settle("", &mut model);
+        for (_, resource) in model.map("secrets").chain(model.map("configs")) {
+            let variable = resource.text("environment").and_then(|name| variables.get_key_value(name));
+            if let Some((name, value)) = variable
+                && self.inherited.insert(name.clone(), value.clone()).is_some_and(|other| other != *value)
+            {
+                let message =
+                    format!("the variable {name} has another value in another included project; rename one");
+                self.source.report.error(resource.at.problem(message));
+            }
+        }
+        Some(model)
+    }
+
+    /// Refuses an included file that closes a cycle or exceeds a limit.
+    fn admit(&mut self, path: &Path, at: &Location) -> Option<()> {
+        self.includes += 1;
+        let canonical = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        if let Some(start) = self.chain.iter().position(|other| *other == canonical) {
+            let cycle = self.chain[start..].iter().chain([&canonical]);
+            let names: Vec<String> = cycle.map(|path| self.source.locate(path).to_string()).collect();
+            self.source.report.stop(at.problem(format!("include forms a cycle: {}", names.join(" -> "))));
+        } else if self.chain.len() > MAX_DEPTH || self.includes > MAX_INCLUDES {
+            let message =
+                format!("too many includes: the limits are {MAX_INCLUDES} files and {MAX_DEPTH} levels");
+            self.source.report.stop(at.problem(message));
+        }
+        (!self.source.report.is_stopped()).then_some(())
+    }
+}

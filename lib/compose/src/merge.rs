@@ -1,0 +1,75 @@
+//! Merges files, and services that extend others. Both sides are in the long syntax.
+
+use std::collections::BTreeMap;
+
+use crate::node::Tag;
+use crate::{Node, Value};
+
+/// Lists that are one value: they are replaced as a whole, and their items may repeat.
+fn is_command(key: &str) -> bool {
+    matches!(key, "command" | "entrypoint" | "test")
+}
+
+/// Merges `over` into `base`, the value of `key`. Tags stay, because those of a service apply both to the service that it
+/// extends and to earlier files.
+pub(crate) fn merge(key: &str, base: &mut Node, over: Node) {
+    let has_other_driver = key == "logging"
+        && base.get("options").is_some()
+        && base.get("driver").zip(over.get("driver")).is_some_and(|(old, new)| old != new);
+    if over.tag != Tag::Merge || has_other_driver {
+        *base = over;
+        return;
+    }
+    match (&mut base.value, over.value) {
+        (Value::Map(entries), Value::Map(others)) => {
+            for (key, node) in others {
+                match entries.get_mut(&key) {
+                    Some(existing) => merge(&key, existing, node),
+                    None => drop(entries.insert(key, node)),
+                }
+            }
+        }
+        (Value::List(items), Value::List(others)) if !is_command(key) => items.extend(others),
+        (Value::Map(_), Value::Null) => {}
+        (_, value) => *base = Node::new(&over.at, value),
+    }
+}
+
+/// Finishes merging: removes what was reset, and lets later items of a list replace earlier ones of the same identity.
+pub(crate) fn settle(key: &str, node: &mut Node) {
+    match &mut node.value {
+        Value::Map(entries) => {
+            entries.retain(|_, entry| entry.tag != Tag::Reset);
+            entries.iter_mut().for_each(|(key, entry)| settle(key, entry));
+        }
+        Value::List(items) => {
+            let mut positions = BTreeMap::new();
+            for mut item in std::mem::take(items).into_iter().filter(|item| item.tag != Tag::Reset) {
+                settle("", &mut item);
+                match identity(key, &item).map(|identity| *positions.entry(identity).or_insert(items.len())) {
+                    Some(position) if position < items.len() => items[position] = item,
+                    _ => items.push(item),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn identity(key: &str, item: &Node) -> Option<String> {
+    let field = |name: &str| item.get(name).and_then(Node::scalar);
+    match key {
+        _ if is_command(key) => None,
+        "ports" => {
+            let address = item.text("host_ip").unwrap_or("0.0.0.0");
+            let published = field("published").unwrap_or_default();
+            Some(format!("{address} {published} {} {}", field("target")?, field("protocol")?))
+        }
+        "volumes" | "devices" | "secrets" | "configs" => {
+            field("target").or_else(|| Some(format!("/{}", field("source")?)))
+        }
+        "env_file" => field("path"),
+        "config" => field("subnet"),
+        _ => item.scalar(),
+    }
+}

@@ -1,0 +1,129 @@
+//! Turns the merged files into a project: selects the services by profile, reads their env files, makes what is implied
+//! explicit, and drops unused resources.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use crate::dotenv::EnvFiles;
+use crate::interpolate::Variables;
+use crate::node::Tag;
+use crate::project::{RESOURCES, references};
+use crate::source::Source;
+use crate::{Location, Map, Node, Project, Value};
+
+/// Moves the services and resources of `model` into a project that has its name and directory.
+pub(crate) fn fill(
+    project: &mut Project,
+    mut model: Node,
+    profiles: &[&str],
+    variables: &Variables,
+    source: &mut Source<'_>,
+) {
+    for (name, service) in model.take_map("services") {
+        let own = service.list("profiles");
+        let is_selected =
+            |profile: &Node| profile.as_str().is_some_and(|profile| profiles.contains(&profile));
+        if own.is_empty() || profiles.contains(&"*") || own.iter().any(is_selected) {
+            project.services.insert(name, service);
+        } else {
+            project.disabled.insert(name);
+        }
+    }
+    for service in project.services.values_mut().filter(|service| service.tag != Tag::Invalid) {
+        add_env_files(service, "env_file", "environment", variables, source);
+        add_env_files(service, "label_file", "labels", variables, source);
+        add_defaults(service, &project.directory);
+        add_dependencies(service);
+    }
+    model.or_insert("networks", Value::Null).or_insert("default", Value::Null);
+    [project.networks, project.volumes, project.secrets, project.configs] =
+        RESOURCES.map(|section| used_resources(project, section, model.take_map(section)));
+}
+
+/// Replaces the files at `files_key` by their entries at `key`, where the existing entries win.
+fn add_env_files(
+    service: &mut Node,
+    files_key: &str,
+    key: &str,
+    variables: &Variables,
+    source: &mut Source<'_>,
+) {
+    let Some(files) = service.remove(files_key) else { return };
+    let text = |(name, value): (&str, &Node)| Some((name.to_owned(), value.as_str()?.to_owned()));
+    let own: Variables = service.map(key).filter_map(text).collect();
+    let mut read = EnvFiles::default();
+    for file in files.items() {
+        let is_optional = file.get("required").and_then(Node::as_bool) == Some(false);
+        if let Some(path) = file.text("path").map(Path::new).filter(|path| !is_optional || path.exists()) {
+            source.env_file(path, file, &[variables, &own], &mut read);
+        }
+    }
+    let entries = service.or_insert(key, Value::Null).make_map();
+    for (name, value) in read.nodes {
+        entries.entry(name).or_insert(value);
+    }
+}
+
+fn add_defaults(service: &mut Node, directory: &Path) {
+    if service.entry("network_mode").is_none() && service.map("networks").next().is_none() {
+        service.or_insert("networks", Value::Null).or_insert("default", Value::Null);
+    }
+    if let Some(build) = service.entry_mut("build").filter(|build| !build.is_null()) {
+        build.or_insert("context", directory.to_string_lossy().as_ref().into());
+        if build.get("dockerfile_inline").is_none() {
+            build.or_insert("dockerfile", "Dockerfile".into());
+        }
+    }
+    if let Some(scale) = service.get("scale").cloned()
+        && let Some(deploy) = service.entry_mut("deploy")
+    {
+        deploy.make_map().entry("replicas".to_owned()).or_insert(scale);
+    }
+    if let Some(Node { value: Value::List(hosts), .. }) = service.entry_mut("extra_hosts") {
+        hosts.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
+    }
+}
+
+/// A dependency that another key implies.
+struct Implied {
+    at: Location,
+    service: String,
+    restart: bool,
+}
+
+/// Adds the dependencies that links and shared namespaces imply.
+fn add_dependencies(service: &mut Node) {
+    let mut implied = Vec::new();
+    let mut imply = |node: &Node, text: Option<&str>, restart: bool| {
+        let name = text.and_then(|text| text.split(':').next());
+        implied.extend(name.map(|name| Implied { at: node.at.clone(), service: name.to_owned(), restart }));
+    };
+    for link in service.list("links") {
+        imply(link, link.as_str(), true);
+    }
+    for mode in ["network_mode", "ipc", "pid", "uts", "cgroup"].iter().filter_map(|key| service.get(key)) {
+        imply(mode, mode.as_str().and_then(|mode| mode.strip_prefix("service:")), true);
+    }
+    for from in service.list("volumes_from") {
+        imply(from, from.as_str().filter(|from| !from.starts_with("container:")), false);
+    }
+    for Implied { at, service: name, restart } in implied {
+        let mut dependency = Node::new(&at, Value::Null);
+        dependency.set("condition", "service_started".into());
+        dependency.set("required", Value::Bool(true));
+        dependency.set("restart", Value::Bool(restart));
+        service.or_insert("depends_on", Value::Null).make_map().entry(name).or_insert(dependency);
+    }
+}
+
+/// The resources of a section that services use, each with its name.
+fn used_resources(project: &Project, section: &str, mut resources: Map) -> Map {
+    let all = project.services.values().flat_map(|service| references(service, section));
+    let used: BTreeSet<&str> = all.map(|(key, _)| key).collect();
+    resources.retain(|key, _| used.contains(key.as_str()));
+    for (key, resource) in &mut resources {
+        let name = if resource.flag("external") { key.clone() } else { format!("{}_{key}", project.name) };
+        resource.or_insert("name", Value::Text(name));
+    }
+    resources
+}

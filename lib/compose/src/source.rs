@@ -1,0 +1,73 @@
+//! The loader's access to files: each is read within the project's limits, and failures are reported where it is named.
+
+use std::path::{Path, PathBuf};
+
+use crate::dotenv::{EnvFile, EnvFiles};
+use crate::files::STDIN;
+use crate::interpolate::Variables;
+use crate::problem::Report;
+use crate::{Location, Node, Options, files, legacy, yaml};
+
+/// Reads the files of one project.
+pub(crate) struct Source<'a> {
+    pub options: &'a Options,
+    pub report: Report,
+}
+
+impl Source<'_> {
+    /// A file's name for messages: relative if it is in the current directory.
+    pub fn locate(&self, path: &Path) -> Location {
+        let path = path.strip_prefix(&self.options.directory).unwrap_or(path);
+        Location::file(&if path == Path::new(STDIN) { "stdin".into() } else { path.to_string_lossy() })
+    }
+
+    fn read(&mut self, path: &Path, referrer: &Location) -> Option<Vec<u8>> {
+        match &self.options.stdin {
+            _ if self.report.is_stopped() => None,
+            Some(bytes) if path == Path::new(STDIN) => Some(bytes.clone()),
+            _ => files::read(path)
+                .map_err(|problem| self.report.abandon(referrer.problem(problem.message)))
+                .ok(),
+        }
+    }
+
+    /// The documents of a Compose file; none if it is unusable.
+    pub fn documents(&mut self, path: &Path, referrer: &Location) -> Vec<Node> {
+        let file = self.locate(path);
+        let parsed = self
+            .read(path, referrer)
+            .and_then(|bytes| yaml::parse_documents(&file, &bytes, &mut self.report));
+        let mut documents = parsed.unwrap_or_default();
+        for document in &mut documents {
+            legacy::upgrade(document, &mut self.report);
+        }
+        documents
+    }
+
+    /// Adds the variables of an env file. `entry` is the item that names it, and may have a `format`.
+    pub fn env_file(&mut self, path: &Path, entry: &Node, outer: &[&Variables], into: &mut EnvFiles) {
+        if let Some(bytes) = self.read(path, &entry.at) {
+            let file =
+                EnvFile { at: self.locate(path), bytes: &bytes, is_raw: entry.get("format").is_some() };
+            into.add(&file, outer, &mut self.report);
+        }
+    }
+
+    /// Returns `outer` with the variables of env files added. Those of `outer` win.
+    pub fn with_env_files(&mut self, outer: &Variables, paths: &[PathBuf], entry: &Node) -> Variables {
+        let mut read = EnvFiles::default();
+        for path in paths {
+            self.env_file(path, entry, &[outer], &mut read);
+        }
+        self.report.spend(&entry.at, outer.iter().map(|(name, value)| name.len() + value.len()).sum());
+        read.values.extend(outer.clone());
+        read.values
+    }
+
+    /// Returns `outer` with the variables of a directory's `.env` added, if it has one.
+    pub fn with_dotenv(&mut self, outer: &Variables, directory: &Path) -> Variables {
+        // A directory of this name is a virtual environment of Python.
+        let path = Some(directory.join(".env")).filter(|path| path.exists() && !path.is_dir());
+        self.with_env_files(outer, path.as_slice(), &Node::default())
+    }
+}

@@ -1,0 +1,73 @@
+//! Override files, `extends`, `include`, profiles and the project's name.
+
+use serde_json::json;
+
+use super::{Case, yaml};
+
+#[test]
+fn an_override_file_is_merged_key_by_key() {
+    let base = "command: a a, user: a, ports: [1, 2], volumes: [./a:/x], cap_add: [A], dns: [a], expose: [1], \
+                environment: [A=1, B=1, C=1], logging: {driver: a, options: {a: 1}}";
+    let over = "command: b b, user: '', ports: [2, 3], volumes: [./b:/x], cap_add: [B, A], dns: !override [b], \
+                expose: !reset [], environment: {B: 2, C: !reset null}, logging: {driver: b}";
+    let case = Case::service(base).file("compose.override.yaml", format!("services: {{a: {{{over}}}}}"));
+    let mut service = case.at("/services/a");
+    assert_eq!(service["ports"].take().as_array().unwrap().len(), 3);
+    let expected = "{image: a, command: [b, b], ports: ~, cap_add: [A, B], dns: [b], environment: {A: '1', B: '2'}, \
+                    volumes: [{type: bind, source: /shop/b, target: /x, bind: {}}], logging: {driver: b}, \
+                    networks: {default: ~}}";
+    assert_eq!(service, yaml(expected));
+}
+
+#[test]
+fn extends_resolves_paths_in_the_file_that_has_them() {
+    let main = "services: {a: {extends: b, user: !reset ~}, b: {extends: {file: lib/base.yaml, service: c}, user: b}}";
+    let base = "services: {c: {extends: d, volumes: [./x:/x]}, d: {image: d}, unused: {image: '${NO?}'}}";
+    let case = Case::new(main).file("lib/base.yaml", base);
+    assert_eq!(case.at("/services/a/volumes/0/source"), "/shop/lib/x");
+    assert_eq!(case.at("/services/a/image"), "d");
+    assert_eq!(case.at("/services/a/user"), json!(null));
+    assert_eq!(case.at("/services/b/user"), "b");
+    assert!(case.load().unwrap().services["a"].list("volumes")[0].flag("relative"));
+}
+
+#[test]
+fn an_included_project_has_its_own_directory_and_variables() {
+    let included = "services: {db: {image: $IMAGE$TAG, secrets: [s], volumes: [./x:/x]}}\nsecrets: {s: {environment: S}}";
+    let case = Case::new("include: [db/compose.yaml]\nservices: {db: {user: '${IMAGE-none}'}}")
+        .file(".env", "TAG=1")
+        .file("db/.env", "IMAGE=db\nTAG=2\nS=secret")
+        .file("db/compose.yaml", included);
+    assert_eq!(case.at("/services/db/image"), "db1");
+    assert_eq!(case.at("/services/db/user"), "none");
+    assert_eq!(case.at("/services/db/volumes/0/source"), "/shop/db/x");
+    assert_eq!(case.load().unwrap().environment["S"], "secret");
+}
+
+#[test]
+fn profiles_select_services_and_their_resources() {
+    let text = "services:
+  a: {image: a, depends_on: {b: {condition: service_healthy, required: false}}}
+  b: {image: b, profiles: [debug], volumes: ['data:/data']}
+volumes: {data: }";
+    let case = Case::new(text);
+    assert_eq!(case.load().unwrap().disabled, ["b".to_owned()].into());
+    assert_eq!(case.at("/volumes"), json!(null));
+    let case = case.file(".env", "COMPOSE_PROFILES=x,debug");
+    assert_eq!(case.at("/volumes"), json!({"data": {"name": "shop_data"}}));
+}
+
+#[test]
+fn files_and_name_come_from_flags_before_variables() {
+    let mut case = Case::service("").file("sub/other.yaml", "{name: My.$N, services: {b: {image: b}}}");
+    case.options.directory.push("sub");
+    assert_eq!(case.at("/name"), "shop");
+    case = case.file(".env", "COMPOSE_FILE=other.yaml\nN=App");
+    assert_eq!(case.at("/name"), "myapp");
+    case = case.variable("COMPOSE_PROJECT_NAME", "variable");
+    assert_eq!(case.at("/name"), "variable");
+    case.options.name = Some("flag".to_owned());
+    case.options.files = vec!["..".into(), "-".into()];
+    case.options.stdin = Some(b"services: {a: {user: $COMPOSE_PROJECT_NAME}}".to_vec());
+    assert_eq!(case.at("/services"), yaml("a: {image: a, user: flag, networks: {default: ~}}"));
+}
