@@ -75,7 +75,7 @@ impl<'a> Reader<'a> {
             match self.next()? {
                 (Event::StreamEnd { .. }, _) => return Some(documents),
                 (event, at) => {
-                    documents.extend(Some(self.node(event, &at, 0)?).filter(|document| !document.is_null()))
+                    documents.extend(Some(self.node(event, &at, 0)?).filter(|document| !document.is_null()));
                 }
             }
         }
