@@ -79,6 +79,12 @@ impl ExternalVolume {
         self.parse().is_ok_and(|named| named.creates)
     }
 
+    /// The volume's path for a workload, if it is created on demand. A name without a directory is in `home`.
+    pub fn on_demand_path(&self, workload: &str, home: &str) -> Option<String> {
+        let named = self.parse().ok().filter(|named| named.creates)?;
+        Some(named.path(workload, home).ok()?.to_string())
+    }
+
     /// Mesos' message for a mount of the volume. A stored one that is invalid gets no source, so that the master
     /// refuses the task.
     pub fn to_wire(&self, container_path: &str, writable: bool) -> v1::Volume {

@@ -51,6 +51,7 @@ mod marathon;
 mod marathon_client;
 mod metrics;
 mod named_networks;
+mod named_volumes;
 mod nested_containers;
 mod packages;
 mod parity;

@@ -13,13 +13,13 @@ use crate::api::{Agent, Framework, ResourceSummary, RoleQuota, RoleQuotas};
 
 /// The first offer that is large enough, the resources to use from it, and the host ports. Offers with GPUs come last.
 pub fn choose<'a>(
-    offers: &'a [Offer],
+    offers: impl Iterator<Item = &'a Offer>,
     wanted: &Resources,
     ports: &[PublishedPort],
     random: &mut SeededRng,
 ) -> Option<(&'a Offer, Resources, Vec<PortMapping>)> {
     let has_gpus = |offer: &&Offer| offer.resources.iter().any(|resource| resource.name == "gpus");
-    let (with_gpus, others): (Vec<_>, Vec<_>) = offers.iter().partition(has_gpus);
+    let (with_gpus, others): (Vec<_>, Vec<_>) = offers.partition(has_gpus);
     others.into_iter().chain(with_gpus).find_map(|offer| {
         let mut left = Resources::from_wire(&offer.resources).ok()?;
         let mut given = sdk::fit::pick(&left, wanted)?;

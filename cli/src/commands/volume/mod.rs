@@ -10,6 +10,8 @@ mod named;
 mod purge;
 mod restore;
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command};
 use http::StatusCode;
@@ -218,6 +220,20 @@ pub(super) async fn describe_named_at(master: &Master, path: &Path) -> anyhow::R
     let all = fetch_from_agents(master).await?.into_iter();
     let own = all.filter(|one| one.state != TRASHED && path.covers(&Path::of(&one.role)));
     Ok(own.map(|one| format!("volume {} on {}", one.volume, one.host)).collect())
+}
+
+/// For each of these named volumes that exists, the host names of its agents by their ids.
+pub(super) async fn agents_with(
+    master: &Master,
+    paths: &[String],
+) -> anyhow::Result<BTreeMap<String, BTreeMap<String, String>>> {
+    let mut found: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for one in fetch_from_agents(master).await? {
+        if is_live_named(&one) && paths.contains(&one.volume) {
+            found.entry(one.volume).or_default().insert(one.agent_id, one.host);
+        }
+    }
+    Ok(found)
 }
 
 /// Whether a volume is a named one outside of the trash, which can't be restored or purged.

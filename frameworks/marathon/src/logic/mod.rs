@@ -50,6 +50,7 @@ mod tasks;
 mod trial;
 mod unfit;
 pub mod view;
+mod volume_hosts;
 
 use std::sync::Arc;
 
@@ -81,6 +82,7 @@ pub use state::{
     Phase, Rollout, RolloutLimit, Settings, State, View,
 };
 pub use unfit::Unfit;
+pub use volume_hosts::VolumeHosts;
 
 use rollback::Rollback;
 use state::Timer;
@@ -98,6 +100,7 @@ impl State {
             apps: CowMap::new(),
             instances: CowMap::new(),
             reservations: CowMap::new(),
+            volume_hosts: CowMap::new(),
             epoch: 0,
             deployments: CowMap::new(),
             progress: Default::default(),
@@ -205,6 +208,7 @@ impl State {
             apps: self.apps.clone(),
             instances: self.instances.clone(),
             reservations: self.reservations.clone(),
+            volume_hosts: self.volume_hosts.clone(),
             quotas: self.quotas.clone(),
             deployments: self.deployments.clone(),
             last_offers: self.last_offers.clone(),

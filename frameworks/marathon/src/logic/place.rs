@@ -23,6 +23,7 @@ use super::reserved_offers::{Reserved, pick_disks};
 use super::spec::{Environment, plain_variables};
 use super::spec::{PodContainer, Spec};
 use super::state::{Goal, Instance, InstanceState, LastOffer, PendingLaunch, Settings, State};
+use super::volume_hosts::{Hosts, is_allowed};
 use super::{Effect, Launch};
 
 /// Matching offers that are compared for each app: enough for a good spread at a cost that doesn't grow with the
@@ -301,18 +302,21 @@ impl State {
         };
         let is_new = app.missing.is_some_and(|(_, since)| now < since + SPREAD_TIME);
         // Don't wait for an agent where launches fail.
-        let has_failed = || round.candidates.iter().any(|one| failures(&one.offer.agent) > 0);
+        let has_failed = round.candidates.iter().any(|one| failures(&one.offer.agent) > 0);
         // A resident instance stays where it is placed, so even a single one waits. So does the last instance of a role
         // that may have a quota limit, since its offers come one by one.
         let waits = launch.count > 1 || spec.is_resident() || self.settings.role_of(spec) != "*";
-        let share = if is_new && waits && !has_failed() { round.share(launch) } else { u32::MAX };
-        let search = self.agent_search(now, id, launch).filter(|_| !has_failed());
+        // Named volumes keep instances together.
+        let spreads = !has_failed && spec.external_volumes().next().is_none();
+        let share = if is_new && waits && spreads { round.share(launch) } else { u32::MAX };
+        let search = self.agent_search(now, id, launch).filter(|_| spreads);
         let mut spread = Spread::new(&self.instances, &self.reservations, id, &app.record, &goal);
         let (settings, most, avoided) = (self.settings.clone(), max_launches(spec), &round.avoided);
-        let matches = |spread: &Spread, candidate: &Candidate| {
+        let matches = |spread: &Spread, hosts: Option<&Hosts>, candidate: &Candidate| {
             candidate.launches.len() < most
                 && candidate.operations.len() < MAX_LAUNCHES
                 && !(candidate.has_gpus && avoids_gpus(&settings, spec))
+                && is_allowed(hosts, &candidate.offer.agent.host)
                 && candidate.free.mismatch(spec).is_none()
                 && mismatch(now, &settings, spec, spread, &candidate.offer).is_none()
                 && !avoided.has(&candidate.offer.agent.id, id)
@@ -320,9 +324,10 @@ impl State {
         // A choice that depends on the values of all agents must compare all offers.
         let limit =
             if spec.constraints.is_empty() { MAX_CANDIDATES.max(launch.count as usize) } else { count };
+        let mut hosts = self.required_hosts(id, &goal);
         let order = (round.start..round.start + count).map(|i| i % count);
         let offers: &mut [Candidate] = &mut round.candidates;
-        let matching = order.filter(|i| matches(&spread, &offers[*i]));
+        let matching = order.filter(|i| matches(&spread, hosts.as_ref(), &offers[*i]));
         let mut best: BinaryHeap<Reverse<Rank>> =
             matching.take(limit).map(|i| Reverse(rank(&spread, offers, i))).collect();
         let before = launch.count;
@@ -330,7 +335,7 @@ impl State {
             && let Some(Reverse(old)) = best.pop()
         {
             let i = old.6;
-            if !matches(&spread, &offers[i]) {
+            if !matches(&spread, hosts.as_ref(), &offers[i]) {
                 continue;
             }
             let agent = &offers[i].offer.agent;
@@ -362,6 +367,7 @@ impl State {
                 offers[i].launches.push(launched);
             }
             spread.add(spec, &offers[i].offer.agent, true);
+            hosts = self.required_hosts(id, &goal);
             launch.count -= 1;
             best.push(Reverse(rank(&spread, offers, i)));
         }
@@ -403,6 +409,7 @@ impl State {
             delegated_check: spec.delegated_check(),
             reservation,
         };
+        self.record_volume_host(app, goal, &offer.agent.host, out);
         out.push(Effect::Store(RecordChange::Instance(id.clone(), Some(Box::new(record.clone())))));
         self.dirty.insert(app.clone());
         let mut instance = InstanceState::new(record.clone(), spec.clone(), self.session, false);

@@ -8,6 +8,7 @@
 //! | `spec/prod_db_pg/1498235975297` | one of its definitions |
 //! | `instance/prod_db_pg.<uuid>` | an [`Instance`] |
 //! | `reservation/prod_db_pg.<uuid>` | a [`Reservation`] |
+//! | `volume-hosts/prod_db_pg` | the [`VolumeHosts`] of an app, also of a deleted one |
 //! | `restore` | the [`RestorePoint`], which only `tepui restore` writes |
 //! | `survivor/prod_db_pg.<uuid>` | the agent of a task that is newer than the restored backup |
 //!
@@ -26,6 +27,7 @@ use super::ids::{InstanceId, PathId, Version};
 use super::reservations::{Reservation, ReservationId};
 use super::spec::SharedSpec;
 use super::state::{App, ConfigId, Goal, Group, Instance};
+use super::volume_hosts::VolumeHosts;
 
 /// A change of one record; `None` removes it.
 #[derive(Clone, PartialEq, Debug)]
@@ -38,6 +40,7 @@ pub enum RecordChange {
     Instance(InstanceId, Option<Box<Instance>>),
     Reservation(ReservationId, Option<Box<Reservation>>),
     Survivor(TaskId, Option<AgentId>),
+    VolumeHosts(PathId, VolumeHosts),
 }
 
 impl RecordChange {
@@ -50,6 +53,7 @@ impl RecordChange {
             RecordChange::Instance(id, _) => format!("instance/{id}"),
             RecordChange::Reservation(id, _) => format!("reservation/{id}"),
             RecordChange::Survivor(task, _) => format!("survivor/{task}"),
+            RecordChange::VolumeHosts(id, _) => format!("volume-hosts/{}", id.flat()),
         }
     }
 
@@ -63,6 +67,7 @@ impl RecordChange {
             RecordChange::Instance(_, instance) => instance.as_deref().map(encode),
             RecordChange::Reservation(_, reservation) => reservation.as_deref().map(encode),
             RecordChange::Survivor(_, agent) => agent.as_ref().map(|agent| encode(&agent.as_str())),
+            RecordChange::VolumeHosts(_, hosts) => Some(encode(hosts)),
         }
     }
 }
@@ -80,6 +85,7 @@ pub struct StoredState {
     pub reservations: BTreeMap<ReservationId, Reservation>,
     pub restore_point: Option<RestorePoint>,
     pub survivors: BTreeMap<TaskId, AgentId>,
+    pub volume_hosts: BTreeMap<PathId, VolumeHosts>,
 }
 
 impl StoredState {
@@ -132,6 +138,7 @@ impl StoredState {
             }
             RestorePoint::KEY => self.restore_point = Some(decode(content)?),
             "survivor" => drop(self.survivors.insert(name.into(), AgentId::new(decode::<String>(content)?))),
+            "volume-hosts" => drop(self.volume_hosts.insert(path(name), decode(content)?)),
             _ => {}
         }
         Ok(())
@@ -152,6 +159,7 @@ impl StoredState {
             RecordChange::Instance(id, instance) => set(&mut self.instances, id, instance.map(|i| *i)),
             RecordChange::Reservation(id, one) => set(&mut self.reservations, id, one.map(|one| *one)),
             RecordChange::Survivor(task, agent) => set(&mut self.survivors, task, agent),
+            RecordChange::VolumeHosts(id, hosts) => drop(self.volume_hosts.insert(id, hosts)),
         }
     }
 }

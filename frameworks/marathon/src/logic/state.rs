@@ -28,6 +28,7 @@ use super::restore::DiskRoots;
 use super::roles::Quotas;
 use super::spec::{Count, SharedSpec, Spec};
 use super::survivors::Survivors;
+use super::volume_hosts::VolumeHosts;
 
 /// A version of an app's definition without its instance count. Scaling keeps the config, a change or a restart creates
 /// a new one, and a rollback returns to an earlier one.
@@ -390,8 +391,8 @@ pub(super) enum Timer {
     OfferDemand,
 }
 
-/// The scheduler's state. `framework`, `groups`, `apps`, `instances` and `reservations` hold the stored records; all
-/// other fields are derived. The tables are cheap to clone, see [`State::view`].
+/// The scheduler's state. `framework`, `groups`, `apps`, `instances`, `reservations` and `volume_hosts` hold the stored
+/// records; all other fields are derived. The tables are cheap to clone, see [`State::view`].
 #[derive(Debug)]
 pub struct State {
     pub(super) settings: Arc<Settings>,
@@ -402,6 +403,7 @@ pub struct State {
     pub(super) apps: CowMap<PathId, AppState>,
     pub(super) instances: CowMap<InstanceId, InstanceState>,
     pub(super) reservations: Reservations,
+    pub(super) volume_hosts: CowMap<PathId, VolumeHosts>,
     pub(super) epoch: u64,
 
     pub(super) deployments: CowMap<DeploymentId, Deployment>,
@@ -457,6 +459,7 @@ pub struct View {
     pub apps: CowMap<PathId, AppState>,
     pub instances: CowMap<InstanceId, InstanceState>,
     pub reservations: Reservations,
+    pub(super) volume_hosts: CowMap<PathId, VolumeHosts>,
     pub quotas: Arc<Quotas>,
     pub deployments: CowMap<DeploymentId, Deployment>,
     pub last_offers: CowMap<AgentId, LastOffer>,

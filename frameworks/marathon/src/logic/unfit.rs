@@ -7,32 +7,45 @@ pub enum Unfit {
     Mismatch(Mismatch),
     /// The agent has GPUs, and the app needs none.
     KeptForGpus,
+    /// The app's named volumes are on other hosts.
+    LacksVolumes,
 }
 
 /// Each method is that of [`Mismatch`].
 impl Unfit {
     pub fn name(self) -> &'static str {
-        self.word(Mismatch::name, "DeclinedScarceResources")
+        match self {
+            Unfit::Mismatch(mismatch) => mismatch.name(),
+            Unfit::KeptForGpus => "DeclinedScarceResources",
+            Unfit::LacksVolumes => "UnfulfilledConstraint",
+        }
     }
 
     pub fn general_text(self) -> &'static str {
-        self.word(Mismatch::general_text, "only apps with gpus")
+        match self {
+            Unfit::Mismatch(mismatch) => mismatch.general_text(),
+            Unfit::KeptForGpus => "only apps with gpus",
+            Unfit::LacksVolumes => "not its named volumes",
+        }
     }
 
     pub fn text(self) -> &'static str {
-        self.word(Mismatch::text, "it has GPUs, and is kept for apps that request some")
+        match self {
+            Unfit::Mismatch(mismatch) => mismatch.text(),
+            Unfit::KeptForGpus => "it has GPUs, and is kept for apps that request some",
+            Unfit::LacksVolumes => "it doesn't have the app's named volumes",
+        }
     }
 
     pub fn remedy(self) -> &'static str {
-        let remedy =
-            "Add agents without GPUs, or start Marathon with --gpu_scheduling_behavior=unrestricted.";
-        self.word(Mismatch::remedy, remedy)
-    }
-
-    fn word(self, of_mismatch: fn(Mismatch) -> &'static str, of_gpus: &'static str) -> &'static str {
         match self {
-            Unfit::Mismatch(mismatch) => of_mismatch(mismatch),
-            Unfit::KeptForGpus => of_gpus,
+            Unfit::Mismatch(mismatch) => mismatch.remedy(),
+            Unfit::KeptForGpus => {
+                "Add agents without GPUs, or start Marathon with --gpu_scheduling_behavior=unrestricted."
+            }
+            Unfit::LacksVolumes => {
+                "The constraint hostname:IS:HOST moves the app, but not its data: a volume that HOST lacks starts empty."
+            }
         }
     }
 }

@@ -1,11 +1,13 @@
-//! Tests the external volumes of apps: their rules, their JSON, their tasks and rolling updates.
+//! Tests the external volumes of apps: their rules, their JSON, their tasks, rolling updates and placement.
+
+use std::time::Duration;
 
 use marathon::api::json::Embed;
 use marathon::api::schema::read_app;
-use marathon::logic::PathId;
+use marathon::logic::{Launch, PathId};
 use marathon::messages::task_info;
-use model::Timestamp;
 use model::named_volumes::named_source;
+use model::{AgentId, TaskState, Timestamp};
 use serde_json::{Value, json};
 
 use crate::rules::named;
@@ -39,6 +41,61 @@ fn an_instance_stops_before_its_replacement_unless_the_volume_is_shared() {
         scheduler.finish_deployment();
         body["cmd"] = json!("run 2");
         assert_eq!(kills(&scheduler.put("/shop/db", body)).is_empty(), shared);
+    }
+}
+
+/// The second agent has more room, so it is the first choice.
+const SMALL_AND_LARGE: [&str; 2] =
+    ["cpus:4;mem:4000;ports:[31000-32000]", "cpus:64;mem:4000;ports:[31000-32000]"];
+
+fn agents(launches: &[Launch]) -> Vec<&str> {
+    launches.iter().map(|launch| launch.instance.agent.id.as_str()).collect()
+}
+
+/// A scheduler whose app `/shop/db` has run on the agent `a0`, and needs a new instance.
+fn after_first_run() -> Scheduler {
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/shop/db", app(&json!({"name": "data"})));
+    let first = scheduler.offer(&SMALL_AND_LARGE[..1]).remove(0);
+    scheduler.report(&first.id, TaskState::Running);
+    let moves = scheduler.view().moves(scheduler.now, &AgentId::new("a0")).instances;
+    assert!(moves[0].state == "stuck" && moves[0].reason.starts_with("its named volumes are on this agent"));
+    scheduler.report(&first.id, TaskState::Gone);
+    scheduler.fail_over(Duration::ZERO)
+}
+
+#[test]
+fn an_app_waits_for_the_host_of_its_volumes_until_a_constraint_excludes_that() {
+    let mut scheduler = after_first_run();
+    assert!(scheduler.offer(&["mem:1", SMALL_AND_LARGE[1]]).is_empty());
+    let explained = scheduler.view().explanation(scheduler.now, &PathId::new("/shop/db"), true);
+    assert!(format!("{explained:?}").contains("Its named volumes are on a0.example.org."), "{explained:?}");
+    scheduler.put("/shop/db", json!({"constraints": [["hostname", "LIKE", "a.*"]]}));
+    assert!(scheduler.offer(&["mem:1", SMALL_AND_LARGE[1]]).is_empty());
+    scheduler.put("/shop/db", json!({"constraints": [["hostname", "IS", "a1.example.org"]]}));
+    let moved = scheduler.offer(&SMALL_AND_LARGE);
+    assert_eq!(agents(&moved), ["a1"]);
+    scheduler.report(&moved[0].id, TaskState::Gone);
+    scheduler.put("/shop/db", json!({"constraints": []}));
+    assert!(scheduler.offer(&SMALL_AND_LARGE[..1]).is_empty());
+}
+
+#[test]
+fn apps_find_the_volume_of_a_deleted_app_and_share_its_host() {
+    for (id, name, constraints, expected) in [
+        ("/shop/db", "data", json!([]), ["a0", "a0"]),
+        ("/shop/eu/web", "shop/data", json!([]), ["a0", "a0"]),
+        ("/blog/db", "data", json!([]), ["a1", "a1"]),
+        ("/shop/db", "data", json!([["hostname", "UNIQUE"]]), ["a0", "a1"]),
+    ] {
+        let mut scheduler = after_first_run();
+        scheduler.delete("/shop/db");
+        let mut body = app(&json!({"name": name}));
+        body["id"] = json!(id);
+        body["instances"] = json!(2);
+        body["constraints"] = constraints;
+        scheduler.put(id, body);
+        assert_eq!(agents(&scheduler.offer(&SMALL_AND_LARGE)), expected, "{id}");
     }
 }
 

@@ -233,6 +233,8 @@ fn records_of(stored: &StoredState) -> Vec<(String, Vec<u8>)> {
     let StoredState { framework, groups, specs, apps, instances, reservations, survivors, .. } =
         stored.clone();
     let survivors = survivors.into_iter().map(|(task, agent)| RecordChange::Survivor(task, Some(agent)));
+    let hosts =
+        stored.volume_hosts.iter().map(|(id, one)| RecordChange::VolumeHosts(id.clone(), one.clone()));
     let framework = framework.into_iter().map(RecordChange::Framework);
     let groups = groups.into_iter().map(|(id, group)| RecordChange::Group(id, Some(group)));
     let specs = specs.into_iter().map(|((id, config), spec)| RecordChange::Spec(id, config, Some(spec)));
@@ -241,7 +243,7 @@ fn records_of(stored: &StoredState) -> Vec<(String, Vec<u8>)> {
     let reservations =
         reservations.into_iter().map(|(id, one)| RecordChange::Reservation(id, Some(one.into())));
     let all = framework.chain(groups).chain(specs).chain(apps).chain(instances).chain(reservations);
-    all.chain(survivors).map(|change| (change.key(), change.content().unwrap())).collect()
+    all.chain(survivors).chain(hosts).map(|change| (change.key(), change.content().unwrap())).collect()
 }
 
 pub fn launches(effects: &[Effect]) -> Vec<Launch> {

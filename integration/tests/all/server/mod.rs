@@ -8,3 +8,4 @@ mod shop;
 mod site;
 mod three_servers;
 mod traffic;
+mod volumes;

@@ -87,8 +87,14 @@ impl Run {
         let Phase::WaitingForOffer(since) = self.phase else { return Ok(None) };
         let Some(master) = self.detector.leader().borrow().clone() else { return Ok(None) };
         let master = Master::new(&self.options.http, master.address);
-        let Ok(agents) = master.agents().await else { return Ok(None) };
+        let Ok(mut agents) = master.agents().await else { return Ok(None) };
+        agents.retain(|agent| self.has_volumes(&agent.id));
+        let hosts =
+            self.volume_agents.as_ref().map(|agents| Vec::from_iter(agents.values().cloned()).join(", "));
+        let only =
+            hosts.map(|hosts| format!("; the task's named volumes are on {hosts}")).unwrap_or_default();
         let why = offers::explain_shortage(&agents, &self.options.task.base.resources, &self.options.role);
+        let why = why.map(|why| why + &only);
         let roles: RoleQuotas = master.get("/roles").await.unwrap_or_default();
         let quota = offers::explain_quota(&roles, &self.options.task.base.resources, &self.options.role);
         match why {
@@ -104,7 +110,7 @@ impl Run {
             None if since.elapsed() > Duration::from_secs(5) => {
                 let holders = offers::describe_holders(&master.frameworks().await.unwrap_or_default());
                 self.note_once(&format!(
-                    "waiting for resources: every agent that is large enough is in use{holders}"
+                    "waiting for resources: every agent that is large enough is in use{holders}{only}"
                 ));
             }
             None => {}

@@ -7,6 +7,7 @@ mod pull;
 mod streams;
 mod task;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use wire::v1::scheduler::{Call, Event, call, event};
 
 use super::options::RunOptions;
 use super::outcome::RunOutcome;
-use super::{detached, team};
+use super::{detached, team, volumes};
 use crate::api::Master;
 use crate::context::{CommandError, failed};
 use crate::print;
@@ -46,6 +47,7 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
         exit_code = signals.next() => return Ok(exit_code),
     }
     let mut run = Run::start(options, detector);
+    run.unlocated_volumes = volumes::qualify(&mut run.options.task, run.options.role.as_str());
     let mut tick = tokio::time::interval(Duration::from_secs(1));
     let outcome = loop {
         let step = tokio::select! {
@@ -85,6 +87,10 @@ struct Run {
     framework: Option<String>,
     /// Set while no master is connected.
     outage: Option<MasterOutage>,
+    /// The paths of the task's named volumes, until the agents were asked for them.
+    unlocated_volumes: Vec<String>,
+    /// The host names, by agent id, of the agents that have those volumes. `None` if any agent will do.
+    volume_agents: Option<BTreeMap<String, String>>,
     phase: Phase,
     tries: u32,
     /// Set once the task is being killed: the exit code to return, and the time of the last KILL.
@@ -120,6 +126,8 @@ impl Run {
             scheduler,
             framework: None,
             outage: Some(MasterOutage::since(now)),
+            unlocated_volumes: Vec::new(),
+            volume_agents: None,
             phase: Phase::WaitingForOffer(now),
             tries: 0,
             killing: None,
@@ -163,6 +171,7 @@ impl Run {
             Notification::Subscribed { framework_id, again } => {
                 let outage = self.outage.take();
                 self.framework = Some(framework_id.as_str().to_owned());
+                self.locate_volumes().await?;
                 if again {
                     let seconds = outage.map_or(0, |outage| outage.seconds());
                     self.note(&format!("connected to the master again after {seconds} s"));
@@ -178,6 +187,21 @@ impl Run {
             Notification::NotSent(call) => self.not_launched(&call).await,
             Notification::Event(event) => self.event(*event).await,
         }
+    }
+
+    /// Finds the agents that have the task's named volumes. On any other it would get empty ones.
+    async fn locate_volumes(&mut self) -> anyhow::Result<()> {
+        let paths = std::mem::take(&mut self.unlocated_volumes);
+        let leader = self.detector.leader().borrow().clone();
+        if let Some(leader) = leader.filter(|_| !paths.is_empty()) {
+            let master = Master::new(&self.options.http, leader.address);
+            self.volume_agents = volumes::find_agents(&master, &paths).await?;
+        }
+        Ok(())
+    }
+
+    fn has_volumes(&self, agent_id: &str) -> bool {
+        self.volume_agents.as_ref().is_none_or(|agents| agents.contains_key(agent_id))
     }
 
     async fn refused(&mut self, call: &Call, error: &ClientError) -> Step {

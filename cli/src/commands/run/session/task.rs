@@ -99,7 +99,8 @@ impl Run {
         let needs_offer = matches!(self.phase, Phase::WaitingForOffer(_)) && self.killing.is_none();
         let options = &self.options;
         let mut random = SeededRng::new(options.seed.wrapping_add(self.tries.into()));
-        let chosen = offers::choose(&offers, &options.task.base.resources, &options.ports, &mut random);
+        let usable = offers.iter().filter(|offer| self.has_volumes(&offer.agent_id.value));
+        let chosen = offers::choose(usable, &options.task.base.resources, &options.ports, &mut random);
         let chosen = chosen.filter(|_| needs_offer);
         let taken = chosen.as_ref().map(|(offer, ..)| offer.id.clone());
         let pause =

@@ -117,7 +117,7 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
         instances: count.clone(),
     };
     volumes::check_resident(app, &fields, id.as_str().len(), &spec, instances);
-    volumes::check_external(app, id.as_str(), &spec);
+    scheduling::ExternalVolume::check_paths(&app.get("container"), id.as_str());
     volumes::check_residency(&app.get("residency"), &spec);
     let definition = Definition { id, spec, instances };
     network::check_known(app, &count, &definition, cluster);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use scheduling::ExternalVolume;
 use scheduling::json::Field;
 
 use crate::logic::spec::{
@@ -120,22 +119,6 @@ pub(super) fn check_resident(
     }
     if count == Count::All {
         fields.instances.refuse(&format!("a resident {kind} needs a number of instances"));
-    }
-}
-
-/// Checks the named volumes of an app, and warns if it may move to an agent where they would be empty.
-pub(super) fn check_external(app: &Field<'_>, id: &str, spec: &Spec) {
-    ExternalVolume::check_paths(&app.get("container"), id);
-    let pins = |constraint: &Constraint| {
-        matches!(constraint.field.as_str(), "hostname" | "@hostname")
-            && matches!(constraint.operator, Operator::Is(_) | Operator::Cluster(Some(_)) | Operator::Like(_))
-    };
-    if spec.external_volumes().any(ExternalVolume::is_created_on_demand) && !spec.constraints.iter().any(pins)
-    {
-        app.below("/container/volumes").ignore(
-            "a named volume stays on its agent, and an instance on another agent gets an empty one; add the \
-             constraint hostname:IS:HOST",
-        );
     }
 }
 

@@ -39,6 +39,10 @@ impl View {
             (STUCK, why.to_owned())
         } else if let Some(constraint) = self.pinning_constraint(spec, instance) {
             (STUCK, format!("only this agent meets its constraint {constraint}; change that, or {stop}"))
+        } else if self.required_hosts(app, goal).is_some_and(|hosts| hosts.len() <= count as usize) {
+            let how =
+                "to move it, copy their data and give it a constraint on hostname that excludes this one";
+            (STUCK, format!("its named volumes are on this agent; {how}, or {stop}"))
         } else if stops_first(spec, count) && floor >= count {
             let why = "it must stop before its replacement starts, which minimumHealthCapacity forbids";
             (STUCK, format!("{why}; lower that, or {stop}"))

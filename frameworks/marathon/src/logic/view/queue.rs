@@ -12,6 +12,7 @@ use crate::logic::place::{Mismatch, mismatch};
 use crate::logic::ports::PortRequest;
 use crate::logic::state::{Goal, LastOffer, View};
 use crate::logic::unfit::Unfit;
+use crate::logic::volume_hosts::is_allowed;
 
 /// Marathon's name of the reason that an offer lacks the reservation of an instance.
 pub const NO_RESERVATION: &str = "NoCorrespondingReservationFound";
@@ -98,7 +99,11 @@ impl View {
             mismatch(now, &self.settings, &goal.spec, &spread, next.as_ref().unwrap_or(offer))
                 .or_else(is_avoided)
         };
+        let hosts = self.required_hosts(id, goal);
         let unfit = |last: &LastOffer| {
+            if !is_allowed(hosts.as_ref(), &last.offer.agent.host) {
+                return Some(Unfit::LacksVolumes);
+            }
             last.kept_for_gpus(&self.settings, &goal.spec).or_else(|| why(&last.offer).map(Unfit::Mismatch))
         };
         self.last_offers.values().map(|last| (&**last, unfit(last))).collect()

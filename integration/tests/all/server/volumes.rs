@@ -1,0 +1,47 @@
+//! Named volumes of a team, on two agents and through the gateway.
+
+use integration::images::busybox;
+
+use super::site::{Site, Size, start_first_server};
+
+#[test]
+#[ignore = "needs root"]
+fn a_teams_workloads_stay_with_their_named_volumes() {
+    let site = Site::new();
+    let mut server = site.host(1);
+    let printed = start_first_server(&mut server, "tepui server");
+    let user = &site.user;
+    busybox().write(&user.path("image"));
+    let image = format!("oci:{}", user.path("image").display());
+    let allow = format!("--local_image_dirs={}", user.path("").display());
+    let _agents = [2, 3].map(|number| site.host_with(number, &format!("{} {allow}", printed.agent)));
+    user.run(&printed.login);
+    site.wait_until_healthy(Size { servers: 1, agents: 2 });
+    for team in ["shop", "blog"] {
+        user.run(&format!("tepui team create {team} --members={team}-user --quota=cpus:2,mem:1GiB"));
+        let token = format!("tepui token create user --name={team}-user --role=edit --path=/{team}");
+        user.run(&format!("tepui login --join=$({token}) --context={team} && tepui context use default"));
+    }
+    let run = |team: &str, volume: &str, script: &str| {
+        user.try_run(&format!("tepui run --context={team} --quiet -v {volume}:/d {image} sh -c '{script}'"))
+    };
+    for _ in 0..5 {
+        run("shop", "data", "echo run >>/d/log").expect(0);
+    }
+    assert_eq!(run("shop", "data", "grep -c run /d/log").expect(0).stdout, "5\n");
+    assert_eq!(run("blog", "data", "ls /d").expect(0).stdout, "");
+    let refusal = run("blog", "shop/data", "true").expect(1).stderr;
+    let why = "the volume /shop/data is for /shop and all below it, not for /blog";
+    assert!(refusal.contains(why) && refusal.lines().count() == 1, "{refusal}");
+    assert!(!user.run("tepui volume list --context=blog").contains("/shop"));
+    user.try_run("tepui volume delete /shop/data --context=blog").expect(1);
+
+    user.run("tepui context use shop && tepui volume delete /shop/data && tepui volume restore /shop/data");
+    assert_eq!(run("shop", "data", "grep -c run /d/log").expect(0).stdout, "5\n");
+
+    let app = serde_json::json!({"id": "/shop/db", "cmd": "exec sleep 1000", "cpus": 0.1, "mem": 32, "instances": 2,
+        "container": {"docker": {"image": image}, "volumes": [{"containerPath": "/d", "mode": "RW", "external": {"name": "db"}}]}});
+    user.run(&format!("echo '{app}' >app.json; tepui app create app.json && tepui app restart /shop/db"));
+    let volumes = user.run("tepui volume list");
+    assert_eq!(volumes.matches("/shop/db").count(), 1, "{volumes}");
+}
