@@ -101,8 +101,10 @@ impl ServerInfo {
     /// Files that clients may read. Mesos: the log is `/master/log`.
     pub fn files(&self) -> AttachedPaths {
         let log = self.config.external_log_file.iter();
-        log.map(|file| ("/master/log".to_owned(), file.canonicalize().unwrap_or_else(|_| file.clone())))
-            .collect()
+        log.map(|file| {
+            ("/master/log".to_owned(), file.canonicalize().unwrap_or_else(|_| file.clone()).into())
+        })
+        .collect()
     }
 
     pub fn master_info(&self) -> v1::MasterInfo {

@@ -1,16 +1,15 @@
 //! The virtual paths under which `/files` serves sandboxes and the log.
 
-use std::path::PathBuf;
-
 use model::file_names::{decode, encode};
 use model::{ContainerId, ExecutorId, FrameworkId};
 use security::Caller;
 use security::access::Action;
-use serving::files::{self, AttachedPaths};
+use serving::files::{self, AttachedPath, AttachedPaths};
 
 use super::{Api, ErrorResponse, containers};
 use crate::logic::{Executor, ExecutorKind, RunId, RunName, SandboxName, View, nested_id};
 use crate::service::Paths;
+use crate::service::nested_sandboxes::locate;
 use crate::service::paths::{CONTAINERS, TASKS, run_of};
 
 /// Finds the sandbox or log to which a path belongs. Returns it with its virtual path, or nothing if there is none.
@@ -29,7 +28,7 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
         && let Some(container) = decode(name).map(ContainerId::new)
     {
         check_sandbox(api, caller, &container).await?;
-        let sandbox = paths.sandbox(&RunId::of_client(container));
+        let sandbox = locate(paths, &SandboxName::of_run(RunId::of_client(container).into()));
         return Ok(AttachedPaths::from([(path(of_clients.len() + 1), sandbox)]));
     }
     let (length, names) = run_names(&segments, paths).unwrap_or_default();
@@ -37,15 +36,15 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
         let run = api.context.reader.find_run(name).await.ok_or_else(containers::agent_ending)?;
         if let Some(run) = run {
             check_sandbox(api, caller, &run.container).await?;
-            let mut found = AttachedPaths::from([(path(length), paths.sandbox(&run))]);
+            let mut found = AttachedPaths::from([(path(length), paths.sandbox(&run).into())]);
             if let [TASKS, name, ..] = segments[length..] {
                 let container = container_of_task(&*api.view(caller).await?, &run, name);
                 let sandbox = container.map(|container| paths.sandbox_of_group_task(&run, &container));
-                found.extend(sandbox.map(|sandbox| (path(length + 2), sandbox)));
+                found.extend(sandbox.map(|sandbox| (path(length + 2), sandbox.into())));
             }
             if let [CONTAINERS, _, ..] = segments[length..] {
                 let inner = client_within(&*api.view(caller).await?, &run, &segments[length..]);
-                found.extend(inner.map(|(more, name)| (path(length + more), paths.sandbox_of(&name))));
+                found.extend(inner.map(|(more, name)| (path(length + more), locate(paths, &name))));
             }
             return Ok(found);
         }
@@ -79,7 +78,7 @@ fn all_executors(view: &View) -> impl Iterator<Item = &Executor> {
 }
 
 /// A container that an API call launched, named by a path below the sandbox of a run. Returns the number of segments
-/// that name it, and its sandbox. Mesos: that is in the sandbox of the parent container.
+/// that name it, and its sandbox. Earlier releases created that outside the parent's.
 fn client_within(view: &View, run: &RunId, path: &[&str]) -> Option<(usize, SandboxName)> {
     let mut container = run.container.clone();
     let mut found = None;
@@ -135,9 +134,9 @@ pub(super) async fn all(api: &Api, caller: &Caller) -> Result<AttachedPaths, Err
     Ok(all)
 }
 
-fn log(api: &Api) -> Option<(String, PathBuf)> {
+fn log(api: &Api) -> Option<(String, AttachedPath)> {
     let file = api.about.config.external_log_file.as_ref()?;
-    Some(("/slave/log".to_owned(), file.canonicalize().unwrap_or_else(|_| file.clone())))
+    Some(("/slave/log".to_owned(), file.canonicalize().unwrap_or_else(|_| file.clone()).into()))
 }
 
 fn attach(all: &mut AttachedPaths, run: &RunId, paths: &Paths) {
@@ -145,12 +144,12 @@ fn attach(all: &mut AttachedPaths, run: &RunId, paths: &Paths) {
     let Some(runs) = sandbox.parent() else { return };
     let latest = runs.join("latest");
     for path in [&sandbox, &latest] {
-        all.insert(path.to_string_lossy().into_owned(), sandbox.clone());
+        all.insert(path.to_string_lossy().into_owned(), sandbox.clone().into());
     }
     let framework = run.framework.as_str();
     let executor = run.executor.as_str();
-    all.insert(format!("/frameworks/{framework}/executors/{executor}/runs/latest"), sandbox.clone());
+    all.insert(format!("/frameworks/{framework}/executors/{executor}/runs/latest"), sandbox.clone().into());
     let framework = encode(framework);
     let executor = encode(executor);
-    all.insert(format!("/frameworks/{framework}/executors/{executor}/runs/latest"), sandbox);
+    all.insert(format!("/frameworks/{framework}/executors/{executor}/runs/latest"), sandbox.into());
 }

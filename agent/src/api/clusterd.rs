@@ -93,7 +93,7 @@ async fn log(api: &Api, call: ReadLog, caller: &Caller) -> Result<Response<Body>
             api.check_container(caller, &id, &[Action::AccessSandbox], None).await?;
             let view = api.view(caller).await?;
             let sandbox = view.sandbox_of(&view.resolve(&id)).ok_or_else(|| unknown(&id))?;
-            let sandbox = api.context.paths.sandbox_of(&sandbox);
+            let sandbox = crate::service::nested_sandboxes::locate(&api.context.paths, &sandbox).path();
             let stdout = read(format!("{}/stdout", sandbox.display()), call.stdout_offset).await?;
             let stderr = read(format!("{}/stderr", sandbox.display()), call.stderr_offset).await?;
             json!({"stdout": stdout, "stderr": stderr})

@@ -27,8 +27,7 @@ pub struct RunId {
 }
 
 impl RunId {
-    /// Identifies a container launched through the API. Its sandbox is outside the executor's, where the parent
-    /// container's user could redirect the agent with symlinks.
+    /// Identifies a container launched through the API.
     pub fn of_client(container: ContainerId) -> RunId {
         RunId {
             agent: AgentId::new(""),

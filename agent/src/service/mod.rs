@@ -13,6 +13,7 @@ mod host;
 mod isolate;
 mod master_link;
 pub(crate) mod named_volumes;
+pub(crate) mod nested_sandboxes;
 pub(crate) mod paths;
 mod port;
 mod random;

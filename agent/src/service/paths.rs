@@ -4,7 +4,7 @@
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>   sandbox; runs/latest -> <container>
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/containers/<container>   that of a task within one
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/tasks/<task>   link to the latter
-//! containers/<container>                                           sandbox of a container that an API call launched
+//! containers/<container>                                           sandbox of a standalone container; link to a nested one's
 //! volumes/roles/<role>/<id>                                        persistent volume, see `volume_dirs`
 //! volumes/named/<path>                                             named volume, see `named_volumes`
 //! meta/boot_id
@@ -21,8 +21,8 @@
 //! fetcher/containers/<container>                                   files on their way into a sandbox
 //! ```
 //!
-//! A command task's run has no `executor.info`. Mesos keeps only standalone containers below `containers`, and nested
-//! ones in their parent's sandbox; but the parent's user could plant symlinks there.
+//! A command task's run has no `executor.info`. Nested containers have their sandbox in their parent's, see
+//! `nested_sandboxes`.
 //!
 //! Characters of ids that a file name can't contain are percent-encoded, see `names`.
 
@@ -31,13 +31,15 @@ use std::path::{Path, PathBuf};
 use model::file_names::{decode, encode};
 use model::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 
-use crate::logic::{RunId, SandboxName};
+use crate::logic::RunId;
 use crate::service::host::OWNER_LINK;
 
 /// Directory for nested sandboxes in an executor's sandbox, and for API containers in the work directory.
 pub(crate) const CONTAINERS: &str = "containers";
 /// Directory in an executor's sandbox with links to its tasks' sandboxes.
 pub(crate) const TASKS: &str = "tasks";
+/// Number of directories from `slaves` down to the sandbox of a run.
+const RUN_DEPTH: usize = 7;
 
 /// Paths in the work directory.
 #[derive(Clone, Debug)]
@@ -118,6 +120,7 @@ impl Paths {
         self.fetches().join(encode(container.as_str()))
     }
 
+    /// The sandbox of a run. For a nested API container, this is only the link to it.
     pub fn sandbox(&self, run: &RunId) -> PathBuf {
         if run.is_of_client() {
             return self.client_sandboxes().join(encode(run.container.as_str()));
@@ -125,12 +128,12 @@ impl Paths {
         self.sandboxes().join(below_slaves(run))
     }
 
-    /// The sandbox with this name.
-    pub fn sandbox_of(&self, sandbox: &SandboxName) -> PathBuf {
-        match &sandbox.task {
-            Some(container) => self.sandbox_of_group_task(&sandbox.run, container),
-            None => self.sandbox(&sandbox.run),
-        }
+    /// The sandbox of a run or of an API container that contains a path, and is not inside another sandbox.
+    pub(crate) fn outermost_sandbox(&self, path: &Path) -> Option<PathBuf> {
+        [(self.sandboxes(), RUN_DEPTH), (self.client_sandboxes(), 1)].into_iter().find_map(|(all, depth)| {
+            let names: PathBuf = path.strip_prefix(&all).ok()?.iter().take(depth).collect();
+            Some(all.join(names))
+        })
     }
 
     /// Sandbox of a default executor's task, inside the executor's. `container` is the task's own.

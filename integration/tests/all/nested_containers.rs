@@ -56,9 +56,8 @@ fn a_container_within_a_task_has_a_sandbox_and_an_end_of_its_own() {
     // Its directory for files that others see is in the sandbox of the task.
     let copy = cluster.sandbox(scheduler.id(), "sleeper").join("shared/copy");
     assert_eq!(fs::read_to_string(&copy).or_fail(copy.display()), "red\nnobody\n");
-    let own =
-        cluster.work_dir().join("containers").join(format!("{}.c", outer["value"].as_str().or_fail("an id")));
-    assert!(own.join("stdout").exists());
+    let own = cluster.sandbox(scheduler.id(), "sleeper").join("containers/c");
+    assert_eq!(fs::read_to_string(own.join("stdout")).or_fail(own.display()), "red\nnobody\n");
     call(&cluster, "REMOVE_CONTAINER", &json!({"container_id": id})).expect(200);
     eventually("its sandbox is deleted", || (!own.exists()).then_some(()));
 }

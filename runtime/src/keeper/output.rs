@@ -16,10 +16,10 @@ use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, pipe_with};
 
 use super::output_times::{OUTPUT_TIMES, OutputTimes};
+use crate::kernel::chown;
 use crate::kernel::linux::Linux;
-use crate::kernel::{chown, open_dir};
-use crate::setup::StdioPipes;
-use crate::spec::{ContainerSpec, RotateBy, Rotation, Stdin};
+use crate::setup::{StdioPipes, sandbox};
+use crate::spec::{ContainerSpec, Inode, RotateBy, Rotation, Stdin};
 
 /// Minimum size of a rotated file; Mesos: a page.
 const MIN_FILE_BYTES: u64 = 4096;
@@ -50,7 +50,7 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
     }
     let rotation = spec.rotation.unwrap_or(Rotation { stdout: UNROTATED, stderr: UNROTATED });
     if let (Stdin::Terminal(_), Some(path)) = (spec.stdin, &spec.stdout) {
-        let files = vec![OutputFile::new(path, rotation.stdout, None)?];
+        let files = vec![OutputFile::new(path, spec.sandbox_inode, rotation.stdout, None)?];
         return Ok((OutputFiles { times: times(spec, path)?, files }, ends));
     }
     // `/proc/1/fd` of a command that is PID 1 shows its own descriptors.
@@ -68,7 +68,7 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
             Some(directory) => make_fifo(directory, number)?,
             None => pipe_with(PipeFlags::CLOEXEC)?,
         };
-        files.push(OutputFile::new(path, by, Some(pipe))?);
+        files.push(OutputFile::new(path, spec.sandbox_inode, by, Some(pipe))?);
         *end = Some(theirs);
     }
     let times = spec.stdout.as_ref().map(|path| times(spec, path)).transpose()?.unwrap_or_default();
@@ -79,7 +79,8 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
 fn times(spec: &ContainerSpec, output: &Path) -> io::Result<OutputTimes> {
     match spec.rotation {
         Some(_) => Ok(OutputTimes::default()),
-        None => OutputFile::new(&output.with_file_name(OUTPUT_TIMES), UNROTATED, None).map(OutputTimes::new),
+        None => OutputFile::new(&output.with_file_name(OUTPUT_TIMES), spec.sandbox_inode, UNROTATED, None)
+            .map(OutputTimes::new),
     }
 }
 
@@ -139,12 +140,12 @@ struct OpenFile {
 }
 
 impl OutputFile {
-    fn new(path: &Path, by: RotateBy, pipe: Option<OwnedFd>) -> io::Result<OutputFile> {
+    fn new(path: &Path, inode: Option<Inode>, by: RotateBy, pipe: Option<OwnedFd>) -> io::Result<OutputFile> {
         let name = path.file_name().and_then(|name| name.to_str());
         let (Some(directory), Some(name)) = (path.parent(), name) else {
             return Err(io::Error::other("the output names no file"));
         };
-        let directory = open_dir(directory)?;
+        let directory = sandbox::open(directory, inode)?;
         pipe.as_ref().map_or(Ok(()), |pipe| rustix::io::ioctl_fionbio(pipe, true))?;
         let by = RotateBy { max_bytes: by.max_bytes.max(MIN_FILE_BYTES), ..by };
         Ok(OutputFile { pipe, directory, name: name.to_owned(), by, file: None, has_logged_error: false })
@@ -276,7 +277,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let by = RotateBy { max_bytes: 1, keep };
         let (pipe, end) = pipe_with(PipeFlags::CLOEXEC).unwrap();
-        let output = OutputFile::new(&dir.path().join("out"), by, Some(pipe)).unwrap();
+        let output = OutputFile::new(&dir.path().join("out"), None, by, Some(pipe)).unwrap();
         TestOutput { dir, output, end }
     }
 
@@ -391,10 +392,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = |name: &str| {
             let (pipe, end) = pipe_with(PipeFlags::CLOEXEC).unwrap();
-            (OutputFile::new(&dir.path().join(name), UNROTATED, Some(pipe)).unwrap(), end)
+            (OutputFile::new(&dir.path().join(name), None, UNROTATED, Some(pipe)).unwrap(), end)
         };
         let ((stdout, out), (stderr, errors)) = (file("stdout"), file("stderr"));
-        let times = OutputFile::new(&dir.path().join(OUTPUT_TIMES), UNROTATED, None).unwrap();
+        let times = OutputFile::new(&dir.path().join(OUTPUT_TIMES), None, UNROTATED, None).unwrap();
         let mut outputs = OutputFiles { files: vec![stdout, stderr], times: OutputTimes::new(times) };
         for (at, end, text) in [(0, &out, "ab"), (0, &out, "c"), (1, &errors, "oops"), (0, &out, "d")] {
             rustix::io::write(end, text.as_bytes()).unwrap();

@@ -248,8 +248,12 @@ fn show_sandbox(
     users: Option<&UserNamespace>,
 ) -> Result<(), Failure> {
     match &spec.sandbox {
-        Some(sandbox) if spec.rootfs.is_image() => sandbox::bind(mounts, root, sandbox, users),
-        Some(sandbox) => sandbox::hide_other_sandboxes(mounts, root, sandbox, spec.hidden.as_deref()),
+        Some(sandbox) if spec.rootfs.is_image() => {
+            sandbox::bind(mounts, root, sandbox, spec.sandbox_inode, users)
+        }
+        Some(sandbox) => {
+            sandbox::hide_other_sandboxes(mounts, root, sandbox, spec.sandbox_inode, spec.hidden.as_deref())
+        }
         None => sandbox::hide(mounts, root, spec.hidden.as_deref()),
     }
 }

@@ -22,7 +22,7 @@ mod process;
 mod program;
 mod protect;
 mod rootfs;
-mod sandbox;
+pub(crate) mod sandbox;
 mod stdio;
 mod sysctls;
 mod terminal;

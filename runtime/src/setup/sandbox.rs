@@ -11,18 +11,37 @@ use rustix::fs::{AtFlags, Mode, chmodat, mkdirat};
 
 use super::directories::{self, Top};
 use super::userns::UserNamespace;
-use crate::kernel::{Mounts, NODEV, NOSUID, O_DIRECTORY, RDONLY, find};
+use crate::kernel::{Mounts, NODEV, NOSUID, O_DIRECTORY, RDONLY, find, open_dir};
 use crate::outcome::{Failure, Stage};
-use crate::spec::SandboxMount;
+use crate::spec::{Inode, SandboxMount};
 
 /// Mode of the directory around a sandbox without an image: it can be entered, not listed.
 const COVER_MODE: u32 = 0o711;
+
+/// Opens the sandbox, or the directory of the output, and checks that it has this inode, if one is given.
+pub(crate) fn open(path: &Path, inode: Option<Inode>) -> io::Result<OwnedFd> {
+    let directory = open_dir(path)?;
+    match inode {
+        Some(inode) if Inode::of(&directory)? != inode => {
+            Err(io::Error::other("the parent container has replaced the sandbox"))
+        }
+        _ => Ok(directory),
+    }
+}
+
+fn clone(mounts: &dyn Mounts, sandbox: &SandboxMount, inode: Option<Inode>) -> io::Result<OwnedFd> {
+    match inode {
+        Some(_) => mounts.clone_found(open(&sandbox.source, inode)?.as_fd()),
+        None => mounts.clone_tree(&sandbox.source),
+    }
+}
 
 /// Mounts the sandbox below `root`, with owners mapped by `users`, if given.
 pub(crate) fn bind(
     mounts: &dyn Mounts,
     root: BorrowedFd<'_>,
     sandbox: &SandboxMount,
+    inode: Option<Inode>,
     users: Option<&UserNamespace>,
 ) -> Result<(), Failure> {
     let failed = |error: io::Error| {
@@ -30,7 +49,7 @@ pub(crate) fn bind(
         Failure::host(Stage::Rootfs, what, &error)
     };
     let target = directory(root, &sandbox.target)?;
-    let mount = mounts.clone_tree(&sandbox.source).map_err(failed)?;
+    let mount = clone(mounts, sandbox, inode).map_err(failed)?;
     mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
     if let Some(users) = users {
         users.map_data(mounts, mount.as_fd(), &sandbox.source)?;
@@ -45,6 +64,7 @@ pub(crate) fn hide_other_sandboxes(
     mounts: &dyn Mounts,
     root: BorrowedFd<'_>,
     sandbox: &SandboxMount,
+    inode: Option<Inode>,
     hidden: Option<&Path>,
 ) -> Result<(), Failure> {
     let source = &sandbox.source;
@@ -52,7 +72,7 @@ pub(crate) fn hide_other_sandboxes(
         let what = format_args!("failed to bind-mount the sandbox {}", source.display());
         Failure::host(Stage::Rootfs, what, &error)
     };
-    let mount = mounts.clone_tree(source).map_err(failed)?;
+    let mount = clone(mounts, sandbox, inode).map_err(failed)?;
     mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
     if let Some(around) = hidden.or(source.parent()) {
         let inner = source.strip_prefix(around).unwrap_or(Path::new(""));

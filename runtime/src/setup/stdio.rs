@@ -7,11 +7,11 @@ use std::path::Path;
 
 use rustix::fs::{FileType, Mode, OFlags, openat};
 
-use super::ownership;
-use crate::kernel::{chown, file_type, open_dir};
+use super::{ownership, sandbox};
+use crate::kernel::{chown, file_type};
 use crate::outcome::{Failure, FailureKind, Stage};
 use crate::plan::ExecUser;
-use crate::spec::ContainerSpec;
+use crate::spec::{ContainerSpec, Inode};
 
 /// The command's ends of its pipes.
 #[derive(Default)]
@@ -32,11 +32,12 @@ pub(super) fn open(
 ) -> Result<[Option<OwnedFd>; 3], Failure> {
     let owner = &ownership::on_disk(spec, identity);
     if let Some(sandbox) = &spec.sandbox {
-        own_dir(&sandbox.source, owner, spec.owns_sandbox_content)
+        own_dir(&sandbox.source, spec, owner)
             .map_err(|error| failed("give the sandbox to its user", &sandbox.source, &error))?;
     }
     for path in [&spec.stdout, &spec.stderr].into_iter().flatten() {
-        open_file(path, owner).map_err(|error| failed("open the output file", path, &error))?;
+        open_file(path, spec.sandbox_inode, owner)
+            .map_err(|error| failed("open the output file", path, &error))?;
     }
     let files = [ends.stdin, ends.stdout, ends.stderr];
     give_pipes(spec, identity, files.iter().flatten())
@@ -67,20 +68,23 @@ fn failed(what: &str, path: &Path, error: &io::Error) -> Failure {
     Failure::new(Stage::Output, kind, format!("can't {what} {}: {error}", path.display()))
 }
 
-fn own_dir(path: &Path, identity: &ExecUser, with_content: bool) -> io::Result<()> {
+fn own_dir(path: &Path, spec: &ContainerSpec, identity: &ExecUser) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let directory = rustix::fs::open(path, flags, Mode::empty())?;
-    if with_content {
+    let directory = match spec.sandbox_inode {
+        None => rustix::fs::open(path, flags, Mode::empty())?,
+        inode => openat(sandbox::open(path, inode)?, ".", flags, Mode::empty())?,
+    };
+    if spec.owns_sandbox_content {
         ownership::give_content(&directory, identity)?;
     }
     chown(directory, "", (identity.uid, identity.gid))
 }
 
-fn open_file(path: &Path, identity: &ExecUser) -> io::Result<OwnedFd> {
+fn open_file(path: &Path, inode: Option<Inode>, identity: &ExecUser) -> io::Result<OwnedFd> {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(io::Error::other("it names no file"));
     };
-    let directory = open_dir(directory)?;
+    let directory = sandbox::open(directory, inode)?;
     // NONBLOCK: opening a FIFO of that name must not wait for a reader.
     let flags = OFlags::WRONLY
         | OFlags::APPEND
@@ -122,9 +126,22 @@ mod tests {
         rustix::fs::mknodat(rustix::fs::CWD, &fifo, FileType::Fifo, Mode::RWXU, 0).unwrap();
         fs::create_dir(&directory).unwrap();
         for path in [&link, &fifo, &directory] {
-            assert!(open_file(path, &me()).is_err(), "{}", path.display());
+            assert!(open_file(path, None, &me()).is_err(), "{}", path.display());
         }
         assert_eq!(fs::read_to_string(canary).unwrap(), "kept");
+    }
+
+    #[test]
+    fn a_sandbox_that_was_replaced_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("sandbox");
+        fs::create_dir(&path).unwrap();
+        let inode = Inode::of(fs::File::open(&path).unwrap()).ok();
+        open_file(&path.join("stdout"), inode, &me()).unwrap();
+        fs::rename(&path, dir.path().join("moved")).unwrap();
+        symlink(dir.path(), &path).unwrap();
+        assert!(open_file(&path.join("stdout"), inode, &me()).is_err());
+        assert!(!dir.path().join("stdout").exists());
     }
 
     #[test]
@@ -132,7 +149,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("stdout");
         fs::write(&path, "before\n").unwrap();
-        let file = open_file(&path, &me()).unwrap();
+        let file = open_file(&path, None, &me()).unwrap();
         rustix::io::write(&file, b"after\n").unwrap();
         assert_eq!(fs::read_to_string(path).unwrap(), "before\nafter\n");
     }

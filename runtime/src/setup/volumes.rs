@@ -98,7 +98,7 @@ impl VolumeMounter<'_> {
         }
         if let Some(sandbox) = &self.spec.sandbox {
             // After `prepare`, which creates the missing sources of volumes there.
-            open_dir(&sandbox.source)
+            super::sandbox::open(&sandbox.source, self.spec.sandbox_inode)
                 .and_then(|sandbox| ownership::remap_root(&sandbox, self.spec))
                 .or_failure(Stage::Rootfs, "can't give the sandbox to the container's root")?;
         }
@@ -173,7 +173,7 @@ impl VolumeMounter<'_> {
             Failure::host(Stage::Rootfs, what, &error)
         };
         let source = self.spec.sandbox.as_ref().map_or(Path::new(""), |sandbox| sandbox.source.as_path());
-        let sandbox = open_dir(source).map_err(failed)?;
+        let sandbox = super::sandbox::open(source, self.spec.sandbox_inode).map_err(failed)?;
         let found = match find(&sandbox, path, O_PATH) {
             Err(Errno::NOENT) => {
                 let made = directories::make(Top::directory(sandbox.as_fd()), path, None);

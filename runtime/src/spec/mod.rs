@@ -117,6 +117,10 @@ pub struct ContainerSpec {
     pub rootfs: Rootfs,
     /// A host directory that the command sees and may write.
     pub sandbox: Option<SandboxMount>,
+    /// Identifies a sandbox whose path another container can redirect. The launch fails if that path, or the directory of
+    /// `stdout` or `stderr`, leads to another directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sandbox_inode: Option<Inode>,
     /// Gives the existing content of the sandbox to the command's user as well.
     #[serde(default)]
     pub owns_sandbox_content: bool,
@@ -247,6 +251,7 @@ impl ContainerSpec {
             forbidden_users: Vec::new(),
             rootfs: Rootfs::Host,
             sandbox: None,
+            sandbox_inode: None,
             owns_sandbox_content: false,
             owned_volumes: Vec::new(),
             hidden: None,
@@ -337,6 +342,26 @@ pub struct SandboxMount {
     /// Its path in the container (Mesos: `/mnt/mesos/sandbox`). Without an image the directory appears at its host path,
     /// as the only entry of its parent directory, and this is ignored.
     pub target: PathBuf,
+}
+
+/// The identity of a file. It is unique only while somebody keeps the file open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inode {
+    /// `st_dev`.
+    pub device: u64,
+    /// `st_ino`.
+    pub number: u64,
+}
+
+impl Inode {
+    /// The inode of an open file.
+    ///
+    /// # Errors
+    /// That of fstat(2).
+    pub fn of(file: impl std::os::fd::AsFd) -> std::io::Result<Inode> {
+        let stat = rustix::fs::fstat(file)?;
+        Ok(Inode { device: stat.st_dev, number: stat.st_ino })
+    }
 }
 
 /// The standard input of a container's command.

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use serving::files::{self, AttachedPaths};
+use serving::files::{self, AttachedPath, AttachedPaths};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc;
@@ -54,10 +54,10 @@ struct FollowedFile {
 }
 
 impl TaskOutput {
-    pub(super) fn open(sandbox: PathBuf, Offsets(offsets): Offsets) -> TaskOutput {
+    pub(super) fn open(sandbox: AttachedPath, Offsets(offsets): Offsets) -> TaskOutput {
         let open = |name: &str, is_error, from: Option<u64>| {
             let attached = AttachedPaths::from([("/sandbox".to_owned(), sandbox.clone())]);
-            let path = sandbox.join(name);
+            let path = sandbox.path().join(name);
             let mut followed = FollowedFile { attached, path, is_error, file: None, offset: 0 };
             followed.file = followed.open();
             let size = followed.file.as_ref().map_or(0, size);
@@ -225,7 +225,7 @@ mod tests {
         let sandbox = tempfile::tempdir().unwrap();
         let (stdout, stderr) = (sandbox.path().join("stdout"), sandbox.path().join("stderr"));
         fs::write(&stdout, "old").unwrap();
-        let open = |offsets| TaskOutput::open(sandbox.path().to_owned(), Offsets(offsets));
+        let open = |offsets| TaskOutput::open(sandbox.path().to_owned().into(), Offsets(offsets));
         assert_eq!(open([Some(1), Some(0)]).offsets(), "1 0");
         assert_eq!(texts(&mut open([Some(1), Some(0)])), ["ld"]);
         assert_eq!(texts(&mut open([Some(9), None])), ["old"]);
@@ -254,7 +254,7 @@ mod tests {
         let sandbox = tempfile::tempdir().unwrap();
         let (client, mut pieces) = mpsc::channel(1);
         let (end, ended) = tokio::sync::oneshot::channel::<()>();
-        let output = TaskOutput::open(sandbox.path().to_owned(), Offsets([None, None]));
+        let output = TaskOutput::open(sandbox.path().to_owned().into(), Offsets([None, None]));
         let following = tokio::spawn(follow(output, async { drop(ended.await) }, client));
         fs::write(sandbox.path().join("stdout"), "one").unwrap();
         assert_eq!(pieces.recv().await.unwrap().data, "one");

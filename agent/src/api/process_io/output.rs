@@ -78,7 +78,7 @@ pub(in crate::api) async fn attach_output(
     let offsets = Offsets::read(query).map_err(bad_request)?;
     let view = api.view(caller).await?;
     let sandbox = view.sandbox_of(&id).ok_or_else(|| unknown(&id))?;
-    let sandbox = api.context.paths.sandbox_of(&sandbox);
+    let sandbox = crate::service::nested_sandboxes::locate(&api.context.paths, &sandbox);
     if !view.is_task(&id) && !has_terminal(api, &id).await {
         return Err(no_switchboard());
     }

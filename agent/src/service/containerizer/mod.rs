@@ -281,10 +281,11 @@ impl Containerizer for RuntimeContainerizer {
     }
 
     fn delete_sandbox(&self, container: &ContainerId) {
-        let sandbox = self.steps.paths.sandbox(&RunId::of_client(container.clone()));
+        let paths = self.steps.paths.clone();
+        let run = RunId::of_client(container.clone());
         self.removals.spawn(container, async move {
-            let path = sandbox.clone();
-            if let Ok(Err(error)) = blocking(move || images::remove_tree(&path)).await {
+            let sandbox = paths.sandbox(&run);
+            if let Ok(Err(error)) = blocking(move || super::nested_sandboxes::remove(&paths, &run)).await {
                 tracing::warn!("can't remove {}: {error}", sandbox.display());
             }
         });

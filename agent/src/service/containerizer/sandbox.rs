@@ -7,6 +7,7 @@ use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use runtime::HostUser;
 
@@ -16,6 +17,7 @@ use super::process;
 use crate::config::Config;
 use crate::logic::{ContainerState, Launch, LaunchFailure, Program, Recovered, RunId};
 use crate::service::checkpoint::{CheckpointError, failed, remove_if_present, remove_run};
+use crate::service::nested_sandboxes::{self, NestedSandbox};
 use crate::service::paths::{CONTAINERS, Paths};
 
 /// Mode of the parent directories: all users may pass through them, but not list them. For commands without an image the
@@ -31,7 +33,22 @@ const SANDBOX_MODE: u32 = 0o750;
 /// Retries if the parent directories are removed at the same time.
 const MAX_RETRIES: usize = 100;
 
-pub(super) fn create(config: &Config, paths: &Paths, launch: &Launch) -> Result<PathBuf, LaunchFailure> {
+/// A new sandbox.
+#[derive(Clone)]
+pub(super) struct Sandbox {
+    pub(super) path: PathBuf,
+    /// Set if the parent container can redirect the path.
+    pub(super) nested: Option<Arc<NestedSandbox>>,
+}
+
+impl Sandbox {
+    /// The path through which the agent writes to the sandbox. It is valid while `self` exists.
+    pub(super) fn safe_path(&self) -> PathBuf {
+        self.nested.as_ref().map_or_else(|| self.path.clone(), |nested| nested.pinned_path())
+    }
+}
+
+pub(super) fn create(config: &Config, paths: &Paths, launch: &Launch) -> Result<Sandbox, LaunchFailure> {
     if let Program::Client { .. } = launch.program {
         find_user(config, launch)?;
     }
@@ -50,11 +67,12 @@ fn find_user(config: &Config, launch: &Launch) -> Result<(), LaunchFailure> {
     }
 }
 
-/// Creates a container's sandbox. A task in a group gets one inside its executor's.
-fn make_for(paths: &Paths, launch: &Launch) -> Result<PathBuf, CheckpointError> {
+/// Creates a container's sandbox. A nested container gets one inside its parent's.
+fn make_for(paths: &Paths, launch: &Launch) -> Result<Sandbox, CheckpointError> {
     let run = &launch.run;
+    let plain = |path: PathBuf| Sandbox { path, nested: None };
     let (sandbox, made) = match &launch.program {
-        Program::Task(_) | Program::Executor(_) | Program::Shared(_) => return make(paths, run),
+        Program::Task(_) | Program::Executor(_) | Program::Shared(_) => return make(paths, run).map(plain),
         Program::GroupTask { parent, .. } => {
             let sandbox = paths.sandbox_of_group_task(parent, &run.container);
             let link = paths.link_to_group_task(parent, &run.task);
@@ -62,13 +80,20 @@ fn make_for(paths: &Paths, launch: &Launch) -> Result<PathBuf, CheckpointError> 
             (sandbox, made)
         }
         // The id may be reused after the container exits; then the new sandbox replaces the old one.
-        Program::Client { .. } => {
+        Program::Client { parent: Some(parent), .. } => {
+            let nested = nested_sandboxes::remove(paths, run)
+                .and_then(|()| make_way(&paths.client_sandboxes(), RUNS_MODE))
+                .and_then(|()| nested_sandboxes::create(paths, run, parent))
+                .map_err(|source| failed("make the sandbox", &paths.sandbox(run), source))?;
+            return Ok(Sandbox { path: nested.location.path(), nested: Some(Arc::new(nested)) });
+        }
+        Program::Client { parent: None, .. } => {
             let sandbox = paths.sandbox(run);
             let made = images::remove_tree(&sandbox).and_then(|()| make_inner(&sandbox, RUNS_MODE));
             (sandbox, made)
         }
     };
-    made.map_err(|source| failed("make the sandbox", &sandbox, source)).map(|()| sandbox)
+    made.map_err(|source| failed("make the sandbox", &sandbox, source)).map(|()| plain(sandbox))
 }
 
 /// Creates a sandbox, and its parent directory with this mode.
@@ -187,8 +212,6 @@ fn below(sandboxes: &Path) -> Vec<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use model::ContainerId;
 
     use super::super::spec::tests::launch_of;
@@ -298,7 +321,7 @@ mod tests {
         let own = RunId { task: "t".into(), container: "c1".into(), ..top };
         let mut launch =
             Launch { run: Arc::new(own.clone()), ..launch_of(program, model::Resources::none()) };
-        let inner = make_for(&paths, &launch).unwrap();
+        let inner = make_for(&paths, &launch).unwrap().path;
         assert_eq!(inner, outer.join("containers/c1"));
         assert_eq!((mode(&inner), mode(inner.parent().unwrap())), (0o750, 0o711));
         assert_eq!(fs::canonicalize(outer.join("tasks/t")).unwrap(), fs::canonicalize(&inner).unwrap());

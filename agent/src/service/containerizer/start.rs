@@ -58,6 +58,8 @@ impl Start {
 pub(super) struct Prepared<'a> {
     /// The sandbox on the host.
     pub(super) sandbox: &'a Path,
+    /// Set if the sandbox is inside one that the parent container can write.
+    pub(super) nested: Option<&'a crate::service::nested_sandboxes::NestedSandbox>,
     pub(super) image: Option<&'a (ImageConfig, Rootfs)>,
     pub(super) network: Network,
     /// The container's address, unless it is the host's.

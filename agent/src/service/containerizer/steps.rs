@@ -167,7 +167,8 @@ impl Steps {
         let edits = self.devices.assign(start).await?;
         let tokens = self.tokens.as_ref().filter(|_| matches!(start.launch.program, Program::Executor(_)));
         let prepared = Prepared {
-            sandbox: &sandbox,
+            sandbox: &sandbox.path,
+            nested: sandbox.nested.as_deref(),
             image: image.as_ref(),
             network: attachment.network,
             address: attachment.address,

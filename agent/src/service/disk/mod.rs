@@ -99,7 +99,7 @@ impl DiskWatch {
 struct UsedSandbox {
     run: Arc<RunId>,
     resources: Resources,
-    /// The sandbox, and the sandboxes of nested API containers.
+    /// The sandbox, and those that earlier releases created outside it for nested API containers.
     directories: Vec<PathBuf>,
     /// The containers that write there or beside: its own, and all within that.
     containers: Vec<ContainerId>,
@@ -110,9 +110,9 @@ fn used_sandboxes(view: &View, paths: &Paths) -> Vec<UsedSandbox> {
         let containers: Vec<ContainerId> =
             view.within(&run.container).into_iter().map(|container| container.id.clone()).collect();
         let names = containers.iter().filter_map(|container| view.sandbox_of(container));
-        // The sandboxes of tasks are inside their executor's.
-        let directories =
-            names.filter(|name| name.task.is_none()).map(|name| paths.sandbox_of(&name)).collect();
+        let sandboxes = names.map(|name| super::nested_sandboxes::locate(paths, &name));
+        let outermost = sandboxes.filter(|sandbox| sandbox.inner.as_os_str().is_empty());
+        let directories = outermost.map(|sandbox| sandbox.top).collect();
         UsedSandbox { run: run.clone(), resources, directories, containers }
     });
     used.collect()

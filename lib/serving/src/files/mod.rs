@@ -21,7 +21,9 @@ use wire::v1;
 use crate::body::Body;
 
 pub use names::AccountNames;
-pub use resolved_path::{AttachedPaths, Entry, FilesError, ResolvedPath, find, mode_text, segments};
+pub use resolved_path::{
+    AttachedPath, AttachedPaths, Entry, FilesError, ResolvedPath, find, mode_text, segments,
+};
 
 /// Maximum number of bytes that one call returns. Mesos: at most 16 pages.
 pub const MAX_READ: u64 = 16 * 4096;
@@ -116,7 +118,7 @@ fn text_of(mut data: Vec<u8>) -> String {
 
 /// `/files/debug`
 pub fn debug(attached: &AttachedPaths) -> Value {
-    attached.iter().map(|(path, real)| (path.clone(), Value::from(real.to_string_lossy()))).collect()
+    attached.iter().map(|(path, real)| (path.clone(), Value::from(real.path().to_string_lossy()))).collect()
 }
 
 /// LIST_FILES

@@ -55,7 +55,7 @@ impl FilesError {
 pub struct ResolvedPath {
     /// The requested path.
     pub path: String,
-    root: PathBuf,
+    root: AttachedPath,
     rest: PathBuf,
 }
 
@@ -70,7 +70,43 @@ pub struct Entry {
 }
 
 /// The shared files and directories by virtual path. A client that may read one may read everything below it.
-pub type AttachedPaths = BTreeMap<String, PathBuf>;
+pub type AttachedPaths = BTreeMap<String, AttachedPath>;
+
+/// A shared file or directory, which may be inside a directory that a task can write.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AttachedPath {
+    /// A path that no task can redirect.
+    pub top: PathBuf,
+    /// The rest of the path, in which symlinks are refused. Empty for `top` itself.
+    pub inner: PathBuf,
+}
+
+impl From<PathBuf> for AttachedPath {
+    fn from(top: PathBuf) -> AttachedPath {
+        AttachedPath { top, inner: PathBuf::new() }
+    }
+}
+
+impl AttachedPath {
+    /// The whole path, for display. Use [`AttachedPath::open`] to access it.
+    pub fn path(&self) -> PathBuf {
+        self.top.iter().chain(&self.inner).collect()
+    }
+
+    /// Opens the file or directory with `O_PATH`.
+    ///
+    /// # Errors
+    /// `ELOOP` if `inner` contains a symlink.
+    pub fn open(&self) -> Result<OwnedFd, Errno> {
+        let flags = OFlags::PATH | OFlags::CLOEXEC;
+        let top = rustix::fs::open(&self.top, flags | OFlags::NOFOLLOW, Mode::empty())?;
+        if self.inner.as_os_str().is_empty() {
+            return Ok(top);
+        }
+        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
+        rustix::fs::openat2(top, &self.inner, flags, Mode::empty(), resolve)
+    }
+}
 
 /// Splits a path, without empty segments and `.`.
 pub fn segments(path: &str) -> Vec<&str> {
@@ -110,8 +146,7 @@ impl ResolvedPath {
     }
 
     fn open_root(&self) -> Result<OwnedFd, FilesError> {
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        rustix::fs::open(&self.root, flags, Mode::empty()).map_err(|e| self.error(e))
+        self.root.open().map_err(|e| self.error(e))
     }
 
     /// Opens a regular file for reading, and returns its size in bytes.

@@ -20,7 +20,7 @@ fn shown() -> Shown {
     symlink("/etc/passwd", sandbox.join("out")).unwrap();
     symlink("stdout", sandbox.join("in")).unwrap();
     let attached = [("/box/latest", &sandbox), ("/box", &sandbox), ("/master/log", &log)];
-    let attached = attached.into_iter().map(|(path, real)| (path.to_owned(), real.clone())).collect();
+    let attached = attached.into_iter().map(|(path, real)| (path.to_owned(), real.clone().into())).collect();
     Shown { _dir: directory, attached }
 }
 

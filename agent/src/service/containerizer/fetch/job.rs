@@ -20,6 +20,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use wire::v1::command_info::Uri;
 
+use super::super::sandbox::Sandbox;
 use super::cache::{Cache, Key};
 use super::item::{FileAction, Item, Source};
 use super::local::{self, copy};
@@ -39,7 +40,7 @@ pub(super) struct Sources {
 
 /// The destination of a fetch, and the restrictions of its task.
 pub(super) struct Target {
-    pub(super) sandbox: PathBuf,
+    pub(super) sandbox: Sandbox,
     /// Directory of incomplete files.
     pub(super) staging: PathBuf,
     /// The task's user; none for the agent's own user.
@@ -63,7 +64,7 @@ impl Job {
         let done = self.fetch_each(uris).await;
         // Same messages as in Mesos, since users search for them.
         work.log.write(&match &done {
-            Ok(()) => format!("Successfully fetched all URIs into '{}'", work.target.sandbox.display()),
+            Ok(()) => format!("Successfully fetched all URIs into '{}'", work.target.sandbox.path.display()),
             Err(why) => format!("Failed to fetch {why}"),
         });
         done
@@ -246,7 +247,8 @@ impl Work {
     }
 
     fn unpack(&self, file: &File, size: u64) -> Result<(), String> {
-        let done = unpack_files(file, &self.target.sandbox, self.limits(size)?, &|| self.is_cancelled());
+        let done =
+            unpack_files(file, &self.target.sandbox.safe_path(), self.limits(size)?, &|| self.is_cancelled());
         let done = done.map_err(|error| describe_error(&error))?;
         self.use_quota(done.bytes);
         let size = megabytes(done.bytes);
@@ -286,8 +288,8 @@ impl Work {
     /// Moves a complete file into the sandbox.
     fn move_to_sandbox(&self, staged: &Path, output: &Path, mode: u32) -> Result<(), String> {
         let directory = output.parent().unwrap_or(Path::new(""));
-        let directory =
-            open_dir_below(&self.target.sandbox, directory).map_err(|error| describe_error(&error))?;
+        let directory = open_dir_below(&self.target.sandbox.safe_path(), directory)
+            .map_err(|error| describe_error(&error))?;
         let name = output.file_name().unwrap_or_default();
         let placed = || -> io::Result<()> {
             fs::set_permissions(staged, Permissions::from_mode(mode))?;

@@ -24,7 +24,8 @@ impl Log {
     /// Creates `stdout` and `stderr` before the task starts. Mesos: both exist from now on.
     pub(super) fn open(sandbox: &Path) -> io::Result<Log> {
         let open = |name: &str| {
-            let file = OpenOptions::new().append(true).create(true).open(sandbox.join(name))?;
+            // Exclusive, since the parent of a nested container may have put a symlink there.
+            let file = OpenOptions::new().append(true).create_new(true).open(sandbox.join(name))?;
             // Independent of the umask.
             file.set_permissions(Permissions::from_mode(0o644)).map(|()| file)
         };

@@ -9,13 +9,13 @@ mod job;
 mod local;
 mod log;
 
-use std::path::Path;
 use std::sync::Arc;
 
 use images::{Downloader, Fence, Limits};
 
 use super::dirs::create_private;
 use super::outcome::{SharedMetrics, blocking, failed};
+use super::sandbox::Sandbox;
 use super::start::Start;
 use crate::config::Config;
 use crate::logic::{Launch, LaunchFailure, Program, disk_quota};
@@ -61,14 +61,16 @@ impl FileFetcher {
     pub(super) async fn fetch(
         &self,
         start: &Start,
-        sandbox: &Path,
+        sandbox: &Sandbox,
         user: Option<String>,
         fence: Option<Fence>,
     ) -> Result<(), LaunchFailure> {
         let staging = self.paths.fetch(start.container());
-        let target = Target { sandbox: sandbox.to_owned(), staging, user, fence };
+        let target = Target { sandbox: sandbox.clone(), staging, user, fence };
         let prepared = blocking(move || {
-            create_private(&target.staging).and_then(|()| Log::open(&target.sandbox)).map(|log| (target, log))
+            create_private(&target.staging)
+                .and_then(|()| Log::open(&target.sandbox.safe_path()))
+                .map(|log| (target, log))
         });
         let (target, log) =
             prepared.await?.map_err(|error| failed(format!("Failed to prepare the fetch: {error}")))?;

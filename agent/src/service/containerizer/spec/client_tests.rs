@@ -13,6 +13,7 @@ fn prepared(network: Network) -> Prepared<'static> {
     let (address, agent_port, token) = (None, None, None);
     Prepared {
         sandbox,
+        nested: None,
         image: None,
         network,
         address,

@@ -20,6 +20,7 @@ fn group(task: v1::TaskInfo) -> [Program; 2] {
 fn prepared(network: Network) -> Prepared<'static> {
     Prepared {
         sandbox: Path::new("/srv/s"),
+        nested: None,
         image: None,
         network,
         address: None,

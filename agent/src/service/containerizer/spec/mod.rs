@@ -142,6 +142,7 @@ fn add_process(
         None => Stdin::Null,
     };
     spec.sandbox = Some(SandboxMount { source: prepared.sandbox.to_owned(), target: inside.to_owned() });
+    spec.sandbox_inode = prepared.nested.map(|nested| nested.inode);
     spec.owns_sandbox_content = !command.uris.is_empty();
     if let Some((own, rootfs)) = prepared.image {
         spec.rootfs = rootfs.clone();
@@ -150,6 +151,8 @@ fn add_process(
     } else if let Program::GroupTask { .. } = launch.program {
         // Users may not enter the parent directories, which belong to the executor.
         spec.hidden = Some(prepared.sandboxes.clone());
+    } else if let Some(nested) = prepared.nested {
+        spec.hidden = nested.location.top.parent().map(Path::to_owned);
     }
     Ok(())
 }

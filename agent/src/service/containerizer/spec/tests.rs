@@ -86,7 +86,17 @@ pub(in crate::service::containerizer) fn spec(
     super::spec(
         config,
         launch,
-        &Prepared { sandbox, image, network, address, gateway: None, agent_port, token, sandboxes },
+        &Prepared {
+            sandbox,
+            nested: None,
+            image,
+            network,
+            address,
+            gateway: None,
+            agent_port,
+            token,
+            sandboxes,
+        },
     )
 }
 

@@ -25,6 +25,7 @@ use super::spec::unsupported;
 use super::start::Start;
 use crate::config::{Config, HostVolumes};
 use crate::logic::{Launch, LaunchFailure, Program};
+use crate::service::nested_sandboxes;
 use crate::service::paths::{CONTAINERS, Paths, TASKS};
 pub(super) use named::{WantedNamedVolumes, layers_of};
 use parse::WantedVolume;
@@ -77,7 +78,12 @@ pub(super) fn resolve(
         let WantedVolume { mut volume, is_in_parent } = wanted;
         match (&mut volume.source, &parent) {
             (VolumeSource::Sandbox(path), Some(parent)) if is_in_parent => {
-                let directory = shared_dir(&paths.sandbox_of(parent), path).map_err(failed)?;
+                let directory = {
+                    let sandbox = nested_sandboxes::locate(paths, parent).open();
+                    let sandbox = sandbox
+                        .map_err(|error| failed(format!("Can't open the parent's sandbox: {error}")))?;
+                    shared_dir(&nested_sandboxes::path_of(&sandbox), path).map_err(failed)?
+                };
                 mounts.managed.push(directory.clone());
                 volume.source = VolumeSource::Host(directory);
             }
