@@ -223,9 +223,12 @@ impl Restrictions<'_> {
     fn check_docker(&self, docker: &v1::container_info::DockerInfo, parent: Parent) -> Result<(), Violation> {
         let mut options = Parameters::default();
         for parameter in &docker.parameters {
-            if options.add(&parameter.key, &parameter.value).is_err() {
+            if let Err(why) = options.add(&parameter.key, &parameter.value) {
                 let key = quoted(&parameter.key);
-                let what = format_args!("the container has the unknown or invalid Docker parameter {key}");
+                let why: String =
+                    why.to_string().chars().filter(|c| !c.is_control()).take(MAX_QUOTED).collect();
+                let what =
+                    format_args!("the container has the unknown or invalid Docker parameter {key} ({why})");
                 self.require(Rule::Privileged, what)?;
             }
         }
