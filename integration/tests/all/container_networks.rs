@@ -8,7 +8,7 @@ use std::time::Duration;
 use integration::client::get_index;
 use integration::images::busybox;
 use integration::process::check_output;
-use integration::task::{program, shell, task};
+use integration::task::{program, scalar, shell, task};
 use integration::{Cluster, Host, Network, Options, OrFail, eventually, needs};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -70,6 +70,48 @@ pub fn with_port(mut task: Value, port: u16) -> Value {
 
 fn local(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
+}
+
+/// mesos-compose: a service is in the USER network `default`, and always has a random host name, an empty `linux_info`
+/// and `gpus:0`. It has the parameter `volume-driver` unless it has volumes.
+#[test]
+#[ignore = "needs root"]
+fn services_of_mesos_compose_run() {
+    needs!("ip", "nft", "nsenter", "unshare");
+    let setup = Setup::new(Options::default());
+    let script = "pwd; hostname; ip -o address show eth0 | grep -c 'inet 10.215.'; ls -d /data";
+    let layout = setup.cluster.path("service");
+    busybox().config("Entrypoint", json!(["sh", "-c"])).config("Cmd", json!([script])).write(&layout);
+    let source = json!({"type": "DOCKER_VOLUME", "docker_volume": {"driver": "local", "name": "data"}});
+    let volumes = json!([{"container_path": "/data", "mode": "RW", "source": source}]);
+    let driver = json!([{"key": "volume-driver", "value": "local"}]);
+    let mut scheduler = setup.cluster.scheduler();
+    for (id, command, parameters, volumes, expected) in [
+        ("shop_db.1", json!({"shell": false}), json!([]), volumes, "/\n0b1c\n1\n/data\n"),
+        ("shop_web.1", json!({"shell": false, "value": "echo own"}), driver, json!([]), "own\n"),
+    ] {
+        scheduler.start(|offer| {
+            let mut task = with_port(task(id, offer, command), 31_000);
+            task["resources"]
+                .as_array_mut()
+                .or_fail("a list")
+                .extend([scalar("disk", 10.0), scalar("gpus", 0.0)]);
+            task["discovery"] = json!({"visibility": "EXTERNAL", "name": "mc.shop", "ports": {}});
+            task["container"] = json!({
+                "type": "DOCKER", "hostname": "0b1c", "linux_info": {}, "volumes": volumes,
+                "network_infos": [{"name": "default"}],
+                "docker": {
+                    "image": format!("oci:{}", layout.display()), "network": "USER", "parameters": parameters,
+                    "port_mappings": [{"host_port": 31_000, "container_port": 80, "protocol": "tcp"}],
+                    "privileged": false, "force_pull_image": true,
+                },
+            });
+            task
+        });
+        let end = scheduler.wait_for_end(id);
+        assert_eq!(end["state"], "TASK_FINISHED", "{end}");
+        assert_eq!(setup.output(scheduler.id(), id), expected);
+    }
 }
 
 #[test]
