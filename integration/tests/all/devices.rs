@@ -147,8 +147,8 @@ fn drivers_work_in_a_user_namespace() {
 fn tasks_get_only_the_devices_that_they_may_request() {
     let host = GpuHost::new();
     let cluster = host.cluster("gpu/cdi");
-    let before = cluster.inventory();
     check_driver(&host, &cluster);
+    let before = cluster.inventory();
     let run = |flag: &str, script: &str| cluster.run(&["--quiet", flag, &host.image, "sh", "-c", script]);
     assert_eq!(run("--env=NVIDIA_VISIBLE_DEVICES=all", &format!("{OPENS}; true")).expect(0).stdout, "");
     let node = format!("--device={}:/dev/a:r", host.dir.path().join("255").display());

@@ -23,11 +23,13 @@ fn volume(path: &str, image: &str) -> Value {
 fn check_volumes(options: Options) {
     needs!();
     let cluster = Cluster::start_with(options);
-    let before = cluster.inventory();
     busybox().write(&cluster.path("root"));
     model().write(&cluster.path("model"));
     let [root, model] = ["root", "model"].map(|name| format!("oci:{}", cluster.path(name).display()));
     let volumes = [format!("--image_volume={model}:/ro"), format!("--image_volume={model}:/rw:rw")];
+    // The images stay in the store.
+    cluster.run(&["--quiet", &volumes[0], &root, "true"]).expect(0);
+    let before = cluster.inventory();
     let script =
         "echo light >/rw/weights; touch /ro/new 2>/dev/null; ls /ro; cat /r[ow]/weights; stat -c %u /ro/own
         grep -c ' /r[ow] .*nosuid,nodev' /proc/mounts";
