@@ -26,7 +26,7 @@ model::flags! {
     pub struct RemoveFlags {
         master: api::MasterFlag,
         marathon: api::MarathonFlag,
-        /// Remove the agent even if it has tasks or persistent volumes. The tasks are killed, and apps continue elsewhere
+        /// Remove the agent even if it has tasks or volumes. The tasks are killed, and apps continue elsewhere
         /// with empty volumes.
         force: bool,
         json: api::JsonFlag,
@@ -168,7 +168,7 @@ fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
     let name = visible(&agent.hostname);
     ensure!(
         volumes.is_empty(),
-        "{name} has persistent volumes; copy their data, then give --force to abandon them:{}",
+        "{name} has volumes; copy their data, then give --force to abandon them:{}",
         list(volumes)
     );
     ensure!(

@@ -197,6 +197,15 @@ impl Run {
             let master = Master::new(&self.options.http, leader.address);
             self.volume_agents = volumes::find_agents(&master, &paths).await?;
         }
+        if let Some(agents) =
+            self.volume_agents.as_ref().filter(|agents| agents.len() > 1 && !paths.is_empty())
+        {
+            let hosts = Vec::from_iter(agents.values().cloned()).join(", ");
+            self.note(&format!(
+                "{hosts} each have their own {}; the task runs on any of them",
+                paths.join(", ")
+            ));
+        }
         Ok(())
     }
 

@@ -197,7 +197,7 @@ impl View {
         let mut explained = with_table(explained, ["Agent", "In the way"], rows);
         let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
         if let Some(hosts) = goal.and_then(|goal| self.required_hosts(id, goal)) {
-            explained = explained.with_remedy(&match &Vec::from_iter(hosts)[..] {
+            explained = explained.with_remedy(match &Vec::from_iter(hosts)[..] {
                 [] => "Its named volumes are on different agents.".to_owned(),
                 hosts => format!("Its named volumes are on {}.", hosts.join(", ")),
             });
