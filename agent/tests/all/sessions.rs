@@ -133,6 +133,7 @@ async fn a_command_is_heard_written_to_and_waited_for() {
     assert_eq!(call(at, remove.clone()).await.status, 200);
     assert_eq!(call(at, remove).await.status, 200, "also when it is gone");
     assert_eq!(call(at, wait).await.status, 404);
+    assert_eq!(attach_input(at, nested(&container), &[]).await.status, 500, "Mesos' CLI crashes on a 404");
     agent.stop().await.unwrap();
 }
 

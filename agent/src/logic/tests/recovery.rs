@@ -314,7 +314,7 @@ fn a_shutdown_does_not_wait_for_containers_without_a_checkpoint() {
     world.take_log();
     world.step(Event::ShutdownRequested);
     let log = world.take_log();
-    assert!(log.contains("send new TASK_KILLED") && log.contains("destroy c-runs\n"), "{log}");
+    assert!(log.contains("send new TASK_LOST") && log.contains("destroy c-runs\n"), "{log}");
     assert!(!log.contains("launch"), "{log}");
 }
 
