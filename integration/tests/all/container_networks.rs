@@ -86,12 +86,12 @@ fn services_of_mesos_compose_run() {
     let volumes = json!([{"container_path": "/data", "mode": "RW", "source": source}]);
     let driver = json!([{"key": "volume-driver", "value": "local"}]);
     let mut scheduler = setup.cluster.scheduler();
-    for (id, command, parameters, volumes, expected) in [
-        ("shop_db.1", json!({"shell": false}), json!([]), volumes, "/\n0b1c\n1\n/data\n"),
-        ("shop_web.1", json!({"shell": false, "value": "echo own"}), driver, json!([]), "own\n"),
+    for (id, port, command, parameters, volumes, expected) in [
+        ("shop_db.1", 31_000, json!({"shell": false}), json!([]), volumes, "/\n0b1c\n1\n/data\n"),
+        ("shop_web.1", 31_001, json!({"shell": false, "value": "echo own"}), driver, json!([]), "own\n"),
     ] {
         scheduler.start(|offer| {
-            let mut task = with_port(task(id, offer, command), 31_000);
+            let mut task = with_port(task(id, offer, command), port);
             task["resources"]
                 .as_array_mut()
                 .or_fail("a list")
@@ -102,7 +102,7 @@ fn services_of_mesos_compose_run() {
                 "network_infos": [{"name": "default"}],
                 "docker": {
                     "image": format!("oci:{}", layout.display()), "network": "USER", "parameters": parameters,
-                    "port_mappings": [{"host_port": 31_000, "container_port": 80, "protocol": "tcp"}],
+                    "port_mappings": [{"host_port": port, "container_port": 80, "protocol": "tcp"}],
                     "privileged": false, "force_pull_image": true,
                 },
             });
