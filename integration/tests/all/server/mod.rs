@@ -9,3 +9,4 @@ mod shop;
 mod site;
 mod three_servers;
 mod traffic;
+mod volumes;
