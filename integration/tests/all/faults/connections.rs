@@ -1,5 +1,6 @@
 //! Slow or stalled connections between processes, and connections that are cut in the middle of a message.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -159,7 +160,13 @@ fn incomplete_requests_dont_delay_other_clients() {
     let mut cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
     let master = cluster.master_process().pid();
-    let before = descriptors(master);
+    // By identity, since a descriptor that is open now may close at any time.
+    let open = || -> BTreeSet<_> {
+        let entries = std::fs::read_dir(format!("/proc/{master}/fd")).unwrap().flatten();
+        entries.filter_map(|entry| std::fs::read_link(entry.path()).ok()).collect()
+    };
+    let before = open();
+    let added = || open().difference(&before).count();
     let sockets: Vec<TcpStream> = (0..100)
         .map(|number| {
             let mut socket = TcpStream::connect(cluster.master()).unwrap();
@@ -172,7 +179,7 @@ fn incomplete_requests_dont_delay_other_clients() {
             socket
         })
         .collect();
-    eventually("the master has them all", || (descriptors(master) >= before + 100).then_some(()));
+    eventually("the master has them all", || (added() >= 100).then_some(()));
     // A large call of a client that sends all of it: a reconciliation of many tasks. The master waits a minute for the
     // incomplete requests, so a call that is queued behind them times out.
     let tasks: Vec<_> =
@@ -187,7 +194,7 @@ fn incomplete_requests_dont_delay_other_clients() {
             let _ = socket.read(&mut [0; 100]);
         }
     }
-    eventually("their connections are closed", || (descriptors(master) <= before + 10).then_some(()));
+    eventually("their connections are closed", || (added() <= 10).then_some(()));
     assert_no_panic(&cluster);
 }
 
