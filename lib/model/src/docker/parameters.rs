@@ -1,8 +1,8 @@
 //! All options of `docker run` in `docker.parameters`. [`RunOptions`] is a part of the SDK and can't get new fields, so
 //! [`Parameters`] wraps it. Schedulers pass the other options to the agent unchanged.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use wire::v1;

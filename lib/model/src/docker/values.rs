@@ -1,6 +1,6 @@
 //! Parses the values of options of `docker run`.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 use wire::v1::capability_info::Capability;
 
