@@ -82,7 +82,9 @@ impl Registry {
                 match Spec::read(&file) {
                     Ok(spec) => registry.specs.push(spec),
                     Err(error) => {
-                        registry.problems.push(format!("{} is not a valid CDI spec: {error}", file.display()));
+                        registry
+                            .problems
+                            .push(format!("{} is not a valid CDI spec: {error}", file.display()));
                     }
                 }
             }

@@ -29,6 +29,8 @@ pub struct Message {
     /// Name of its type in the package `mesos.internal`.
     pub name: &'static str,
     pub body: Vec<u8>,
+    /// The PID that it names as its sender, unless that is the link's own.
+    pub from: Option<String>,
 }
 
 /// Hides the body, which may have secrets of a task.
@@ -103,6 +105,7 @@ impl Link {
     /// Sends a message, without waiting for its response. After an error or a cancellation the link is unusable.
     pub async fn send(&mut self, message: &Message) -> io::Result<()> {
         let Link { responses, requests, receiver, own } = self;
+        let own = message.from.as_ref().unwrap_or(own);
         let head = format!(
             "POST /{receiver}/mesos.internal.{} HTTP/1.1\r\nUser-Agent: libprocess/{own}\r\nLibprocess-From: {own}\r\n\
              Connection: Keep-Alive\r\nHost: \r\nContent-Length: {}\r\n\r\n",

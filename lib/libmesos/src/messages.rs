@@ -12,7 +12,7 @@ use crate::Message;
 pub const NO_PID: &str = "@0.0.0.0:0";
 
 pub fn message(name: &'static str, body: &impl prost::Message) -> Message {
-    Message { name, body: body.encode_to_vec() }
+    Message { name, body: body.encode_to_vec(), from: None }
 }
 
 pub fn decode<T: prost::Message + Default>(body: Bytes) -> Result<T, String> {

@@ -102,7 +102,7 @@ pub struct Context<'a> {
     /// The PID to which the driver sends messages for executors that it launches with these offers. Without one it
     /// sends them to whichever master leads, and logs a warning for each offer that it answers.
     pub message_receiver: Option<&'a str>,
-    /// The PID of the agent that a status update comes from.
+    /// The PID of the agent that a status update or an executor's message comes from.
     pub agent: &'a str,
     /// The newest state of an update's task, which may be ahead of the update.
     pub latest_state: Option<v1::TaskState>,
@@ -132,10 +132,9 @@ pub fn from_event(event: Event, context: Context<'_>) -> Option<Message> {
         event::Type::Update => update(&event.update?.status, context),
         event::Type::Message => {
             let event::Message { agent_id, executor_id, data } = event.message?;
-            message(
-                "ExecutorToFrameworkMessage",
-                &messages::Data { agent_id, framework_id, executor_id, data },
-            )
+            let data = messages::Data { agent_id, framework_id, executor_id, data };
+            // Mesos: the agent sends it.
+            Message { from: Some(context.agent.to_owned()), ..message("ExecutorToFrameworkMessage", &data) }
         }
         event::Type::Failure => {
             let failure = event.failure?;

@@ -240,6 +240,7 @@ fn message(drivers: &Drivers, session: &Session, event: SchedulerEvent) -> Optio
         SchedulerEvent::Update(status, _) => {
             status.agent_id.as_ref().and_then(|agent| lock(&drivers.agents).get(&agent.value).cloned())
         }
+        SchedulerEvent::Message(message) => lock(&drivers.agents).get(&message.agent_id.value).cloned(),
         _ => None,
     };
     let own = about.pid();
