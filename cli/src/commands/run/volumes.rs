@@ -35,6 +35,8 @@ pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolu
             whole.into_os_string().into_string().map_err(|_| refuse("the path is not valid UTF-8"))?
         } else if source.starts_with('/') {
             source.to_owned()
+        } else if source.starts_with(['~', '$']) {
+            return Err(refuse("the shell did not expand this path; write it in full"));
         } else {
             let named = NamedVolume::new(source)
                 .map_err(|why| refuse(&format!("{why}; a path on the host begins with /, ./ or ../")))?;
