@@ -58,7 +58,8 @@ build_with_lints() {
     cargo fmt --all --check
     step "building and lints"
     export RUSTC_WORKSPACE_WRAPPER=$PWD/tools/scripts/rustc_with_lints.sh
-    cargo build --workspace --all-targets --locked
+    # With huge pages that it never returns, rustc's allocator causes a seventh of the page faults.
+    MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1 cargo build --workspace --all-targets --locked
 }
 
 # One ZooKeeper ensemble for all tests that don't stop its servers; it ends with this script.
