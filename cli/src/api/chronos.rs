@@ -105,7 +105,7 @@ fn by_field(message: &str, job: &Value) -> Vec<Rejected> {
     for part in message.split("; ") {
         match (part.split_once(": ").filter(|(path, _)| is_path(path)), reasons.last_mut()) {
             (Some((path, text)), _) => {
-                reasons.push(Rejected { path: path.to_owned(), text: text.to_owned() })
+                reasons.push(Rejected { path: path.to_owned(), text: text.to_owned() });
             }
             (None, Some(last)) => last.text = format!("{}; {part}", last.text),
             (None, None) => reasons.push(Rejected { path: String::new(), text: part.to_owned() }),

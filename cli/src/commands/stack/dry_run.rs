@@ -93,7 +93,7 @@ pub(super) async fn compare(
                 }));
             }
             Err(errors) => {
-                findings.errors.extend(errors.iter().map(|one| located.locate(&one.path, &one.text)))
+                findings.errors.extend(errors.iter().map(|one| located.locate(&one.path, &one.text)));
             }
         }
     }

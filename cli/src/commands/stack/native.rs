@@ -8,12 +8,10 @@ use compose::stack::{Kind, LABEL, Object, Stack};
 use compose::{Location, Node, Problem, Problems, Value as NodeValue};
 use marathon::api::schema::{APP, GROUP, POD};
 use marathon::logic::PathId;
-use scheduling::json::{ObjectNames, plain};
+use scheduling::json::ObjectNames;
 use serde_json::{Value, json};
 
-static NETWORK: ObjectNames = plain(&["gateway", "labels", "name", "range", "subnet", "vni"]);
-/// The fields of a group, without those of its members.
-static GROUP_ITSELF: ObjectNames = plain(GROUP.fields);
+use crate::commands::schema::NETWORK;
 
 #[derive(Debug, Default)]
 pub struct Definitions {
@@ -116,7 +114,7 @@ impl Definitions {
     }
 
     fn add_group(&mut self, node: &Node, parent: &Parent) {
-        let group = self.checked_json(node, &GROUP_ITSELF, &["kind", "apps", "groups"]);
+        let group = self.checked_json(node, &GROUP, &["kind", "apps", "pods", "groups"]);
         for field in ["enforceRole", "scaleBy"] {
             if !matches!(group[field], Value::Null | Value::Bool(false)) {
                 let why = format!(

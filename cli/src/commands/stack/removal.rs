@@ -57,7 +57,7 @@ impl Removal {
                 _ if key.kind == Kind::Job => drop(jobs.insert(key.id.as_str(), &deployed.json)),
                 Some(_) if !selection.destroys && deployed.is_stopped() => {}
                 Some(_) if !selection.destroys => {
-                    removal.stopped.push(Stop { key: key.clone(), count: deployed.count() })
+                    removal.stopped.push(Stop { key: key.clone(), count: deployed.count() });
                 }
                 volumes => {
                     let volumes = volumes.iter().flatten();
