@@ -67,7 +67,7 @@ impl Scenario {
                     gateway: text("gateway"),
                     range: text("range"),
                     vni: option(options, "vni").map_or(0, |vni| vni.parse().expect("a number")),
-                    agents: Vec::new(),
+                    ..NamedNetwork::default()
                 };
                 let new = Box::new(NewNetwork::parse(&network).expect("a valid network"));
                 self.operator(OperatorAction::Network(NetworkAction::Create(new)));

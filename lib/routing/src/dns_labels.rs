@@ -79,11 +79,8 @@ pub fn parse_aliases(value: &str) -> Result<Vec<String>, AliasError> {
 /// The parts of a task's aliases before its framework's name: `my_db.shop` for `my_db` and the path `/shop/db`. An
 /// invalid label yields none.
 pub fn alias_names(path: &str, value: &str) -> Vec<String> {
-    let group = path.rsplit('/').filter(|name| !name.is_empty()).skip(1);
-    let name = |alias: &String| {
-        let parts: Vec<&str> = [alias.as_str()].into_iter().chain(group.clone()).collect();
-        verbatim(&parts.join("."))
-    };
+    let group: Vec<&str> = path.rsplit('/').filter(|name| !name.is_empty()).skip(1).collect();
+    let name = |alias: &String| verbatim(&[&[alias.as_str()], group.as_slice()].concat().join("."));
     parse_aliases(value).unwrap_or_default().iter().filter_map(name).collect()
 }
 

@@ -58,6 +58,7 @@ pub(super) fn with_volume(mut spec: Spec, size: u32) -> Spec {
             external: None,
             image: None,
             secret: None,
+            file_mode: None,
         }];
         spec.container = Some(Container { r#type: ContainerType::Mesos, volumes, ..Container::default() });
     }

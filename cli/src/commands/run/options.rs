@@ -12,7 +12,6 @@ use sdk::http::HttpClient;
 use sdk::launch::{Command, CommandTask, TaskDescription};
 use security::access::PATH_LABEL;
 use wire::media::{self, ContentType};
-use wire::v1;
 use wire::v1::command_info::Uri;
 
 use super::positionals::Positionals;

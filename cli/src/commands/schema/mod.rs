@@ -90,11 +90,11 @@ fn schema(name: &str) -> Option<Value> {
 fn objects(roots: &[&'static ObjectNames]) -> Vec<&'static ObjectNames> {
     fn add(shape: &Shape, found: &mut Vec<&'static ObjectNames>) {
         match shape {
-            Shape::Object(object) | Shape::Objects(object) => {
-                if found.iter().all(|known| !std::ptr::eq(*known, *object)) {
-                    found.push(object);
-                    described(object).for_each(|(field, _)| add(&field.shape, found));
-                }
+            Shape::Object(object) | Shape::Objects(object)
+                if found.iter().all(|known| !std::ptr::eq(*known, *object)) =>
+            {
+                found.push(object);
+                described(object).for_each(|(field, _)| add(&field.shape, found));
             }
             Shape::List(item) | Shape::Map(item) => add(item, found),
             Shape::Either(all) => all.iter().for_each(|shape| add(shape, found)),

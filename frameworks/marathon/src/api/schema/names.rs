@@ -17,13 +17,15 @@ scheduling::object_names! {
         id: Text,
         /// The apps directly in the group, whose ids may be relative to it.
         apps: Objects(&APP),
+        /// The pods directly in it. Only `tepui apply` creates them; the API ignores this field.
+        pods: Objects(&super::POD),
         /// The groups directly in it.
         groups: Objects(&GROUP),
         /// Paths of apps and groups that are deployed before any app of this group.
         dependencies: List(&Text),
         /// Whether new apps get the role named after the group; only for top-level groups.
         enforceRole: Flag,
-    } hidden { pods, scaleBy, version, versionInfo };
+    } hidden { scaleBy, version, versionInfo };
 
     /// The fields of an app.
     pub APP = "App" requires [id] {
