@@ -141,6 +141,9 @@ pub fn message_text(message: &Body) -> String {
         Body::Drain(m) => if m.config.is_some() { "Drain" } else { "Drain is over" }.to_owned(),
         Body::Grants(_) => "Grants".to_owned(),
         Body::Isolation(_) => "Isolation".to_owned(),
+        Body::PullImage(m) => format!("PullImage {}", m.image),
+        Body::WatchImages(_) => "WatchImages".to_owned(),
+        Body::FromTracker(_) => "FromTracker".to_owned(),
         Body::TellHistory(_) => "TellHistory".to_owned(),
         Body::OpenTunnel(_) => "OpenTunnel".to_owned(),
     }

@@ -107,7 +107,11 @@ impl State {
             Body::Drain(drain) => self.drain = drain.config.map(|config| (config, self.now)),
             Body::NetworkAssignments(message) => self.effects.push(Effect::AssignNetworks(Box::new(message))),
             // The link handles these itself.
-            Body::Grants(_) | Body::OpenTunnel(_) => {}
+            Body::Grants(_)
+            | Body::FromTracker(_)
+            | Body::OpenTunnel(_)
+            | Body::PullImage(_)
+            | Body::WatchImages(_) => {}
         }
     }
 

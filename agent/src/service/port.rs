@@ -74,6 +74,7 @@ pub(super) fn open_api(
     guard.warn_of_listeners(config.ip, config.tls.as_ref());
     let tls = config.tls.clone().map(ServerTls::load).transpose()?;
     let mut link_options = link_options(config)?;
+    link_options.tracker = context.image_sharing.as_ref().map(|sharing| sharing.tracker.clone());
     let mut helpers = watch_files(&guard, tls.as_ref(), &link_options);
     let network = context.containers.network().cloned();
     let access = context.executor_access.clone();
@@ -113,7 +114,14 @@ fn link_options(config: &Config) -> Result<ConnectOptions, AgentError> {
     if login.is_some() && tls.is_none() {
         tracing::warn!("--credential without --ssl_enabled: the secret is sent to the master in plain text");
     }
-    Ok(ConnectOptions { tls, login, spread: config.registration_backoff, tunnels: None })
+    Ok(ConnectOptions {
+        tls,
+        login,
+        spread: config.registration_backoff,
+        tunnels: None,
+        tracker: None,
+        prepuller: None,
+    })
 }
 
 /// Reloads certificates and credentials when their files change.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use coordination::LeaderDetector;
-use images::{DockerConfig, ImageStore, StoreConfig};
+use images::{DockerConfig, ImagePolicy, ImageStore, StoreConfig};
 use model::random::{uuid_text, uuid_v4};
 use serving::address;
 use serving::clock::Clock;
@@ -17,15 +17,16 @@ use wire::v1;
 
 use super::checkpoint::{self, CheckpointStore, FileStore, Writer};
 use super::collector;
-use super::containerizer::{RuntimeContainerizer, close_earlier_sandboxes};
+use super::containerizer::{Prepuller, RuntimeContainerizer, close_earlier_sandboxes};
 use super::disk::{DiskUsage, DiskWatch, watch_free_space};
 use super::driver::{EventLoop, EventSources, Handle, Input};
 use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
 use super::gpus;
 use super::grants::AgentPolicy;
 use super::host;
+use super::image_sharing::ImageSharing;
 use super::isolate;
-use super::master_link::MasterLink;
+use super::master_link::{ConnectOptions, MasterLink};
 use super::paths::Paths;
 use super::port::{Background, HttpServer, OpenedApi, listen, open_api};
 use super::random::random;
@@ -66,6 +67,9 @@ struct Frontend {
     address: SocketAddr,
     tokens: Option<ExecutorTokens>,
     policy: AgentPolicy,
+    /// None with the components of tests.
+    prepuller: Option<Arc<Prepuller>>,
+    image_sharing: Option<Arc<ImageSharing>>,
 }
 
 impl Frontend {
@@ -76,6 +80,8 @@ impl Frontend {
             listener,
             address,
             tokens,
+            prepuller: None,
+            image_sharing: None,
             policy: AgentPolicy::load(config, &Paths::new(&config.work_dir)),
         })
     }
@@ -91,24 +97,27 @@ pub(crate) async fn start(
     if config.recover == Recover::Reconnect {
         gpus::discover(&mut config).await?;
     }
-    let frontend = Frontend::open(&mut config)?;
+    let mut frontend = Frontend::open(&mut config)?;
     let paths = Paths::new(&config.work_dir);
     let runtime = isolate::runtime(&config)?;
     host::own_runtime_dir(&config.runtime_dir, &config.work_dir, !runtime.containers().is_empty())?;
     host::warn_of_overlay(&config.work_dir);
     let images = images(&config).await?;
+    let boot_id = FileStore::host_boot_id().map_err(AgentError::Recovery)?;
+    frontend.image_sharing = Some(ImageSharing::new(images.clone(), &config, &boot_id));
     isolate::try_user_namespace(&config, &runtime, &paths)?;
     let tokens = frontend.tokens.clone();
     let containers =
         RuntimeContainerizer::new(runtime, images, config.clone(), tokens, frontend.policy.clone())?;
     let images = containers.provisioner();
+    frontend.prepuller = Some(Arc::new(containers.prepuller()));
     // These tasks stop with the agent, before the locks on its directories are released.
     let mut tasks = vec![Background::spawn(containers.clone().protect_requests())];
+    tasks.push(Background::spawn(images.watch_inventory()));
     tasks.extend(containers.network().map(|network| Background::spawn(network.clone().run())));
     tasks.extend(
         config.images.collection.clone().map(|gc| Background::spawn(images.clone().collect_garbage(gc))),
     );
-    let boot_id = FileStore::host_boot_id().map_err(AgentError::Recovery)?;
     let store = FileStore::new(paths, config.strict, boot_id);
     let parts = Parts { containers: Arc::new(containers), images, store: Box::new(store) };
     begin(config, detector, parts, frontend, Box::new((tasks, runtime_dir, work_dir))).await
@@ -131,7 +140,7 @@ async fn begin(
     frontend: Frontend,
     held: Box<dyn Send>,
 ) -> Result<Running, AgentError> {
-    let Frontend { listener, address: bound, tokens, policy } = frontend;
+    let Frontend { listener, address: bound, tokens, policy, prepuller, image_sharing } = frontend;
     let clock = Clock::start();
     let since = Instant::now();
     let paths = Paths::new(&config.work_dir);
@@ -151,6 +160,7 @@ async fn begin(
         master: master.subscribe(),
         containers: parts.containers.clone(),
         images: parts.images.clone(),
+        image_sharing: image_sharing.clone(),
         disk: DiskUsage::default(),
         policy,
         executors: executors.clone(),
@@ -178,6 +188,7 @@ async fn begin(
     let quota = config.disk_quota;
     let disk_watch = quota.measured.then(|| Background::spawn(DiskWatch { quota, context }.run()));
     let (problem, space_watch) = watch_free_space(&config);
+    let image_sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
     let trash =
         Background::spawn(Trash::new(&paths).run(config.volume_trash_retention, config.min_free_disk));
     let (disk, disk_thread) = start_checkpoints(parts.store, inputs)?;
@@ -185,6 +196,7 @@ async fn begin(
     let collector = Background::spawn(collector::run(garbage_out, paths, disk.clone(), reports.clone()));
     let (link_events, link_out) = mpsc::channel(MAX_QUEUED);
     let (link, commands) = mpsc::unbounded_channel();
+    let link_options = ConnectOptions { prepuller, ..link_options };
     let link_task =
         tokio::spawn(MasterLink::new(detector, link_options, commands, link_events, master).run());
     let driver = EventLoop {
@@ -215,7 +227,7 @@ async fn begin(
         stop: stop_out,
     };
     tracing::info!(address = %bound, "the agent is listening");
-    let held = Box::new((space_watch, trash, helpers, held));
+    let held = Box::new((space_watch, image_sharing, trash, helpers, held));
     let task = tokio::spawn(live(driver, recovered, event_sources, server, held));
     let stop = Some(stop);
     Ok(Running { address: bound, agent_id: agent_id_out, registered: registered_out, shut_down, stop, task })
@@ -305,6 +317,8 @@ async fn images(config: &Config) -> Result<ImageStore, AgentError> {
     store.mirrors.clone_from(&config.images.mirrors);
     store.token_services.clone_from(&config.images.token_services);
     store.local_dirs.clone_from(&config.images.local_dirs);
+    let policy = config.images.policy.as_deref().map(ImagePolicy::load);
+    store.policy = policy.transpose().map_err(AgentError::ImagePolicy)?;
     if let Some(registry) = &config.images.registry {
         store.default_registry.clone_from(registry);
     }

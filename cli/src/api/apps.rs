@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use model::image_pull::PullSummary;
 use model::overview::{AppRow, EndedInstance, ExpectedPorts, FieldChange, VolumeRow};
 use sdk::explanation::Explanation;
 use serde::de::IgnoredAny;
@@ -155,6 +156,7 @@ responses! {
         volumes: Vec<VolumeRow>,
         ended: Vec<EndedInstance>,
         expected_ports: Option<ExpectedPorts>,
+        pull: Option<PullSummary>,
     }
     /// `/overview/addresses`.
     struct AddressList { addresses: Vec<Address>, names: Vec<String> }
@@ -221,6 +223,13 @@ impl Instance {
     /// One task for each container of a pod, or the instance itself for an app.
     pub fn tasks(&self) -> &[Instance] {
         if self.containers.is_empty() { std::slice::from_ref(self) } else { &self.containers }
+    }
+}
+
+impl Failure {
+    /// Whether the pull of an image failed ahead of a launch, so that there is no task.
+    pub fn is_pull(&self) -> bool {
+        self.task_id.is_empty()
     }
 }
 

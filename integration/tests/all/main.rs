@@ -61,6 +61,7 @@ mod problems;
 mod production_reports;
 mod progress;
 mod pull;
+mod pull_first;
 mod reconfiguration;
 mod released;
 mod released_cluster;

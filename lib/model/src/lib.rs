@@ -16,6 +16,7 @@ mod error_chain;
 pub mod file_names;
 pub mod flags;
 pub mod ids;
+pub mod image_pull;
 pub mod named_volumes;
 pub mod networks;
 pub mod overview;

@@ -95,6 +95,12 @@ pub const TUNNELS: &str = "tepui-tunnels";
 /// Metadata key of links from agents that check permissions, and get [`Grants`].
 pub const GRANTS: &str = "tepui-grants";
 
+/// Metadata key of links from agents that support [`PullImage`].
+pub const IMAGE_PULLS: &str = "tepui-image-pulls";
+
+/// Metadata key of links from agents that support [`FromTracker`].
+pub const IMAGE_SHARING: &str = "tepui-image-sharing";
+
 /// Metadata key of links from agents that send [`Heartbeat`]s, and of responses from masters that want them.
 pub const HEARTBEATS: &str = "tepui-heartbeats";
 
@@ -115,6 +121,14 @@ pub const MAX_COMPLETED: usize = 200;
 /// Largest total size in bytes of the terminated tasks in one message.
 pub const MAX_COMPLETED_BYTES: usize = 256 << 10;
 
+/// Maximum number of names in [`HeldImages`].
+pub const MAX_HELD_IMAGES: usize = 200;
+
+/// Maximum number of images that an agent offers to others, and length of each list in [`SharedImages`].
+pub const MAX_SHARED_IMAGES: usize = 200;
+/// Maximum number of resolutions of a [`SharedImage`].
+pub const MAX_SHARED_RESOLUTIONS: usize = 16;
+
 impl FromMaster {
     /// A message from the master of this epoch.
     pub fn new(epoch: u64, body: impl Into<from_master::Body>) -> Self {
@@ -134,9 +148,10 @@ macro_rules! bodies {
 }
 
 bodies!(from_agent: Register, Reregister, Status, Pong, Unregister, History, Heartbeat, OperationDone);
-bodies!(from_agent: Grants);
+bodies!(from_agent: Grants, ToTracker, ImageStatus, HeldImages);
 bodies!(from_master: Registered, Refused, RunTask, KillTask, Acknowledge, Ping);
 bodies!(from_master: UpdateFramework, ShutdownFramework, ReconcileTasks, Shutdown, TellHistory, OpenTunnel);
+bodies!(from_master: FromTracker, PullImage, WatchImages);
 bodies!(from_master: ApplyOperation, AcknowledgeOperation, Drain, Isolation, Grants);
 
 impl<B: Into<from_agent::Body>> From<B> for FromAgent {

@@ -14,6 +14,7 @@ pub mod endpoint_stream;
 mod event_filter;
 mod events;
 mod followers;
+mod images;
 mod index;
 mod ingress;
 mod legacy;
@@ -216,6 +217,7 @@ impl Api {
             Route::AcmeChallenges => Box::pin(acme::handle(self, request, &connection)).await,
             Route::Ingress => Box::pin(ingress::handle(self, request, &caller, &connection)).await,
             Route::Claims => claims::handle(self, request, caller).await,
+            Route::PullImage => Box::pin(images::handle(self, request, caller)).await,
             Route::Secrets => secrets::handle(self, request, caller).await,
             Route::Networks => networks::handle(self, request, caller).await,
             Route::Vips => vips::handle(self, request, caller).await,

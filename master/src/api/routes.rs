@@ -35,6 +35,7 @@ pub enum Route {
     Networks,
     Secrets,
     Claims,
+    PullImage,
     AcmeChallenges,
     Ingress,
     Vips,
@@ -79,7 +80,7 @@ impl Route {
             Route::Agent { may_write: false } => Some(READONLY),
             // Mesos: also for reading.
             Route::Quota | Route::Weights => Some(READWRITE),
-            Route::AcmeChallenges | Route::Ingress => Some(READWRITE),
+            Route::AcmeChallenges | Route::Ingress | Route::PullImage => Some(READWRITE),
             Route::Offers => Some(READONLY),
             Route::Scheduler => Some(SCHEDULER),
             Route::Legacy(_)
@@ -117,6 +118,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("flags", Route::Process(ProcessPage::Flags)),
     ("frameworks", Route::Legacy(LegacyEndpoint::Frameworks)),
     ("health", Route::Health),
+    ("images/pull", Route::PullImage),
     ("isolation/ingress", Route::Ingress),
     ("logging/toggle", Route::Process(ProcessPage::Logging)),
     ("machine/down", Route::Maintenance(MaintenancePage::MachineDown)),

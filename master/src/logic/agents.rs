@@ -247,6 +247,7 @@ pub(super) fn add_registered_agent(
         silent_since: None,
         is_cut_off: false,
         reported_problem: None,
+        images: Default::default(),
         incarnation: registration.incarnation.clone(),
     });
     if link.is_some() {

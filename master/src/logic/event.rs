@@ -69,6 +69,12 @@ pub enum Event {
     },
     /// An agent states everything that it needs in overlay networks.
     NetworkNeeds { link: LinkId, needs: Box<NetworkNeeds> },
+    /// An agent reports the progress or the result of a pull.
+    ImageStatus { link: LinkId, status: Box<wire::link::ImageStatus> },
+    /// An agent lists its images.
+    ImagesHeld { link: LinkId, images: super::HeldImages },
+    /// An agent takes part in peer-to-peer image distribution.
+    ToTracker { link: LinkId, message: Box<wire::link::to_tracker::Body> },
     /// An agent has newer grants than this master has sent.
     GrantsCopy { link: LinkId, copy: Box<security::access::AccessRecord> },
     /// The masters, ZooKeeper servers or gateways have changed.

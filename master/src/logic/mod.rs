@@ -27,6 +27,7 @@ mod grants;
 mod history;
 mod identity;
 mod ids;
+mod images;
 mod invariants;
 mod launch;
 mod lost_grants;
@@ -70,6 +71,9 @@ pub use event::{Event, OperatorAction, SchedulerAction, Subscription};
 pub use grants::GrantsRequest;
 pub use identity::{Identity, PeerAuthentication};
 pub use ids::{CallId, LaunchId, LinkId, StreamId, WriteId};
+pub use images::tracker::ImageSharing;
+pub(crate) use images::tracker::check_tracker_message;
+pub use images::{HeldImages, ImageHash, PullError, PullKey, PullOutcome};
 pub use invariants::CheckedTables;
 pub use maintenance::{
     InverseOffer, InverseOfferState, MOVES_TASKS_LABEL, Machine, MaintenanceAction, MaintenanceChange,
@@ -165,10 +169,16 @@ impl State {
             }
             Event::GrantsCopy { link, copy } => lost_grants::on_copy(self, link, *copy),
             Event::NetworkNeeds { link, needs } => networks::on_needs(self, link, *needs),
+            Event::ImageStatus { link, status } => self.pulls.on_status(link, *status),
+            Event::ImagesHeld { link, images } => images::on_held(self, link, images),
             Event::ClusterServers(servers) => networks::isolation::on_servers(self, *servers),
             Event::Pong { link, problem } => pings::on_pong(self, link, problem),
             Event::LinkSilence { link, since } => problems::on_link_silence(self, link, since),
-            Event::LinkLost { link } => pings::on_link_lost(self, link),
+            Event::ToTracker { link, message } => images::tracker::on_message(self, link, *message),
+            Event::LinkLost { link } => {
+                self.tracker.leave(link);
+                pings::on_link_lost(self, link);
+            }
             Event::Subscribe { stream, stream_token, caller, subscription } => {
                 frameworks::subscribe(self, stream, stream_token, &caller, subscription);
             }

@@ -15,6 +15,8 @@ use super::counters::MasterCounters;
 use super::effect::Effect;
 use super::grants::AccessState;
 use super::history::HistoryRequests;
+use super::images::Pulls;
+use super::images::tracker::{ImageSharing, Tracker};
 use super::maintenance::MaintenanceState;
 use super::networks::NetworkState;
 use super::pending_writes::PendingWrites;
@@ -77,6 +79,8 @@ pub struct Settings {
     pub registry_max_agent_count: usize,
     /// Range of the VIPs that the master chooses; none turns VIPs off.
     pub virtual_addresses: Option<Subnet>,
+    /// Whether agents get images from each other.
+    pub image_sharing: ImageSharing,
 }
 
 /// The complete state of a leading master. Views are snapshots of its public part.
@@ -109,6 +113,8 @@ pub struct State {
     pub(super) access: AccessState,
     pub(super) liveness: Liveness,
     pub(super) history_requests: HistoryRequests,
+    pub(super) pulls: Pulls,
+    pub(super) tracker: Tracker,
     pub(super) task_log: TaskLog,
     pub(super) timers: Timers,
     pub(super) generators: Generators,
@@ -169,6 +175,8 @@ impl State {
             access: Default::default(),
             liveness: Default::default(),
             history_requests: Default::default(),
+            pulls: Default::default(),
+            tracker: Default::default(),
             task_log: Default::default(),
             timers: Default::default(),
             generators: Generators {

@@ -10,7 +10,7 @@ use wire::link;
 use wire::link::from_agent::Body;
 
 use super::registration;
-use crate::logic::{Event, LaunchId, LinkId, MAX_NETWORKS};
+use crate::logic::{Event, HeldImages, LaunchId, LinkId, MAX_NETWORKS, check_tracker_message};
 
 /// Maximum length of the name of a network, also of one in a CNI configuration.
 const MAX_NAME: usize = 255;
@@ -51,6 +51,17 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, String> 
             let copy = AccessRecord::from_json(&copy.json)
                 .map_err(|why| format!("its copy of the grants: {why}"))?;
             Event::GrantsCopy { link, copy: copy.into() }
+        }
+        Some(Body::ImageStatus(mut status)) => {
+            status.failure = status.failure.map(registration::shorten);
+            status.source = registration::shorten(status.source);
+            Event::ImageStatus { link, status: status.into() }
+        }
+        Some(Body::HeldImages(held)) => Event::ImagesHeld { link, images: HeldImages::new(&held.names) },
+        Some(Body::ToTracker(message)) => {
+            let message =
+                check_tracker_message(message).ok_or("an incomplete or oversized message about images")?;
+            Event::ToTracker { link, message: message.into() }
         }
         Some(Body::Register(_) | Body::Reregister(_) | Body::Heartbeat(_)) => return Ok(None),
         None => return Err("a message of an unknown kind".to_owned()),

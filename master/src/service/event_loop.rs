@@ -320,10 +320,18 @@ impl EventLoop {
             }
             Input::OpenTunnel(agent, request, answer) => {
                 let _ = answer.send(self.open_tunnel(&agent, *request));
-                if let Some(event) = self.disconnected.pop_front() {
-                    self.step(event);
-                }
             }
+            Input::PullImage(key, agents, answer) => {
+                let is_supported = |link| self.links.get(&link).is_some_and(|it| it.features.pulls_images);
+                let outcome = self.state.pull_image(self.handle.clock().now(), &key, &agents, &is_supported);
+                for (link, message) in outcome.iter().flat_map(|outcome| &outcome.messages) {
+                    self.send_to_agent(*link, message.clone().into());
+                }
+                let _ = answer.send(outcome);
+            }
+        }
+        if let Some(event) = self.disconnected.pop_front() {
+            self.step(event);
         }
     }
 
@@ -410,6 +418,14 @@ impl EventLoop {
         }
     }
 
+    fn start_image_sharing(&mut self, link: LinkId) {
+        if self.links.get(&link).is_some_and(|agent| agent.features.shares_images)
+            && let Some(message) = self.state.start_image_sharing()
+        {
+            self.send_to_agent(link, message.into());
+        }
+    }
+
     /// Runs the second half of a step, which includes the allocator's rounds, and measures them.
     fn finish_step(&mut self, now: Timestamp) {
         let began = Instant::now();
@@ -428,6 +444,10 @@ impl EventLoop {
                 // An agent that counts as registered has the current grants.
                 if matches!(*message, from_master::Body::Registered(_)) {
                     self.send_grants(link);
+                    self.start_image_sharing(link);
+                    if self.links.get(&link).is_some_and(|agent| agent.features.pulls_images) {
+                        self.send_to_agent(link, link::WatchImages {}.into());
+                    }
                 }
                 self.send_to_agent(link, *message);
             }

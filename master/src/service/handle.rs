@@ -23,7 +23,8 @@ use super::tunnels::TunnelError;
 use super::view_reclaimer::SharedView;
 use crate::config::Config;
 use crate::logic::{
-    CallError, CallId, Event, ExplainRequest, ExplainedPart, LinkId, SchedulerEvent, StreamId,
+    CallError, CallId, Event, ExplainRequest, ExplainedPart, LinkId, PullError, PullKey, PullOutcome,
+    SchedulerEvent, StreamId,
 };
 
 /// Capacity of the event loop's queue. When it is full, senders wait.
@@ -62,6 +63,8 @@ pub enum Input {
     View(oneshot::Sender<Arc<SharedView>>),
     /// A request for a part of an explanation of offers.
     Explain(Box<ExplainRequest>, oneshot::Sender<ExplainedPart>),
+    /// A request to pull an image on agents.
+    PullImage(Box<PullKey>, Vec<AgentId>, oneshot::Sender<Result<PullOutcome, PullError>>),
     /// A request for a connection to an agent's HTTP API.
     OpenTunnel(AgentId, Box<OpenTunnel>, oneshot::Sender<Result<(), TunnelError>>),
 }
@@ -89,6 +92,10 @@ pub struct LinkFeatures {
     pub has_tunnels: bool,
     /// Whether the agent checks permissions.
     pub has_grants: bool,
+    /// Whether the agent can exchange images with others.
+    pub shares_images: bool,
+    /// Whether the agent pulls images ahead of tasks, and lists those that it has.
+    pub pulls_images: bool,
 }
 
 impl<T> PeerConnection<T> {
@@ -270,6 +277,15 @@ impl Handle {
     /// Returns a part of an explanation of offers, which needs the allocator and so can't be made from a view.
     pub async fn explain(&self, request: ExplainRequest) -> Result<ExplainedPart, Stopped> {
         self.request(|answer| Input::Explain(request.into(), answer)).await
+    }
+
+    /// Starts the pull of an image on agents, or returns its state.
+    pub async fn pull_image(
+        &self,
+        key: PullKey,
+        agents: Vec<AgentId>,
+    ) -> Result<Result<PullOutcome, PullError>, Stopped> {
+        self.request(|answer| Input::PullImage(key.into(), agents, answer)).await
     }
 
     pub async fn open_tunnel(&self, agent: AgentId, request: OpenTunnel) -> Result<(), TunnelError> {

@@ -214,7 +214,9 @@ impl AgentLink for AgentLinkService {
         let throttle = request.extensions().get::<RegistrationThrottle>().cloned();
         let features = LinkFeatures {
             has_tunnels: request.metadata().contains_key(link::TUNNELS),
+            pulls_images: request.metadata().contains_key(link::IMAGE_PULLS),
             has_grants: request.metadata().contains_key(link::GRANTS),
+            shares_images: request.metadata().contains_key(link::IMAGE_SHARING),
         };
         let has_heartbeats = request.metadata().contains_key(link::HEARTBEATS);
         let credentials =

@@ -7,7 +7,7 @@ use ::marathon::logic::spec::{
 use ::marathon::logic::{PathId, Spec};
 use model::Milli;
 
-use super::{Simulation, resident};
+use super::{Simulation, images, resident};
 use crate::framework::simulation::Simulation as _;
 
 /// The paths of all apps and pods.
@@ -37,6 +37,7 @@ pub(super) fn behaviour(spec: &Spec) -> Behaviour {
     };
     let number: u32 = command.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or_default();
     match number % 5 {
+        _ if images::is_misspelt(spec) => Behaviour::SoonFails,
         3 => Behaviour::NeverHealthy,
         4 => Behaviour::SoonFails,
         _ => Behaviour::Runs,
@@ -46,6 +47,9 @@ pub(super) fn behaviour(spec: &Spec) -> Behaviour {
 /// The same app with a program that works.
 pub(super) fn repaired(spec: &Spec) -> Spec {
     let mut repaired = spec.clone();
+    if images::is_misspelt(spec) {
+        images::set_image(&mut repaired, "web:repaired");
+    }
     let command = "run 100";
     match &mut repaired.pod {
         Some(pod) => pod.containers.iter_mut().for_each(|one| one.exec = Some(exec(command.to_owned()))),

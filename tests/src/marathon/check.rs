@@ -9,6 +9,7 @@ use model::{AgentId, Timestamp};
 use super::Simulation;
 use super::apps::plain;
 use super::cluster::Task;
+use super::images::image_of;
 use super::logic::{bounds, count, host_of, is_stopping};
 use crate::framework::simulation::Simulation as _;
 use crate::world::START;
@@ -114,6 +115,13 @@ impl Simulation {
         let others = others.filter(|(id, task)| self.is_proven(id, task));
         let serving = number(others.filter(|(_, task)| counts(task)).count());
         let excused = self.recent_faults(app);
+        let is_replaced = count(&goal) > 0 && self.store.apps.get(app).is_some_and(|app| !app.any_config);
+        if let Some(image) = image_of(&goal.spec).filter(|image| !self.pulled.contains(*image))
+            && is_replaced
+            && excused == 0
+        {
+            return self.fail(format!("{id:?} is to be killed, but no agent has {image} for its successor"));
+        }
         self.checks.counts[1] += 1;
         self.checks.counts[2] += u64::from(excused == 0 && !checker_broken && floor > 0);
         if serving + excused < floor {

@@ -133,7 +133,10 @@ impl Simulation {
         let count = [0, 1, 1, 2, 2, 3, 4, limit][self.world.pick(8)];
         let spec = match current.filter(|_| action < 5) {
             Some(current) => (*current.spec).clone(),
-            None => self.random_spec(app),
+            None => {
+                let spec = self.random_spec(app);
+                self.add_image(spec)
+            }
         };
         let count = self.limit_count(&spec, count);
         Some((spec, count))

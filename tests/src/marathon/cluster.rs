@@ -9,7 +9,7 @@ use model::{AgentId, ContainerId, Timestamp};
 
 use super::apps::{Behaviour, behaviour};
 use super::process::Call;
-use super::{MarathonEvent, Simulation, logic};
+use super::{MarathonEvent, Simulation, images, logic};
 use crate::containers::ContainerEvent;
 use crate::framework::simulation::Simulation as _;
 use crate::host::Container;
@@ -118,10 +118,11 @@ impl Simulation {
         let happens = |event| SimEvent::Container(host, id.clone(), event);
         let slow = self.is_chaotic() && self.percent(20);
         let pause = Duration::from_millis(self.below(if slow { 30_000 } else { 2_000 }));
-        let fails = host == 0 && self.has_broken_host();
+        let fails = host == 0 && self.has_broken_host() || images::is_misspelt(&spec);
         if fails || self.is_chaotic() && self.hosts_fail() && self.percent(2) {
             return self.world.after(pause, happens(ContainerEvent::Failed));
         }
+        self.pulled.extend(images::image_of(&spec).map(str::to_owned));
         // Some containers stay in preparation until they are killed.
         let hangs = self.is_chaotic() && self.hosts_fail() && self.percent(1);
         if !hangs {

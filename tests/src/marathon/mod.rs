@@ -7,20 +7,21 @@
 //! (`cluster`). A client changes apps and pods all the time, and the health checker breaks at times (`client`). `check`
 //! has the invariants, which are checked against the disk and the containers, never against the scheduler's memory.
 //! `mutations` removes one protection at a time; then some seed must break an invariant. `resident` adds
-//! persistent volumes and drained agents to some simulations. `logic` has all code that
+//! persistent volumes and drained agents to some simulations, and `images` pulls. `logic` has all code that
 //! depends on the types of the scheduler's events and effects.
 
 mod apps;
 mod check;
 mod client;
 mod cluster;
+mod images;
 mod logic;
 mod mutations;
 mod process;
 mod resident;
 mod seeds;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ::marathon::logic::{InstanceId, StoredState};
@@ -66,6 +67,10 @@ pub enum MarathonEvent {
     ClientRequest,
     /// The drain of an agent begins or ends.
     ToggleDrain,
+    /// The leader sends its orders to pull images.
+    PollPulls,
+    /// An agent has pulled an image, or failed to.
+    PullEnds(Box<images::Pull>),
 }
 
 struct Simulation {
@@ -92,6 +97,10 @@ struct Simulation {
     /// Whether some apps have persistent volumes, and agents are drained.
     has_volumes: bool,
     residents: resident::Residents,
+    /// Whether apps have images.
+    has_images: bool,
+    /// The images that some agent has pulled, for a launch or ahead of it.
+    pulled: BTreeSet<String>,
 }
 
 impl Simulation {
@@ -112,6 +121,8 @@ impl Simulation {
             checks: check::Checks::default(),
             has_volumes: false,
             residents: resident::Residents::default(),
+            has_images: false,
+            pulled: BTreeSet::new(),
         };
         sim.start_cluster();
         for event in [
@@ -132,6 +143,12 @@ impl Simulation {
     fn with_volumes(seed: u64, mutation: Option<mutations::Mutation>) -> Simulation {
         let mut sim = Simulation { has_volumes: true, ..Simulation::new(seed, mutation) };
         sim.schedule_within(200_000, MarathonEvent::ToggleDrain);
+        sim
+    }
+
+    fn with_images(seed: u64) -> Simulation {
+        let mut sim = Simulation { has_images: true, ..Simulation::new(seed, None) };
+        sim.schedule(0, MarathonEvent::PollPulls);
         sim
     }
 
@@ -172,6 +189,8 @@ impl Simulation {
             MarathonEvent::HealthCheckerBreaks => self.checker_breaks(),
             MarathonEvent::ClientRequest => self.client_request(),
             MarathonEvent::ToggleDrain => self.toggle_drain(),
+            MarathonEvent::PollPulls => self.poll_pulls(),
+            MarathonEvent::PullEnds(pull) => self.pull_ends(*pull),
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::framework::seeds;
 
 const DEFAULT_SEEDS: u64 = 8;
 const DEFAULT_SEEDS_WITH_VOLUMES: u64 = 4;
+const DEFAULT_SEEDS_WITH_IMAGES: u64 = 2;
 
 #[test]
 fn whatever_happens_apps_run_as_they_should() {
@@ -26,4 +27,15 @@ fn resident_instances_keep_their_volumes() {
         return;
     };
     println!("{seeds} seeds with volumes: {events} events, {launches} launches");
+}
+
+#[test]
+fn old_instances_stay_until_an_agent_has_the_new_image() {
+    let Some([seeds, events, launches, kills, _]) =
+        seeds::run(DEFAULT_SEEDS_WITH_IMAGES, Simulation::with_images)
+    else {
+        return;
+    };
+    println!("{seeds} seeds with images: {events} events, {launches} launches, {kills} kills");
+    assert!(kills > 0, "too little happened");
 }

@@ -27,6 +27,7 @@ mod server;
 mod stack;
 mod stalls;
 mod throughput;
+mod update;
 
 use anyhow::{Result, ensure};
 use figures::Figures;
@@ -45,6 +46,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("throughput", throughput::run),
     ("mesos", mesos::run),
     ("pull", pull::run),
+    ("update", update::run),
     ("scale", scale::run),
     ("allocator", allocator::run),
     ("marathon", marathon::run),

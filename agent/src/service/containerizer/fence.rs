@@ -8,12 +8,15 @@ use network::NetworkManager;
 use security::access::{Restrictions, Rule, Violation};
 
 use super::outcome::failed;
-use super::start::Start;
 use crate::logic::LaunchFailure;
+use crate::service::Confinement;
 
 /// The fence of a container's transfers; none if they may reach everything.
-pub(super) async fn of(network: &NetworkManager, start: &Start) -> Result<Option<Fence>, LaunchFailure> {
-    let Some(restrictions) = start.confinement.restrictions() else { return Ok(None) };
+pub(super) async fn of(
+    network: &NetworkManager,
+    confinement: &Confinement,
+) -> Result<Option<Fence>, LaunchFailure> {
+    let Some(restrictions) = confinement.restrictions() else { return Ok(None) };
     let mut in_force = vec![Rule::AgentLoopback, Rule::ClusterAccess];
     in_force.retain(|rule| !restrictions.allows(*rule));
     if in_force.is_empty() {
@@ -21,13 +24,13 @@ pub(super) async fn of(network: &NetworkManager, start: &Start) -> Result<Option
     }
     let mut isolation = None;
     if in_force.contains(&Rule::ClusterAccess) {
-        let found = network.egress_filter(start.confinement.path.clone()).await;
+        let found = network.egress_filter(confinement.path.clone()).await;
         let found = found.map_err(|error| model::error_chain(&error));
         isolation =
             Some(found.map_err(|why| failed(format!("Can't find the addresses of the cluster: {why}")))?);
     }
-    let name = format!("{} {} {in_force:?}", restrictions.path, start.confinement.path.top_level());
-    let confinement = start.confinement.clone();
+    let name = format!("{} {} {in_force:?}", restrictions.path, confinement.path.top_level());
+    let confinement = confinement.clone();
     Ok(Some(Fence::new(name, move |server| {
         let is_blocked = isolation.as_ref().is_some_and(|filter| filter.blocks(server));
         let checked = confinement.restrictions().map(|restrictions| check(restrictions, server, is_blocked));

@@ -15,6 +15,7 @@ mod follow;
 mod gpu_records;
 mod host_paths;
 mod image;
+mod inventory;
 mod join;
 mod keeper;
 mod launch;
@@ -23,6 +24,7 @@ mod network;
 mod outcome;
 mod parameters;
 mod policy;
+mod prepull;
 mod privileges;
 mod process;
 mod provisioner;
@@ -63,6 +65,7 @@ use fetch::FileFetcher;
 use follow::follow;
 use gpu_records::GpuRecords;
 use outcome::{SharedMetrics, blocking, failed, state_of};
+pub(crate) use prepull::Prepuller;
 pub(crate) use process::join_request;
 use provisioner::Provisioner;
 use removals::Removals;
@@ -121,6 +124,10 @@ impl RuntimeContainerizer {
 
     pub(crate) fn provisioner(&self) -> Arc<Provisioner> {
         self.steps.provisioner.clone()
+    }
+
+    pub(crate) fn prepuller(&self) -> Prepuller {
+        Prepuller::new(self.steps.clone(), self.policy.clone())
     }
 
     /// Protects the memory that all containers requested from being reclaimed for other processes; never returns.

@@ -14,12 +14,14 @@ use tokio::task::JoinSet;
 
 use super::dirs::create_private;
 use super::image::{ImageVolume, WantedImage, WantedImages};
+use super::inventory::Inventory;
 use super::outcome::{SharedMetrics, blocking, failed, invalid};
-use super::pulls::Pulls;
+use super::pulls::{PullProgress, Pulls};
 use super::start::Start;
 use crate::config::{Config, ImageCollection, Images};
 use crate::containerizer::{ImageCache, ImagePull, Pending};
 use crate::logic::LaunchFailure;
+use crate::service::Confinement;
 use crate::service::paths::Paths;
 use crate::sync::lock;
 
@@ -30,6 +32,7 @@ pub(crate) struct Provisioner {
     /// The agent's directories, which hold the sandboxes, volumes and root filesystems of all teams.
     agent_dirs: Vec<PathBuf>,
     pulls: Pulls,
+    pub(super) inventory: Arc<Inventory>,
     metrics: SharedMetrics,
     /// Start of the clock for the pull timer.
     created: Instant,
@@ -55,6 +58,7 @@ impl Provisioner {
             paths,
             agent_dirs: vec![config.work_dir.clone(), config.runtime_dir.clone()],
             pulls: Pulls::default(),
+            inventory: Arc::default(),
             metrics,
             created: Instant::now(),
         }
@@ -108,10 +112,24 @@ impl Provisioner {
         wanted: WantedImage,
         fence: Option<Fence>,
     ) -> Result<Image, LaunchFailure> {
+        let listed = self.pulls.begin(&start.launch.run, &wanted.name);
+        tokio::select! {
+            pulled = self.pull_image(&start.confinement, wanted, fence, listed.progress.clone()) => pulled,
+            killed = start.killed() => Err(killed),
+        }
+    }
+
+    /// Pulls an image for a workload, for its launch or ahead of it.
+    pub(super) async fn pull_image(
+        &self,
+        confinement: &Confinement,
+        wanted: WantedImage,
+        fence: Option<Fence>,
+        progress: Arc<PullProgress>,
+    ) -> Result<Image, LaunchFailure> {
         let name = self.store.name(&wanted.name).map_err(|error| invalid(error_chain(&error)))?;
-        let excluded_dirs =
-            start.confinement.restrictions().map(|_| self.agent_dirs.clone()).unwrap_or_default();
-        self.check_local_image(start, &name, &excluded_dirs).map_err(invalid)?;
+        let excluded_dirs = confinement.restrictions().map(|_| self.agent_dirs.clone()).unwrap_or_default();
+        self.check_local_image(confinement, &name, &excluded_dirs).map_err(invalid)?;
         let secret = wanted.secret.as_deref().map(DockerConfig::parse).transpose().map_err(|error| {
             // Not in the task's status: the error may contain a part of the secret.
             tracing::debug!("{}", error_chain(&error));
@@ -120,14 +138,9 @@ impl Provisioner {
         let options = PullOptions { force: wanted.force, secret, fence, excluded_dirs };
 
         let began = Instant::now();
-        let listed = self.pulls.begin(&start.launch.run, &wanted.name);
-        let image = tokio::select! {
-            pulled = self.store.pull(&name, options, listed.progress.clone()) => pulled,
-            killed = start.killed() => return Err(killed),
-        };
-        drop(listed);
+        let image = self.store.pull(&name, options, progress).await;
         lock(&self.metrics).record_pull(self.created.elapsed(), began.elapsed());
-        image.map_err(|error| {
+        image.inspect(|_| self.inventory.note_use(&name)).map_err(|error| {
             failed(format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error)))
         })
     }
@@ -139,6 +152,8 @@ impl Provisioner {
         let snapshot = self.store.snapshot(image, directory).map_err(|error| {
             failed(format!("Failed to create a root filesystem from '{name}': {}", error_chain(&error)))
         })?;
+        // From now on the container keeps the image in the store.
+        self.inventory.release(&image.name);
         Ok(if snapshot.lower.is_empty() {
             Rootfs::Directory(snapshot.upper)
         } else {
@@ -149,7 +164,7 @@ impl Provisioner {
     /// Requires that a local image is in a directory that the operator allows.
     fn check_local_image(
         &self,
-        start: &Start,
+        confinement: &Confinement,
         name: &ImageName,
         excluded_dirs: &[PathBuf],
     ) -> Result<(), String> {
@@ -163,7 +178,7 @@ impl Provisioner {
         let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.clone());
         let below = |dir: &PathBuf| std::fs::canonicalize(dir).is_ok_and(|dir| real.starts_with(dir));
         let shown = path.display();
-        match (&self.settings.local_dirs, start.confinement.restrictions()) {
+        match (&self.settings.local_dirs, confinement.restrictions()) {
             (Some(dirs), _) if !dirs.iter().any(below) => {
                 return Err(format!("The image {shown} lies outside of what --local_image_dirs allows"));
             }
@@ -200,6 +215,7 @@ impl Provisioner {
         }
         let report = self.store.prune(policy).await.map_err(|error| error_chain(&error))?;
         if !report.names.is_empty() || report.layers > 0 {
+            self.inventory.refresh();
             tracing::info!(
                 images = report.names.len(),
                 layers = report.layers,
@@ -208,6 +224,11 @@ impl Provisioner {
             );
         }
         Ok(())
+    }
+
+    /// Keeps the list of images current, and expires leases; never returns.
+    pub(crate) fn watch_inventory(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.inventory.clone().run(self.store.clone())
     }
 
     /// Removes unused images whenever the disk is too full; never returns. Mesos: `--image_gc_config`.

@@ -40,13 +40,23 @@ impl Pulls {
     }
 }
 
-/// Downloaded and total bytes of each layer that is not in the store.
+/// The progress of one pull.
 #[derive(Default)]
-pub(super) struct PullProgress(Mutex<BTreeMap<Digest, (u64, u64)>>);
+pub(super) struct PullProgress {
+    /// Downloaded and total bytes of each layer that is not in the store.
+    layers: Mutex<BTreeMap<Digest, (u64, u64)>>,
+    source: Mutex<String>,
+}
 
 impl PullProgress {
-    fn bytes(&self) -> (u64, u64) {
-        let layers = lock(&self.0);
+    /// Host of the agent that sent layers last; empty if all came from the registry.
+    pub(super) fn source_host(&self) -> String {
+        lock(&self.source).clone()
+    }
+
+    /// Downloaded and total bytes.
+    pub(super) fn bytes(&self) -> (u64, u64) {
+        let layers = lock(&self.layers);
         let add = |(done, total): (u64, u64), layer: &(u64, u64)| {
             (done.saturating_add(layer.0), total.saturating_add(layer.1))
         };
@@ -56,7 +66,7 @@ impl PullProgress {
 
 impl Progress for PullProgress {
     fn layer(&self, digest: &Digest, event: LayerEvent) {
-        let mut layers = lock(&self.0);
+        let mut layers = lock(&self.layers);
         match event {
             LayerEvent::Planned { total } => {
                 layers.insert(digest.clone(), (0, total));
@@ -72,6 +82,10 @@ impl Progress for PullProgress {
             }
             LayerEvent::Waiting { .. } => {}
         }
+    }
+
+    fn source(&self, agent: &str) {
+        agent.clone_into(&mut lock(&self.source));
     }
 }
 

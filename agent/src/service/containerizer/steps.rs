@@ -131,7 +131,9 @@ impl Steps {
         let Provisioned { root: image, volumes: image_volumes } = if wanted.is_empty() {
             Provisioned::default()
         } else {
-            self.provisioner.provision(start, wanted, fence::of(&self.network, start).await?).await?
+            self.provisioner
+                .provision(start, wanted, fence::of(&self.network, &start.confinement).await?)
+                .await?
         };
 
         begin(Step::Volumes)?;
@@ -155,7 +157,9 @@ impl Steps {
         if !start.uris().is_empty() {
             let image_config = image.as_ref().map(|(config, _)| config);
             let user = process::first_user(&self.config, &start.launch, image_config).map_err(invalid)?;
-            self.fetcher.fetch(start, &sandbox, user, fence::of(&self.network, start).await?).await?;
+            self.fetcher
+                .fetch(start, &sandbox, user, fence::of(&self.network, &start.confinement).await?)
+                .await?;
         }
 
         begin(Step::Network)?;

@@ -1,5 +1,7 @@
 //! The link to the leading master: finds the master through the detector, and reconnects whenever the link breaks.
 
+mod pulls;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,6 +20,9 @@ use tonic::transport::{Channel, Endpoint};
 use wire::link::agent_link_client::AgentLinkClient;
 use wire::link::{self, FromAgent, from_agent, from_master};
 
+use self::pulls::LinkImages;
+use super::containerizer::Prepuller;
+use super::image_sharing::TrackerClient;
 use super::random::random;
 use super::tunnels::{TunnelConnection, Tunnels, WINDOW_SIZES};
 use crate::logic::{Event, LinkId};
@@ -62,6 +67,10 @@ pub(crate) struct ConnectOptions {
     pub(crate) spread: Duration,
     /// Handles API requests of clients that connect through the master.
     pub(crate) tunnels: Option<Tunnels>,
+    /// Finds other agents to pull images from.
+    pub(crate) tracker: Option<Arc<TrackerClient>>,
+    /// Pulls images ahead of their tasks.
+    pub(crate) prepuller: Option<Arc<Prepuller>>,
 }
 
 /// Maintains the link. When the command channel closes, it sends the remaining messages and exits.
@@ -237,7 +246,16 @@ impl MasterLink {
         let master = address.clone();
         let mut connection = TunnelConnection::default();
         let answers = outbox.downgrade();
+        let mut images = LinkImages::new(self.options.prepuller.clone(), &outbox);
+        let tracker = self.options.tracker.clone();
         let to_api = move |message| match (&tunnels, message) {
+            (_, from_master::Body::FromTracker(message)) => {
+                if let Some(tracker) = &tracker {
+                    tracker.receive(*message, &answers, tls.as_ref());
+                }
+            }
+            (_, from_master::Body::PullImage(request)) => images.pull(request),
+            (_, from_master::Body::WatchImages(_)) => images.watch(),
             (Some(tunnels), from_master::Body::OpenTunnel(request)) => {
                 let connecting = connect(master.clone(), CONNECT_TIMEOUT, tls.clone(), Some(WINDOW_SIZES));
                 tunnels.open(request, &mut connection, connecting);
@@ -335,6 +353,12 @@ impl MasterLink {
             request.metadata_mut().insert("authorization", value);
         }
         request.metadata_mut().insert(link::HEARTBEATS, AsciiMetadataValue::from_static("1"));
+        if self.options.prepuller.is_some() {
+            request.metadata_mut().insert(link::IMAGE_PULLS, AsciiMetadataValue::from_static("1"));
+        }
+        if self.options.tracker.is_some() {
+            request.metadata_mut().insert(link::IMAGE_SHARING, AsciiMetadataValue::from_static("1"));
+        }
         if self.options.tunnels.is_some() {
             request.metadata_mut().insert(link::TUNNELS, AsciiMetadataValue::from_static("1"));
             request.metadata_mut().insert(link::GRANTS, AsciiMetadataValue::from_static("1"));
@@ -399,7 +423,14 @@ async fn receive_messages(
             Ok(Some(message)) => {
                 progress.has_received.store(true, Ordering::Relaxed);
                 let Some(body) = message.body else { continue };
-                if matches!(body, from_master::Body::OpenTunnel(_) | from_master::Body::Grants(_)) {
+                if matches!(
+                    body,
+                    from_master::Body::PullImage(_)
+                        | from_master::Body::WatchImages(_)
+                        | from_master::Body::FromTracker(_)
+                        | from_master::Body::OpenTunnel(_)
+                        | from_master::Body::Grants(_)
+                ) {
                     to_api(body);
                     continue;
                 }

@@ -73,7 +73,14 @@ impl TestLink {
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         let (command, commands) = mpsc::unbounded_channel();
         let (to_loop, events) = mpsc::channel(8);
-        let options = ConnectOptions { tls: None, login: None, spread: Duration::ZERO, tunnels: None };
+        let options = ConnectOptions {
+            tls: None,
+            login: None,
+            spread: Duration::ZERO,
+            tunnels: None,
+            tracker: None,
+            prepuller: None,
+        };
         let link = MasterLink::new(Arc::new(detector), options, commands, to_loop, watch::Sender::new(None));
         command.send(LinkCommand::Connect).unwrap();
         TestLink { command, events, messages, outboxes, running: tokio::spawn(link.run()) }
@@ -130,7 +137,14 @@ async fn a_new_leader_is_tried_while_the_former_one_does_not_answer() {
     let leaders = watch::Sender::new(at(former.local_addr().unwrap()));
     let (command, commands) = mpsc::unbounded_channel();
     let (events, _heard) = mpsc::channel(1);
-    let nowhere = ConnectOptions { tls: None, login: None, spread: Duration::ZERO, tunnels: None };
+    let nowhere = ConnectOptions {
+        tls: None,
+        login: None,
+        spread: Duration::ZERO,
+        tunnels: None,
+        tracker: None,
+        prepuller: None,
+    };
     let link = MasterLink::new(
         Arc::new(FakeDetector(leaders.clone())),
         nowhere,
@@ -169,7 +183,14 @@ async fn a_leader_is_left_alone_for_a_while_and_another_is_not_waited_for_anew()
 fn only_an_immediate_try_with_the_same_leader_has_no_random_wait() {
     let (one, two) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
     let leaders = watch::Sender::new(one.clone());
-    let options = ConnectOptions { tls: None, login: None, spread: Duration::from_secs(3600), tunnels: None };
+    let options = ConnectOptions {
+        tls: None,
+        login: None,
+        spread: Duration::from_secs(3600),
+        tunnels: None,
+        tracker: None,
+        prepuller: None,
+    };
     let (detector, commands) = (Arc::new(FakeDetector(leaders.clone())), mpsc::unbounded_channel().1);
     let mut link = MasterLink::new(detector, options, commands, mpsc::channel(1).0, watch::Sender::new(None));
     link.tried = one.map(|leader| leader.address);

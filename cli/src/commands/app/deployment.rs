@@ -190,18 +190,28 @@ impl Change {
                 notes.print_new(NoteKind::Reason, &id, problem.clone());
                 continue;
             }
-            if let Some(pull) = pulls.of(marathon, &app).await {
+            let awaited = if app.old_count() > 0 { marathon.details(&id).await.pull } else { None };
+            let pull = match &awaited {
+                Some(summary) => Some(summary.clone().rounded().to_string()),
+                None => pulls.of(marathon, &app).await,
+            };
+            if let Some(pull) = pull {
                 notes.print_new(NoteKind::Pull, &id, pull);
             }
             if let Some(failure) = app.failure_since(&self.version) {
-                notes.print_new(NoteKind::Failure, &id, format!("an instance failed: {failure}"));
+                let text = match failure.is_pull() {
+                    true => format!("the pull failed on {}: {}", failure.host, failure.message),
+                    false => format!("an instance failed: {failure}"),
+                };
+                notes.print_new(NoteKind::Failure, &id, text);
             }
             if let Some(cause) =
                 status::failed_check(&app).filter(|_| notes.began.elapsed() > CHECK_REPORT_DELAY)
             {
                 notes.print_new(NoteKind::Check, &id, format!("a health check fails: {cause}"));
             }
-            waits.extend(app.lacks_instances().then(|| id.clone()));
+            // New instances may fit only once the old ones are gone.
+            waits.extend((app.lacks_instances() && awaited.is_none()).then(|| id.clone()));
             apps.push((id, app.typed));
         }
         if !waits.is_empty() {

@@ -79,13 +79,15 @@ fn locations(ended: &EndedInstance) -> Vec<TaskLocation> {
 
 /// The terminated instance whose output is shown. Other Marathons than tepui's list none, but know the last failure.
 fn ended_to_show(mut ended: Vec<EndedInstance>, app: &App, has_running: bool) -> Option<EndedInstance> {
-    ended.extend(app.last_task_failure.clone().map(|failure| EndedInstance {
-        tasks: vec![failure.task_id],
-        agent_id: failure.slave_id,
-        host: failure.host,
-        state: failure.state,
-        message: failure.message,
-        ..EndedInstance::default()
+    ended.extend(app.last_task_failure.clone().filter(|failure| !failure.is_pull()).map(|failure| {
+        EndedInstance {
+            tasks: vec![failure.task_id],
+            agent_id: failure.slave_id,
+            host: failure.host,
+            state: failure.state,
+            message: failure.message,
+            ..EndedInstance::default()
+        }
     }));
     AppDetails { ended, ..AppDetails::default() }.ended_to_show(has_running).cloned()
 }
@@ -110,7 +112,7 @@ fn started(instance: &Instance) -> impl Iterator<Item = TaskLocation> {
 }
 
 fn last_failed(app: &App) -> Option<TaskLocation> {
-    let failure = app.last_task_failure.as_ref()?;
+    let failure = app.last_task_failure.as_ref().filter(|failure| !failure.is_pull())?;
     Some(location(&failure.task_id, &failure.slave_id, &failure.host))
 }
 

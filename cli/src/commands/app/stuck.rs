@@ -89,6 +89,13 @@ impl StuckApps {
             let half_fails = 2 * serving as u64 <= app.instances;
             let limit = if progress.is_slow(now) { 1 } else { MAX_FAILURES };
             if half_fails && progress.failures.len() >= limit {
+                if failure.is_pull() {
+                    let why = format!(
+                        "{id}: no agent can pull its image; on {}: {}",
+                        failure.host, failure.message
+                    );
+                    bail!("{}. {}", visible(&why), describe_rollback(id, old));
+                }
                 // The output of an instance that was killed for its health check doesn't explain the failure.
                 let has_ended = failure.state != "TASK_KILLED";
                 let line = if has_ended { last_line(marathon, failure).await } else { None };

@@ -1,5 +1,6 @@
 //! `tepui image …`: manages an agent's image store, whether or not the agent is running, and pushes to registries.
 
+mod on_agents;
 mod progress;
 mod prune;
 mod push;
@@ -33,6 +34,7 @@ model::flags! {
         registry_ca_file: shared::RegistryCaFile,
         registry_mirrors: shared::RegistryMirrors,
         registry_token_services: shared::RegistryTokenServices,
+        image_policy: shared::ImagePolicy,
         /// Ask the registry even if the image is in the store.
         force: bool,
         json: api::JsonFlag,
@@ -80,7 +82,10 @@ pub fn describe(command: Command) -> Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommands([
-            verb(&PULL, "pull", "Pull an image into the store").arg(name()),
+            verb(&on_agents::FLAGS, "pull", "Pull an image into the store, or on agents of the cluster")
+                .args(on_agents::arguments())
+                .mut_arg("context", |context| context.requires("agents"))
+                .arg(name()),
             verb(&REMOTE, "push", "Push an OCI layout or an image archive to a registry")
                 .args(push::arguments()),
             verb(&REMOTE, "tags", "List the tags of a repository in a registry").arg(tags::argument()),
@@ -111,6 +116,10 @@ fn table(verb: &str) -> &'static FlagSet {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let (verb, matches) = matches.subcommand().expect("clap asks for a subcommand");
+    // A local pull doesn't read the flags of the context, whose cluster may be out of reach.
+    if on_agents::is_selected(matches) {
+        return on_agents::run(&invocation.flags(&on_agents::FLAGS, matches, Level::Command)?, matches);
+    }
     let flags = invocation.flags(table(verb), matches, Level::Command)?;
     let image = matches.try_get_one::<String>("image").ok().flatten().map_or("", String::as_str);
     provide_tls();

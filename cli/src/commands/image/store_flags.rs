@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
-use images::{DockerConfig, ImageStore, Mirrors, StoreConfig};
+use images::{DockerConfig, ImagePolicy, ImageStore, Mirrors, StoreConfig};
 use model::flags::{Setting, invalid_flag};
 
 use super::{PullFlags, running_agents};
@@ -42,6 +42,8 @@ pub fn store_config(flags: &Flags) -> Result<StoreConfig, CommandError> {
     }
     config.token_services = token_services(own.registry_token_services.text().unwrap_or_default())?;
     config.docker_config = credentials(own.docker_config.text())?;
+    let policy = own.image_policy.path().map(|path| ImagePolicy::load(&path)).transpose();
+    config.policy = policy.map_err(|error| own.image_policy.invalid(error))?;
     Ok(config)
 }
 
@@ -61,8 +63,8 @@ pub async fn find_running(flags: &Flags, config: &mut StoreConfig) -> Result<(),
     match &running_agents::stores(flags).await?[..] {
         // A pull would create a store that the user takes for the cluster's.
         [] if ClusterContext::select(flags).is_ok_and(|context| context.is_some()) => Err(failed(anyhow!(
-            "this machine has no image store, and each agent has its own; run this command as root on an agent, or \
-             give --work_dir or --store"
+            "this machine has no image store, and each agent has its own; run this command as root on an agent, \
+             give --work_dir or --store, or pull with --agents"
         ))),
         [] => Ok(()),
         [store] => {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use model::{Milli, Timestamp};
 
-use super::ids::PathId;
+use super::ids::{PathId, Version};
 use super::spec::Spec;
-use super::state::{Instance, State};
+use super::state::State;
 use super::{Accepted, RequestError};
 
 /// If a task ran for this long before it failed, the delay starts again at its first value.
@@ -24,12 +24,18 @@ pub struct Backoff {
 impl Backoff {
     /// Lengthens the delay. Instances that fail together count as one failure: only those launched after the last failure
     /// count. Returns whether it was a new one.
-    pub(super) fn on_failure(&mut self, now: Timestamp, instance: &Instance, spec: &Spec) -> bool {
-        if instance.launched.millis() < self.last_failure.micros() / 1000 {
+    pub(super) fn on_failure(
+        &mut self,
+        now: Timestamp,
+        launched: Version,
+        started: Version,
+        spec: &Spec,
+    ) -> bool {
+        if launched.millis() < self.last_failure.micros() / 1000 {
             return false;
         }
         let (first, most) = (seconds(spec.backoff_seconds), seconds(spec.max_launch_delay_seconds));
-        let ran_long = now >= instance.started.unwrap_or(instance.launched).time() + RESET_AFTER;
+        let ran_long = now >= started.time() + RESET_AFTER;
         let next = if ran_long { first } else { longer(self.delay, spec.backoff_factor).max(first) };
         self.delay = next.min(most);
         (self.last_failure, self.until) = (now, now + self.delay);

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::image_pull::PullResponse;
 pub use scheduling::{Agent, InverseOffer, NetworkAddresses, Offer, Status};
 
 use super::health::CheckResponse;
 use super::ids::{DeploymentId, InstanceId, PathId, Version};
+use super::pulls::PullOrder;
 use super::records::StoredState;
 use super::restore::{Adoption, Creation};
 use super::roles::Quotas;
@@ -32,6 +34,8 @@ pub enum CheckEvent {
     Readiness(InstanceId, bool),
     /// The quotas of roles, as the master reports them while instances wait.
     Quotas(Arc<Quotas>),
+    /// The master's response to an order to pull an image.
+    Pull(Box<PullOrder>, PullResponse),
 }
 
 #[derive(Clone, Debug)]

@@ -30,6 +30,7 @@ mod place;
 pub mod plan;
 mod ports;
 mod progress;
+mod pulls;
 mod quota_spread;
 mod readiness_gate;
 mod reconcile;
@@ -72,6 +73,7 @@ pub use notice::{InstanceInfo, Notice, NoticeKind};
 pub use place::Mismatch;
 pub use ports::PortRequest;
 pub use progress::{Action, ActionKind, DeploymentPlan};
+pub use pulls::PullOrder;
 pub use records::{BadRecord, RecordChange, StoredState};
 pub use reservations::{Reservation, ReservationId, ReservationState, Stage};
 pub use reserved_offers::{FRAMEWORK_LABEL, RESERVATION_LABEL};
@@ -113,6 +115,7 @@ impl State {
             logged_orphans: Default::default(),
             last_releases: Default::default(),
             moves: Default::default(),
+            pulls: Default::default(),
             quotas: Default::default(),
             last_offers: CowMap::new(),
             failing_agents: Default::default(),
@@ -170,6 +173,9 @@ impl State {
                 self.report_readiness(&instance, out);
             }
             Event::Check(CheckEvent::Quotas(quotas)) => self.quotas = quotas,
+            Event::Check(CheckEvent::Pull(order, response)) => {
+                self.on_pull_response(now, &order, response, out)
+            }
             Event::Request(id, request) => {
                 let result = self.on_request(now, request, out);
                 out.push(Effect::Respond(id, result));
@@ -211,6 +217,7 @@ impl State {
             instances: self.instances.clone(),
             reservations: self.reservations.clone(),
             volume_hosts: self.volume_hosts.clone(),
+            pulls: self.pulls.clone(),
             quotas: self.quotas.clone(),
             deployments: self.deployments.clone(),
             last_offers: self.last_offers.clone(),

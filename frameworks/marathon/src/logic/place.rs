@@ -18,6 +18,7 @@ use super::event::{Agent, Offer};
 use super::failing_agents::AvoidedAgents;
 use super::ids::{InstanceId, PathId, Uuid, Version};
 use super::ports;
+use super::quota_spread::AgentSearch;
 use super::records::RecordChange;
 use super::reserved_offers::{Reserved, pick_disks};
 use super::spec::{Environment, plain_variables};
@@ -209,10 +210,29 @@ impl Round {
     }
 }
 
+/// The reasons to leave a matching offer unused, because a better one may follow.
+struct Patience {
+    /// The most instances that an agent gets.
+    share: u32,
+    /// Replaces `share` for roles with a quota limit.
+    search: Option<AgentSearch>,
+    /// An agent has just pulled the images and made room, and its offer is not in this round.
+    awaits_holder: bool,
+}
+
+impl Patience {
+    /// Whether an agent has its share of the instances.
+    fn skips(&self, spec: &Spec, spread: &Spread, agent: &Agent) -> bool {
+        self.search
+            .as_ref()
+            .map_or(spread.on_agent(agent) >= self.share, |one| one.skips(spec, spread, agent))
+    }
+}
+
 /// The best offer has the smallest rank: fewest repeated failures of launches there, fewest instances with the same
-/// GROUP_BY values, fewest instances on the agent, fewest failures, most free CPUs. A single failure must not bring all
-/// instances to one agent.
-type Rank = (u32, u32, Reverse<Milli>, u32, u32, Reverse<Milli>, usize);
+/// GROUP_BY values, fewest instances on the agent, fewest failures, fewest images to pull, most free CPUs. A single
+/// failure must not bring all instances to one agent.
+type Rank = (u32, u32, Reverse<Milli>, u32, u32, usize, Reverse<Milli>, usize);
 
 impl State {
     pub(super) fn on_offers(&mut self, now: Timestamp, offers: Vec<Offer>, out: &mut Vec<Effect>) {
@@ -297,20 +317,14 @@ impl State {
         }
         let failing = self.failing_agents.clone();
         let failures = |agent: &Agent| failing.failures(&agent.id, id, goal.config);
+        let pulls = self.pulls.apps.get(id).cloned();
+        let lacked = |agent: &Agent| pulls.as_ref().map_or(0, |pulls| pulls.lacked_by(&agent.id));
         let rank = |spread: &Spread, offers: &[Candidate], i: usize| {
-            rank(spec, spread, offers, i, failures(&offers[i].offer.agent))
+            let agent = &offers[i].offer.agent;
+            rank(spec, spread, offers, i, failures(agent), lacked(agent))
         };
-        let is_new = app.missing.is_some_and(|(_, since)| now < since + SPREAD_TIME);
-        // Don't wait for an agent where launches fail.
-        let has_failed = round.candidates.iter().any(|one| failures(&one.offer.agent) > 0);
-        // A resident instance stays where it is placed, so even a single one waits. So does the last instance of a role
-        // that may have a quota limit, since its offers come one by one.
-        let waits = launch.count > 1 || spec.is_resident() || self.settings.role_of(spec) != "*";
-        // Named volumes keep instances together.
-        let spreads = !has_failed && spec.external_volumes().next().is_none();
-        let share = if is_new && waits && spreads { round.share(launch) } else { u32::MAX };
-        let search = self.agent_search(now, id, launch).filter(|_| spreads);
         let mut spread = Spread::new(&self.instances, &self.reservations, id, &app.record, &goal);
+        let patience = self.patience(now, id, launch, round, &spread);
         let (settings, most, avoided) = (self.settings.clone(), max_launches(spec), &round.avoided);
         let matches = |spread: &Spread, hosts: Option<&Hosts>, candidate: &Candidate| {
             candidate.launches.len() < most
@@ -327,20 +341,24 @@ impl State {
         let mut hosts = self.required_hosts(id, &goal);
         let order = (round.start..round.start + count).map(|i| i % count);
         let offers: &mut [Candidate] = &mut round.candidates;
-        let matching = order.filter(|i| matches(&spread, hosts.as_ref(), &offers[*i]));
+        // Agents with the images are compared in addition to others, since they may have instances already.
+        let matching = |has_images: bool| {
+            let kind = order.clone().filter(|i| (lacked(&offers[*i].offer.agent) == 0) == has_images);
+            kind.filter(|i| matches(&spread, hosts.as_ref(), &offers[*i])).take(limit).collect::<Vec<_>>()
+        };
+        let others = if pulls.is_some() { matching(false) } else { Vec::new() };
         let mut best: BinaryHeap<Reverse<Rank>> =
-            matching.take(limit).map(|i| Reverse(rank(&spread, offers, i))).collect();
+            matching(true).into_iter().chain(others).map(|i| Reverse(rank(&spread, offers, i))).collect();
         let before = launch.count;
         while launch.count > 0
             && let Some(Reverse(old)) = best.pop()
         {
-            let i = old.6;
+            let i = old.7;
             if !matches(&spread, hosts.as_ref(), &offers[i]) {
                 continue;
             }
             let agent = &offers[i].offer.agent;
-            if search.as_ref().map_or(spread.on_agent(agent) >= share, |one| one.skips(spec, &spread, agent))
-            {
+            if patience.skips(spec, &spread, agent) || patience.awaits_holder && lacked(agent) > 0 {
                 self.request_other_agents(spec);
                 continue;
             }
@@ -372,6 +390,36 @@ impl State {
             best.push(Reverse(rank(&spread, offers, i)));
         }
         launch.count < before
+    }
+
+    /// Decides for which offers an app waits, instead of using those of a round.
+    fn patience(
+        &self,
+        now: Timestamp,
+        id: &PathId,
+        launch: &PendingLaunch,
+        round: &Round,
+        spread: &Spread,
+    ) -> Patience {
+        let Goal { config, spec, .. } = &launch.goal;
+        let missing = self.apps.get(id).and_then(|app| app.missing);
+        let is_new = missing.is_some_and(|(_, since)| now < since + SPREAD_TIME);
+        let offered = || round.candidates.iter().map(|one| &one.offer.agent.id);
+        // Don't wait for an agent where launches fail.
+        let has_failed = offered().any(|agent| self.failing_agents.failures(agent, id, *config) > 0);
+        // A resident instance stays where it is placed, so even a single one waits. So does the last instance of a role
+        // that may have a quota limit, since its offers come one by one.
+        let waits = launch.count > 1 || spec.is_resident() || self.settings.role_of(spec) != "*";
+        // Named volumes keep instances together.
+        let spreads = !has_failed && spec.external_volumes().next().is_none();
+        let vacated = self.pulls.apps.get(id).into_iter().flat_map(|pulls| pulls.vacated.values());
+        let mut free =
+            vacated.filter(|agent| spread.on_agent(agent) == 0 && spread.mismatch(spec, agent).is_none());
+        Patience {
+            share: if is_new && waits && spreads { round.share(launch) } else { u32::MAX },
+            search: self.agent_search(now, id, launch).filter(|_| spreads),
+            awaits_holder: is_new && !has_failed && free.any(|agent| offered().all(|id| *id != agent.id)),
+        }
     }
 
     /// The id ends with the leader's epoch, so that two leaders never create the same one.
@@ -432,7 +480,7 @@ impl State {
     }
 }
 
-fn rank(spec: &Spec, spread: &Spread, offers: &[Candidate], i: usize, failures: u32) -> Rank {
+fn rank(spec: &Spec, spread: &Spread, offers: &[Candidate], i: usize, failures: u32, lacked: usize) -> Rank {
     let agent = &offers[i].offer.agent;
     // The first instance of a CLUSTER constraint goes where the most CPUs are left for the others.
     let cpus = spread.open_cluster(spec).map_or(Milli::ZERO, |field| {
@@ -441,5 +489,14 @@ fn rank(spec: &Spec, spread: &Spread, offers: &[Candidate], i: usize, failures: 
     });
     let shared = spread.sharing(spec, agent);
     let repeated = failures.saturating_sub(1);
-    (repeated, shared, Reverse(cpus), spread.on_agent(agent), failures, Reverse(offers[i].free.cpus), i)
+    (
+        repeated,
+        shared,
+        Reverse(cpus),
+        spread.on_agent(agent),
+        failures,
+        lacked,
+        Reverse(offers[i].free.cpus),
+        i,
+    )
 }

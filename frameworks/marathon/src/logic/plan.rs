@@ -30,6 +30,8 @@ pub struct InstanceView {
     pub up_to_date: bool,
     /// It is up to date, but leaves its agent: it is killed once `count` others serve.
     pub moving: bool,
+    /// It is outdated, and stays until its agent has the images of the active goal.
+    pub awaits_image: bool,
     pub stopping: bool,
     pub reachable: bool,
     /// Unreachable for so long that it is replaced. It no longer counts towards the maximum number of instances.
@@ -151,7 +153,8 @@ pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     spread(&mut keep, instances);
 
     let surplus = keep.split_off(keep.len().min(count as usize));
-    let outdated = (0..instances.len()).filter(|i| !instances[*i].up_to_date && !instances[*i].stopping);
+    let is_replaceable = |one: &InstanceView| !one.up_to_date && !one.stopping && !one.awaits_image;
+    let outdated = (0..instances.len()).filter(|i| is_replaceable(&instances[*i]));
     let is_unhealthy = |i: &usize| instances[*i].availability == Availability::Unhealthy;
     let unhealthy = keep.iter().copied().filter(is_unhealthy);
     // Instances at the end of `surplus` are killed first.
@@ -218,6 +221,7 @@ mod tests {
             },
             up_to_date,
             moving: letter == 'M',
+            awaits_image: false,
             stopping: letter == 'x',
             reachable: letter != 'u',
             inactive: letter == 'u',

@@ -38,6 +38,7 @@ impl State {
         });
         let (ids, mut views, wakeup) = self.views_of(now, id, &app, spec);
         self.plan_moves(now, id, &app.record, &mut views);
+        self.plan_pulls(now, id, count, &ids, &mut views);
         let old_stops_first =
             in_place || spec.has_chosen_addresses() || spec.is_resident() || spec.has_exclusive_volume();
         let own = own_count(count, app.count_survivors(), &views);
@@ -124,6 +125,7 @@ impl State {
                 availability,
                 up_to_date,
                 moving: instance.is_leaving && up_to_date && is_reachable && !record.is_stopping(),
+                awaits_image: false,
                 stopping: record.is_stopping(),
                 reachable: is_reachable,
                 // For an app on all agents, a lost agent no longer counts. Nor does one with wiped volumes.

@@ -23,6 +23,7 @@ use super::instance_tasks::InstanceTask;
 use super::moves::Moves;
 use super::orphans::Orphans;
 use super::progress::{DeploymentPlan, Progress};
+use super::pulls::Pulls;
 use super::reservations::{ReservationId, Reservations, ReservedLaunches};
 use super::restarts::{EndedInstance, Restarts};
 use super::restore::DiskRoots;
@@ -328,7 +329,8 @@ pub struct AppState {
 
 #[derive(Clone, Debug)]
 pub struct Failure {
-    pub instance: InstanceId,
+    /// `None` if the pull of an image failed ahead of a launch.
+    pub instance: Option<InstanceId>,
     /// The container that failed, if the instance was a pod's.
     pub container: Option<String>,
     pub config: ConfigId,
@@ -338,6 +340,14 @@ pub struct Failure {
     pub state: TaskState,
     pub message: String,
     pub at: Timestamp,
+}
+
+impl Failure {
+    /// The id of the task that failed; empty if none was launched.
+    pub fn task_id(&self) -> String {
+        let task = self.instance.as_ref().map(|instance| instance.task_id_of(self.container.as_deref()));
+        task.map(|task| task.to_string()).unwrap_or_default()
+    }
 }
 
 /// A deployment, derived from the rollouts of its apps.
@@ -430,6 +440,7 @@ pub struct State {
     /// The resources that were released recently, and when.
     pub(super) last_releases: BTreeMap<ReservationId, (Timestamp, Resources)>,
     pub(super) moves: Moves,
+    pub(super) pulls: Pulls,
     pub(super) quotas: Arc<Quotas>,
     /// The last offer of each agent, used to explain why instances wait.
     pub(super) last_offers: CowMap<AgentId, LastOffer>,
@@ -471,6 +482,7 @@ pub struct View {
     pub instances: CowMap<InstanceId, InstanceState>,
     pub reservations: Reservations,
     pub(super) volume_hosts: CowMap<PathId, VolumeHosts>,
+    pub(super) pulls: Pulls,
     pub quotas: Arc<Quotas>,
     pub deployments: CowMap<DeploymentId, Deployment>,
     pub last_offers: CowMap<AgentId, LastOffer>,

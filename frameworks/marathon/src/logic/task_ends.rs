@@ -86,18 +86,20 @@ impl State {
         let Some(app) = self.apps.get_mut(&id.app) else { return };
         let record = &instance.record;
         let config = record.config;
+        let started = record.started.unwrap_or(record.launched);
         app.last_failure = Some(Failure {
-            instance: id.clone(),
+            instance: Some(id.clone()),
             container: instance.container_of(task).map(str::to_owned),
             config,
             agent: record.agent.clone(),
-            started: record.started.unwrap_or(record.launched),
+            started,
             state,
             message: end.message.clone(),
             at: now,
         });
         let is_current = app.record.is_up_to_date(config);
-        let is_new = counts && is_current && app.backoff.on_failure(now, record, &instance.spec);
+        let is_new =
+            counts && is_current && app.backoff.on_failure(now, record.launched, started, &instance.spec);
         self.note_end(now, id, instance, &end, counts || end.is_unhealthy);
         if is_new {
             self.count_failure(now, &id.app, out);

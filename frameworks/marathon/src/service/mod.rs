@@ -10,6 +10,7 @@ mod effects;
 mod flags;
 mod host_names;
 mod probe;
+mod pulls;
 pub(crate) mod quotas;
 
 use std::sync::Arc;
@@ -98,6 +99,7 @@ impl Service for MarathonService {
             declared: Default::default(),
         });
         parts.spawn(claims.clone().run());
+        parts.spawn(pulls::run(event_loop.clone(), master.clone(), self.clock));
         parts.spawn(quotas::run(event_loop.clone(), master));
         Ok((LeaderHandle { event_loop, events, claims, since: self.clock.now() }, parts))
     }

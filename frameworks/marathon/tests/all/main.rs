@@ -22,6 +22,7 @@ mod overdue;
 mod overview;
 mod pod_definitions;
 mod pods;
+mod pulls;
 mod queue;
 mod resident;
 mod resident_data;

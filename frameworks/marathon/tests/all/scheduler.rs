@@ -7,8 +7,9 @@ use marathon::api::change::{Update, create_app, delete_app, update_app, update_g
 use marathon::api::schema::Cluster;
 use marathon::logic::{
     Accepted, Agent, Change, CheckEvent, Effect, Event, InstanceId, InstanceState, Launch, NoticeKind, Offer,
-    PathId, RecordChange, Request, RequestError, Settings, State, Status, StoredState, View,
+    PathId, PullOrder, RecordChange, Request, RequestError, Settings, State, Status, StoredState, View,
 };
+use model::image_pull::{AgentPull, PullResponse, PullState};
 use model::resources::parse;
 use model::{AgentId, FrameworkId, OfferId, Role, TaskState, Timestamp};
 use serde_json::Value;
@@ -17,6 +18,8 @@ pub struct Scheduler {
     pub state: State,
     pub now: Timestamp,
     pub stored: StoredState,
+    /// Whether the test answers the orders to pull images. Otherwise the agents are too old for them.
+    pub answers_pulls: bool,
     last_offer: u64,
 }
 
@@ -32,8 +35,12 @@ fn settings() -> Settings {
 impl Scheduler {
     /// A new leader that has subscribed to the master.
     pub fn start(stored: StoredState, now: Timestamp, settings: Settings) -> Scheduler {
+        Scheduler::start_with(stored, now, settings, false)
+    }
+
+    fn start_with(stored: StoredState, now: Timestamp, settings: Settings, answers_pulls: bool) -> Scheduler {
         let state = State::new(settings, stored.epoch);
-        let mut scheduler = Scheduler { state, now, stored: stored.clone(), last_offer: 0 };
+        let mut scheduler = Scheduler { state, now, stored: stored.clone(), answers_pulls, last_offer: 0 };
         scheduler.step(Event::Elected(Box::new(stored)));
         scheduler.step(Event::Subscribed(FrameworkId::new("F")));
         scheduler
@@ -55,7 +62,7 @@ impl Scheduler {
         let stored = StoredState::read(self.stored.epoch + 1, records).unwrap();
         let stored = StoredState { restore_point: self.stored.restore_point, ..stored };
         let settings = (*self.view().settings).clone();
-        Scheduler::start(stored, self.now + pause, settings)
+        Scheduler::start_with(stored, self.now + pause, settings, self.answers_pulls)
     }
 
     /// A new leader begins with a backup that has no instances.
@@ -69,6 +76,9 @@ impl Scheduler {
         let mut out = Vec::new();
         self.now = self.now + Duration::from_secs(1);
         self.state.step(self.now, event, &mut out);
+        for order in self.view().pull_orders(self.now).into_iter().filter(|_| !self.answers_pulls) {
+            self.state.step(self.now, pull_response(order, &[], |_| PullState::Unsupported), &mut out);
+        }
         for effect in &out {
             if let Effect::Store(change) = effect {
                 self.stored.apply(change.clone());
@@ -244,6 +254,21 @@ fn records_of(stored: &StoredState) -> Vec<(String, Vec<u8>)> {
         reservations.into_iter().map(|(id, one)| RecordChange::Reservation(id, Some(one.into())));
     let all = framework.chain(groups).chain(specs).chain(apps).chain(instances).chain(reservations);
     all.chain(survivors).chain(hosts).map(|change| (change.key(), change.content().unwrap())).collect()
+}
+
+/// The master's response to an order, with the state on each of its agents. Running pulls are at 41 %.
+pub fn pull_response(order: PullOrder, holders: &[&str], state: impl Fn(&str) -> PullState) -> Event {
+    let row = |agent: &AgentId| AgentPull {
+        id: agent.to_string(),
+        state: state(agent.as_str()),
+        bytes: 41,
+        total_bytes: 100,
+        message: "no such tag".to_owned(),
+        ..AgentPull::default()
+    };
+    let agents = order.agents.iter().map(row).collect();
+    let holders = holders.iter().map(ToString::to_string).collect();
+    Event::Check(CheckEvent::Pull(order.into(), PullResponse { agents, holders }))
 }
 
 pub fn launches(effects: &[Effect]) -> Vec<Launch> {

@@ -60,6 +60,7 @@ fn each_failed_join_gives_one_message_with_the_cause() {
     site.wait_until_healthy(Size { servers: 1, agents: 2 });
     server.run("tepui image list");
     assert_fails(&site.user, "tepui image pull busybox", "each agent has its own");
+    assert_fails(&site.user, "tepui image pull --agents=all oci:/missing", "2 of 2 agents could not pull");
     assert_fails(&site.user, "tepui login", "has no single sign-on");
 
     // systemd doesn't restart a service after this exit code.

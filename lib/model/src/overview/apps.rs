@@ -73,7 +73,7 @@ answers! {
         mem: f64,
         image: String,
         version: String,
-        /// The app's problem in one sentence.
+        /// The app's problem, or the pull that it waits for, in one sentence.
         #[serde(skip_serializing_if = "String::is_empty")]
         headline: String,
     }
@@ -91,6 +91,9 @@ answers! {
         ended: Vec<EndedInstance>,
         #[serde(skip_serializing_if = "Option::is_none")]
         expected_ports: Option<ExpectedPorts>,
+        /// The pull that old instances wait for.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pull: Option<crate::image_pull::PullSummary>,
     }
 
     /// An instance that has terminated. Its agent keeps its output until garbage collection.

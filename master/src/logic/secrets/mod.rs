@@ -1,5 +1,5 @@
 //! Stored secrets: operators set and delete them, and launches get their values. Events, the state and the registry have
-//! them only encrypted. A value is decrypted into the message that launches a task, and nowhere else.
+//! them only encrypted. A value is decrypted only into a message that launches a task or pulls its image.
 
 mod resolve;
 #[cfg(test)]

@@ -50,7 +50,8 @@ impl<'a> Resolver<'a> {
         Ok(())
     }
 
-    fn value(&mut self, reference: &v1::secret::Reference, user: &Path) -> Result<Vec<u8>, StatusUpdate> {
+    /// The value of a secret for a workload at a path.
+    pub fn value(&mut self, reference: &v1::secret::Reference, user: &Path) -> Result<Vec<u8>, StatusUpdate> {
         let path: SecretPath = reference
             .name
             .parse()

@@ -7,6 +7,7 @@ use model::{AgentId, FrameworkId, OfferId, Resources, Timestamp};
 use wire::v1;
 
 use crate::logic::ids::LinkId;
+use crate::logic::images::HeldImages;
 
 /// Description of an agent from its registration, as offers and views show it.
 #[derive(Clone, Debug, PartialEq)]
@@ -55,6 +56,8 @@ pub struct Agent {
     pub is_cut_off: bool,
     /// The reported reason why the agent can't run new tasks, if any.
     pub reported_problem: Option<AgentProblem>,
+    /// The images that it used last.
+    pub images: HeldImages,
     /// Id of the agent process. It stays the same when the process repeats its registration.
     pub incarnation: String,
 }

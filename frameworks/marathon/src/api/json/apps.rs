@@ -241,7 +241,7 @@ fn last_task_failure(id: &PathId, failure: &Failure) -> Value {
         "host": failure.agent.host,
         "message": failure.message,
         "state": failure.state.name(),
-        "taskId": failure.instance.task_id_of(failure.container.as_deref()).as_str(),
+        "taskId": failure.task_id(),
         "timestamp": time::format(failure.at),
         "version": failure.config,
         "slaveId": failure.agent.id,

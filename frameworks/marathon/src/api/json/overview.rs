@@ -64,7 +64,9 @@ impl View {
         }
         let (offset, shown) = query.page(&found);
         let shown = shown.iter().map(|app| {
-            let explained = needs_attention(app).then(|| self.explanation(now, &PathId::new(&app.id), false));
+            let id = PathId::new(&app.id);
+            let has_headline = needs_attention(app) || self.pull_summary(&id).is_some();
+            let explained = has_headline.then(|| self.explanation(now, &id, false));
             AppRow { headline: explained.unwrap_or_default().headline, ..(*app).clone() }
         });
         Apps {
@@ -87,6 +89,7 @@ impl View {
                 volumes: self.volumes(id),
                 ended: self.ended_rows(now, id),
                 expected_ports: self.expected_ports(id),
+                pull: self.pull_summary(id),
                 ..AppDetails::default()
             }),
             ..Apps::default()

@@ -202,11 +202,11 @@ fn endpoint_status(
 
 fn termination(failure: &Failure) -> Value {
     let container = json!({
-        "containerId": failure.instance.task_id_of(failure.container.as_deref()).as_str(),
+        "containerId": failure.task_id(),
         "lastKnownState": failure.state.name(),
     });
     json!({
-        "instanceID": failure.instance.name(),
+        "instanceID": failure.instance.as_ref().map(|instance| instance.name()).unwrap_or_default(),
         "startedAt": failure.started,
         "terminatedAt": time::format(failure.at),
         "message": failure.message,

@@ -7,6 +7,7 @@ mod constraint;
 mod container;
 mod count;
 mod exposure;
+mod images;
 mod networks;
 mod numbers;
 mod options;
@@ -30,6 +31,7 @@ pub use container::{
 };
 pub use count::Count;
 pub(crate) use exposure::exposes;
+pub use images::WantedImage;
 pub(crate) use networks::{BRIDGE_NAME, IP_ADDRESS};
 pub use numbers::Share;
 pub use options::INSTANCES_LABEL;

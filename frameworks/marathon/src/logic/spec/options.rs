@@ -14,13 +14,15 @@ const READY_DELAY: &str = "TEPUI_READY_DELAY";
 const DEPLOYMENT_TIMEOUT: &str = "TEPUI_DEPLOYMENT_TIMEOUT";
 const DEPLOYMENT_FAILURES: &str = "TEPUI_DEPLOYMENT_FAILURES";
 const ON_FAILURE: &str = "TEPUI_DEPLOYMENT_ON_FAILURE";
-const NAMES: [&str; 7] = [
+const PULL_FIRST: &str = "TEPUI_PULL_FIRST";
+const NAMES: [&str; 8] = [
     INSTANCES_LABEL,
     DRAIN_DELAY,
     READY_DELAY,
     DEPLOYMENT_TIMEOUT,
     DEPLOYMENT_FAILURES,
     ON_FAILURE,
+    PULL_FIRST,
     PORT_VARIABLES_LABEL,
 ];
 
@@ -43,6 +45,8 @@ pub struct Options {
     /// A deployment is aborted if more launches of the app fail.
     pub deployment_failures: Option<u32>,
     pub on_failure: OnFailure,
+    /// Whether old instances stay until their agents have the new images; by default they do.
+    pub pull_first: Option<bool>,
 }
 
 /// The action after a deployment was aborted.
@@ -67,6 +71,7 @@ impl Options {
                     .map(|timeout| options.deployment_timeout = Some(timeout)),
                 DEPLOYMENT_FAILURES => number(value).map(|most| options.deployment_failures = Some(most)),
                 ON_FAILURE => on_failure(value).map(|then| options.on_failure = then),
+                PULL_FIRST => boolean(value).map(|is_on| options.pull_first = Some(is_on)),
                 // Jobs have it, too, so `scheduling` reads it.
                 PORT_VARIABLES_LABEL => Ok(()),
                 _ => Err(format!("there is no such option; there are {}", NAMES.join(", "))),
@@ -79,6 +84,11 @@ impl Options {
 
 fn number(text: &str) -> Result<u32, String> {
     text.trim().parse().map_err(|_| format!("'{text}' is not a whole number"))
+}
+
+fn boolean(text: &str) -> Result<bool, String> {
+    let parsed = text.trim().to_ascii_lowercase().parse();
+    parsed.map_err(|_| format!("must be 'true' or 'false', not '{text}'"))
 }
 
 fn on_failure(text: &str) -> Result<OnFailure, String> {
@@ -126,6 +136,7 @@ mod tests {
             (DEPLOYMENT_TIMEOUT, "100days", "more than 30days"),
             (DEPLOYMENT_FAILURES, "few", "not a whole number"),
             (ON_FAILURE, "stop", "must be 'rollback' or 'pause', not 'stop'"),
+            (PULL_FIRST, "no", "must be 'true' or 'false', not 'no'"),
             ("TEPUI_DRAIN", "1", "there is no such option; there are TEPUI_INSTANCES, TEPUI_DRAIN_DELAY"),
         ] {
             let (label, why) = read(name, value).unwrap_err();

@@ -37,6 +37,8 @@ impl View {
         let active = app.record.active.as_ref().unwrap_or(goal);
         let explained = if counts.tasks_unhealthy > 0 {
             self.unhealthy(id, counts.tasks_unhealthy)
+        } else if let Some(explained) = self.awaiting_image(id) {
+            explained
         } else if waiting > 0 && !delay.is_zero() {
             delayed(id, app, waiting, delay.as_secs())
         } else if let Some(explained) = self.without_agent(now, id, &active.spec) {

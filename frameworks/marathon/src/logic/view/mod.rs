@@ -3,6 +3,7 @@
 mod explanation;
 mod groups;
 mod moves;
+mod pulls;
 mod queue;
 mod tasks;
 mod versions;

@@ -1,0 +1,114 @@
+//! Pulls images ahead of their tasks, on the master's request and under the same rules as a launch.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use model::image_pull::MAX_PULLS;
+use security::access::Path;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use wire::link::{FromAgent, ImageStatus, PullImage};
+
+use super::fence;
+use super::image::WantedImage;
+use super::outcome::{failed, invalid};
+use super::pulls::PullProgress;
+use super::steps::Steps;
+use crate::logic::LaunchFailure;
+use crate::service::grants::AgentPolicy;
+use crate::sync::lock;
+
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Runs the master's pulls. They outlive the link that requested them, and stop when this is dropped.
+pub(crate) struct Prepuller {
+    steps: Arc<Steps>,
+    policy: AgentPolicy,
+    /// The pulls of each top-level path.
+    running: Mutex<BTreeMap<Path, JoinSet<()>>>,
+}
+
+impl Prepuller {
+    pub(super) fn new(steps: Arc<Steps>, policy: AgentPolicy) -> Prepuller {
+        Prepuller { steps, policy, running: Mutex::default() }
+    }
+
+    /// The names of the images that were used last.
+    pub(crate) fn held_images(&self) -> watch::Receiver<Vec<String>> {
+        self.steps.provisioner.inventory.names()
+    }
+
+    /// Starts a pull, which reports to `outbox`. The store merges it with equal ones.
+    pub(crate) fn start(&self, request: PullImage, outbox: mpsc::WeakSender<FromAgent>) {
+        let id = request.id;
+        let mut running = lock(&self.running);
+        running.retain(|_, pulls| {
+            while pulls.try_join_next().is_some() {}
+            !pulls.is_empty()
+        });
+        let team = Path::of(&request.path).top_level();
+        let pulls = running.entry(team.clone()).or_default();
+        if pulls.len() >= MAX_PULLS {
+            let failure = Some(format!("{team} has {MAX_PULLS} unfinished image pulls on this agent"));
+            return try_send(&outbox, ImageStatus { id, failure, ..ImageStatus::default() });
+        }
+        let progress = Arc::new(PullProgress::default());
+        let pulling = Box::pin(pull(self.steps.clone(), self.policy.clone(), request, progress.clone()));
+        pulls.spawn(async move {
+            let pulled = tokio::select! {
+                pulled = pulling => pulled,
+                () = report_progress(id, &progress, &outbox) => return,
+            };
+            let present = pulled.is_ok();
+            let failure = pulled.err().map(|failure| failure.message);
+            // If the link has closed, the master asks again on the next one.
+            if let Some(outbox) = outbox.upgrade() {
+                let _ = outbox.send(ImageStatus { present, failure, ..status(id, &progress) }.into()).await;
+            }
+        });
+    }
+}
+
+/// Pulls and leases an image.
+async fn pull(
+    steps: Arc<Steps>,
+    policy: AgentPolicy,
+    request: PullImage,
+    progress: Arc<PullProgress>,
+) -> Result<(), LaunchFailure> {
+    let PullImage { image: name, force, config, path, .. } = request;
+    let confinement = policy.confinement(&[Path::parse(&path).map_err(invalid)?], None).map_err(failed)?;
+    let secret = config.map(|value| String::from_utf8(value.data.to_vec())).transpose();
+    let secret = secret.map_err(|_| invalid("The image's config is not valid UTF-8"))?;
+    let fence = fence::of(&steps.network, &confinement).await?;
+    let wanted = WantedImage { name, force, secret };
+    let image = steps.provisioner.pull_image(&confinement, wanted, fence, progress).await?;
+    steps.provisioner.inventory.lease(image);
+    Ok(())
+}
+
+/// Reports each change of the progress; never returns.
+async fn report_progress(id: u64, progress: &PullProgress, outbox: &mpsc::WeakSender<FromAgent>) {
+    let mut last = status(id, progress);
+    loop {
+        tokio::time::sleep(REPORT_INTERVAL).await;
+        let current = status(id, progress);
+        if current != last {
+            try_send(outbox, current.clone());
+            last = current;
+        }
+    }
+}
+
+fn status(id: u64, progress: &PullProgress) -> ImageStatus {
+    let (done, total) = progress.bytes();
+    ImageStatus { id, done, total, source: progress.source_host(), present: false, failure: None }
+}
+
+/// Sends a status, unless the link is closed or its queue is full.
+fn try_send(outbox: &mpsc::WeakSender<FromAgent>, status: ImageStatus) {
+    if let Some(outbox) = outbox.upgrade() {
+        let _ = outbox.try_send(status.into());
+    }
+}

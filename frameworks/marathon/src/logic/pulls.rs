@@ -1,0 +1,238 @@
+//! Pulls first, then replaces: the agents of old instances pull the new images before those instances are killed.
+//!
+//! Each app that lacks or replaces instances has a row here. The service sends the [`PullOrder`]s of a view to the
+//! master, and returns each response as an event. The responses also name the agents that have an image, which placement
+//! prefers. Nothing is stored: a new leader asks again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::image_pull::{AgentPull, PullResponse, PullState};
+use model::{AgentId, CowMap, TaskState, Timestamp};
+
+use super::Effect;
+use super::event::Agent;
+use super::ids::{InstanceId, PathId, Version};
+use super::plan::{Availability, InstanceView};
+use super::spec::WantedImage;
+use super::state::{ConfigId, Failure, State};
+
+/// A request for the master.
+#[derive(Clone, Debug)]
+pub struct PullOrder {
+    /// The app that needs the image.
+    pub app: PathId,
+    /// Its definition with that image.
+    pub config: ConfigId,
+    /// The image.
+    pub image: WantedImage,
+    /// The agents that are to pull it; none if only the holders are needed.
+    pub agents: Vec<AgentId>,
+}
+
+/// The pulls of all apps. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pulls {
+    pub apps: CowMap<PathId, AppPulls>,
+    /// Number of rows that were ever added.
+    pub begun: u64,
+}
+
+/// The images of an app's active goal.
+#[derive(Clone, Debug)]
+pub(super) struct AppPulls {
+    pub config: ConfigId,
+    pub images: Vec<ImagePull>,
+    /// Agents that have pulled an image, and whose old instances are gone.
+    pub vacated: BTreeMap<AgentId, Arc<Agent>>,
+}
+
+/// One image on the agents of the old instances that have another one.
+#[derive(Clone, Debug)]
+pub(super) struct ImagePull {
+    pub image: WantedImage,
+    pub agents: BTreeMap<AgentId, OnAgent>,
+    /// Agents that have the image; `None` until the master has responded.
+    pub holders: Option<Arc<BTreeSet<AgentId>>>,
+    /// Whether some agent has pulled the image for this app. Then its name and credentials are right.
+    is_pullable: bool,
+    /// When the current attempt began.
+    began: Timestamp,
+    /// Whether that attempt has failed on all agents. The next one follows the app's launch delay.
+    pub has_failed: bool,
+}
+
+/// A pull on one agent.
+#[derive(Clone, Debug)]
+pub(super) struct OnAgent {
+    pub agent: Arc<Agent>,
+    pub status: AgentPull,
+    /// When the status was reported.
+    pub reported: Timestamp,
+}
+
+impl AppPulls {
+    /// The number of the app's images that an agent isn't known to have.
+    pub fn lacked_by(&self, agent: &AgentId) -> usize {
+        let has = |pull: &ImagePull| pull.holders.as_ref().is_some_and(|holders| holders.contains(agent));
+        self.images.iter().filter(|pull| !has(pull)).count()
+    }
+}
+
+impl ImagePull {
+    fn new(now: Timestamp, image: WantedImage) -> ImagePull {
+        let agents = BTreeMap::new();
+        ImagePull { image, agents, holders: None, is_pullable: false, began: now, has_failed: false }
+    }
+
+    /// Whether old instances on an agent have to stay.
+    pub fn is_awaited(&self, on: &OnAgent) -> bool {
+        match on.status.state {
+            PullState::Pulling => true,
+            PullState::Failed | PullState::Unreachable => !self.is_pullable,
+            PullState::Present | PullState::Unsupported => false,
+        }
+    }
+
+    /// Applies the master's response. Returns whether a state has changed, not only the progress.
+    fn apply(&mut self, now: Timestamp, response: PullResponse) -> bool {
+        let holders = Arc::make_mut(self.holders.get_or_insert_default());
+        holders.extend(response.holders.into_iter().map(AgentId::new));
+        let mut has_changed = false;
+        for status in response.agents {
+            let Some(on) = self.agents.get_mut(status.id.as_str()) else { continue };
+            has_changed |= on.status.state != status.state;
+            if status.state == PullState::Present {
+                self.is_pullable = true;
+                holders.insert(on.agent.id.clone());
+            }
+            on.status = status;
+            on.reported = now;
+        }
+        has_changed
+    }
+
+    /// One of the failures, if the attempt has just failed on all agents that respond.
+    fn take_failure(&mut self) -> Option<OnAgent> {
+        let with_state = |state| self.agents.values().find(|on| on.status.state == state);
+        if self.is_pullable || self.has_failed || with_state(PullState::Pulling).is_some() {
+            return None;
+        }
+        let failed = with_state(PullState::Failed)?.clone();
+        self.has_failed = true;
+        Some(failed)
+    }
+
+    fn retry(&mut self, now: Timestamp) {
+        self.has_failed = false;
+        self.began = now;
+        for on in self.agents.values_mut().filter(|on| on.status.state == PullState::Failed) {
+            on.status = AgentPull::default();
+        }
+    }
+}
+
+impl State {
+    /// Updates the pulls of an app that should have `count` instances, and marks the instances that wait for them.
+    pub(super) fn plan_pulls(
+        &mut self,
+        now: Timestamp,
+        id: &PathId,
+        count: u32,
+        ids: &[InstanceId],
+        views: &mut [InstanceView],
+    ) {
+        let Some(app) = self.apps.get(id) else { return };
+        let is_current = |view: &InstanceView| view.up_to_date && !view.stopping && !view.inactive;
+        let staying = views.iter().filter(|view| is_current(view) && !view.moving).count();
+        let has_work = staying < count as usize || views.iter().any(|view| !view.up_to_date);
+        let Some(goal) = app.record.active.as_ref().filter(|_| has_work) else {
+            return drop(self.pulls.apps.remove(id));
+        };
+        if self.pulls.apps.get(id).is_none_or(|pulls| pulls.config != goal.config) {
+            let images = goal.spec.registry_images().into_iter().map(|image| ImagePull::new(now, image));
+            let pulls = AppPulls { config: goal.config, images: images.collect(), vacated: BTreeMap::new() };
+            if pulls.images.is_empty() {
+                return drop(self.pulls.apps.remove(id));
+            }
+            self.pulls.apps.insert(id.clone(), pulls);
+            self.pulls.begun += 1;
+        }
+        let Some(pulls) = self.pulls.apps.get_mut(id) else { return };
+        let instances: Vec<_> = ids.iter().filter_map(|id| self.instances.get(id)).collect();
+        let successors =
+            instances.iter().zip(&*views).filter(|(one, view)| is_current(view) && one.has_started());
+        let started = successors.count();
+        // Once all successors have started, no old instance makes room for one.
+        let pulls_first = started < count as usize && goal.spec.options().pull_first != Some(false);
+        let mut old_images: BTreeMap<ConfigId, Vec<WantedImage>> = BTreeMap::new();
+        for pull in &mut pulls.images {
+            pull.is_pullable |= started > 0;
+            if pull.has_failed && app.backoff.until <= now {
+                pull.retry(now);
+            }
+            let mut agents = BTreeMap::new();
+            for (instance, view) in instances.iter().zip(views.iter_mut()) {
+                if !pulls_first || view.up_to_date || !view.reachable {
+                    continue;
+                }
+                let record = &instance.record;
+                let old = old_images.entry(record.config).or_insert_with(|| instance.spec.registry_images());
+                if !pull.image.force && old.contains(&pull.image) {
+                    continue;
+                }
+                let on = agents.entry(record.agent.id.clone()).or_insert_with(|| {
+                    let new = || OnAgent {
+                        agent: record.agent.clone(),
+                        status: AgentPull::default(),
+                        reported: now,
+                    };
+                    pull.agents.remove(&record.agent.id).unwrap_or_else(new)
+                });
+                view.awaits_image |= view.availability != Availability::Down && pull.is_awaited(on);
+            }
+            let left = std::mem::replace(&mut pull.agents, agents).into_iter();
+            let pulled = left.filter(|(_, on)| on.status.state == PullState::Present);
+            pulls.vacated.extend(pulled.map(|(id, on)| (id, on.agent)));
+        }
+    }
+
+    /// Handles the master's response to an order. Pulls that fail everywhere count as a failed launch.
+    pub(super) fn on_pull_response(
+        &mut self,
+        now: Timestamp,
+        order: &PullOrder,
+        response: PullResponse,
+        out: &mut Vec<Effect>,
+    ) {
+        let PullOrder { app: id, config, image, .. } = order;
+        let pulls = self.pulls.apps.get_mut(id).filter(|pulls| pulls.config == *config);
+        let Some(pull) = pulls.and_then(|pulls| pulls.images.iter_mut().find(|pull| pull.image == *image))
+        else {
+            return;
+        };
+        if pull.apply(now, response) {
+            self.dirty.insert(id.clone());
+        }
+        let began = Version::default().next(pull.began);
+        let Some(failed) = pull.take_failure() else { return };
+        let Some(app) = self.apps.get_mut(id) else { return };
+        self.dirty.insert(id.clone());
+        // An earlier event of the same batch may have changed the goal.
+        let Some(goal) = app.record.active.as_ref().filter(|goal| goal.config == *config) else { return };
+        let is_new = app.backoff.on_failure(now, began, began, &goal.spec);
+        app.last_failure = Some(Failure {
+            instance: None,
+            container: None,
+            config: *config,
+            agent: failed.agent,
+            started: began,
+            state: TaskState::Failed,
+            message: failed.status.message,
+            at: now,
+        });
+        if is_new {
+            self.count_failure(now, id, out);
+        }
+    }
+}

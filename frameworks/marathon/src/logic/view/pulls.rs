@@ -1,0 +1,93 @@
+//! The pulls that old instances wait for: the requests to the master, and their progress for users.
+
+use std::time::Duration;
+
+use model::Timestamp;
+use model::image_pull::{PullState, PullSummary};
+use sdk::explanation::Explanation;
+
+use super::explanation::{MAX_INSTANCES, agent_row, with_table};
+use crate::logic::ids::PathId;
+use crate::logic::pulls::{ImagePull, OnAgent, PullOrder};
+use crate::logic::state::View;
+
+/// Interval at which an agent that has an image is asked again, which renews its lease of 30 minutes.
+const RENEW_INTERVAL: Duration = Duration::from_secs(15 * 60);
+
+impl ImagePull {
+    fn awaited(&self) -> impl Iterator<Item = &OnAgent> {
+        self.agents.values().filter(|on| self.is_awaited(on))
+    }
+
+    fn summary(&self) -> PullSummary {
+        PullSummary::new(&self.image.name, self.agents.len(), self.awaited().map(|on| &on.status))
+    }
+}
+
+impl View {
+    /// The requests that are due.
+    pub fn pull_orders(&self, now: Timestamp) -> Vec<PullOrder> {
+        let is_due = |on: &&OnAgent| match on.status.state {
+            PullState::Pulling | PullState::Unreachable => true,
+            PullState::Present => now >= on.reported + RENEW_INTERVAL,
+            PullState::Failed | PullState::Unsupported => false,
+        };
+        let mut orders = Vec::new();
+        for (app, pulls) in self.pulls.apps.iter() {
+            for pull in &pulls.images {
+                let agents: Vec<_> =
+                    pull.agents.values().filter(is_due).map(|on| on.agent.id.clone()).collect();
+                if !agents.is_empty() || pull.holders.is_none() {
+                    let image = pull.image.clone();
+                    orders.push(PullOrder { app: app.clone(), config: pulls.config, image, agents });
+                }
+            }
+        }
+        orders
+    }
+
+    /// Whether any app lacks or replaces instances with images.
+    pub fn has_pulls(&self) -> bool {
+        !self.pulls.apps.is_empty()
+    }
+
+    /// A number that grows whenever an app begins to need images.
+    pub fn pulls_begun(&self) -> u64 {
+        self.pulls.begun
+    }
+
+    fn awaited_pull(&self, id: &PathId) -> Option<&ImagePull> {
+        self.pulls.apps.get(id)?.images.iter().find(|pull| pull.awaited().next().is_some())
+    }
+
+    /// The progress of the first image that old instances of an app wait for.
+    pub fn pull_summary(&self, id: &PathId) -> Option<PullSummary> {
+        self.awaited_pull(id).map(ImagePull::summary)
+    }
+
+    /// Explains that old instances wait for an image; `None` if none does.
+    pub(super) fn awaiting_image(&self, id: &PathId) -> Option<Explanation> {
+        let pull = self.awaited_pull(id)?;
+        let row = |on: &OnAgent| {
+            let state = match on.status.state {
+                PullState::Pulling => format!("pulling, {} %", on.status.percent()),
+                _ => on.status.message.clone(),
+            };
+            agent_row(&on.agent, on.agent.host.clone(), state)
+        };
+        let headline = match pull.has_failed {
+            true => format!("no agent can pull {}", pull.image.name),
+            false => pull.summary().to_string(),
+        };
+        let rows = pull.awaited().take(MAX_INSTANCES).map(row);
+        let explained = with_table(Explanation::new(headline), ["Agent", "Pull"], rows)
+            .with_remedy("Old instances keep running until their agents have the image.");
+        if !pull.has_failed {
+            return Some(explained);
+        }
+        Some(
+            explained
+                .with_remedy(format!("The pull is retried. `tepui app rollback {id}` undoes the change.")),
+        )
+    }
+}

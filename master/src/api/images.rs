@@ -1,0 +1,112 @@
+//! `POST /images/pull`: pulls an image on agents ahead of their tasks, and names the agents that have it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use http::{Method, StatusCode};
+use model::AgentId;
+use model::image_pull::{ALL_AGENTS, PullRequest, PullResponse};
+use security::Caller;
+use security::access::{AccessPolicy, Action, Denied, Object, Path};
+use serving::responses::{ErrorResponse, bad_request};
+use serving::{audit, refusals};
+
+use super::{Api, HttpRequest, HttpResult, json_response, not_allowed, routes, stopped};
+use crate::config::READWRITE;
+use crate::logic::{ImageHash, PullError, PullKey};
+use crate::view::View;
+
+/// Maximum length of the name of an image, a secret or an agent.
+const MAX_NAME: usize = 1024;
+const MAX_AGENTS: usize = 100_000;
+const MAX_HOLDERS: usize = 1000;
+/// Number of agents that the event loop handles in one step.
+const BATCH_SIZE: usize = 128;
+
+pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
+    api.need_leader(request.uri())?;
+    routes::need_exact_path(request.uri().path())?;
+    if request.method() != Method::POST {
+        return Err(not_allowed(request.method(), "POST"));
+    }
+    let example = r#"{"image": "shop/web:v2", "path": "/shop", "agents": ["all"]}"#;
+    let request: PullRequest = api.read_json(request, example).await?;
+    let key = key_of(&request)?;
+    audit::set_target([&key.image]);
+    authorize(&api.policy(), &caller, &key.path)
+        .map_err(|denied| refusals::refusal(&api.guard, &denied, READWRITE))?;
+    // Clients poll, so only the requests that start a pull are recorded.
+    audit::set_is_change(false);
+    let image = ImageHash::of(&key.image);
+    let select = move |_: &_, view: &View| {
+        let agents = select_agents(view, &request.agents);
+        let others =
+            view.agents.iter().filter(|(id, row)| row.images.contains(image) && !agents.contains(*id));
+        let holders: Vec<String> = others.take(MAX_HOLDERS).map(|(id, _)| id.to_string()).collect();
+        (Vec::from_iter(agents), holders)
+    };
+    let (_, (agents, holders)) = api.read_view(&api.small_encoders, select).await?;
+    let mut response = PullResponse { agents: Vec::new(), holders };
+    for batch in agents.chunks(BATCH_SIZE) {
+        let outcome = api.handle.pull_image(key.clone(), batch.to_vec()).await.map_err(stopped)?;
+        let outcome = outcome.map_err(|error| {
+            let status = match error {
+                PullError::Secret(_) => StatusCode::CONFLICT,
+                PullError::TooMany(_) => StatusCode::TOO_MANY_REQUESTS,
+            };
+            ErrorResponse::new(status, &error.to_string())
+        })?;
+        if !outcome.messages.is_empty() {
+            audit::set_is_change(true);
+        }
+        response.agents.extend(outcome.agents);
+    }
+    Ok(json_response(&serde_json::json!(response)))
+}
+
+fn key_of(request: &PullRequest) -> Result<PullKey, ErrorResponse> {
+    let PullRequest { image, force, secret, path, agents } = request;
+    if image.is_empty() {
+        return Err(bad_request("The request has no 'image'"));
+    }
+    if agents.len() > MAX_AGENTS || agents.iter().chain(secret).chain([image]).any(|it| it.len() > MAX_NAME) {
+        return Err(bad_request(format!(
+            "A request has at most {MAX_AGENTS} agents, and a name at most {MAX_NAME} bytes"
+        )));
+    }
+    let path = Path::parse(path).map_err(bad_request)?;
+    Ok(PullKey { image: image.clone(), force: *force, secret: secret.clone(), path })
+}
+
+/// Requires the right to launch at a path as some user: one that the ACL file names, or any other.
+fn authorize(policy: &AccessPolicy, caller: &Caller, path: &Path) -> Result<(), Denied> {
+    let subject = caller.subject();
+    let require = |user: &str| policy.require(&subject, Action::RunTask, &Object::user(user, path.clone()));
+    let mut named = policy.acls.iter().flat_map(|acls| acls.task_users());
+    if named.any(|user| require(user).is_ok()) { Ok(()) } else { require("") }
+}
+
+/// Resolves ids and host names. An unknown name counts as an id, so that the response has a row for it.
+fn select_agents(view: &View, names: &[String]) -> BTreeSet<AgentId> {
+    let mut selected = BTreeSet::new();
+    // Host names in lower case, with their spelling in the request until an agent has matched.
+    let mut hosts: BTreeMap<String, Option<AgentId>> = BTreeMap::new();
+    for name in names.iter().filter(|name| *name != ALL_AGENTS) {
+        let id = AgentId::new(name.as_str());
+        if view.agents.contains(&id) {
+            selected.insert(id);
+        } else {
+            hosts.insert(name.to_ascii_lowercase(), Some(id));
+        }
+    }
+    let is_all = names.iter().any(|name| name == ALL_AGENTS);
+    if is_all || !hosts.is_empty() {
+        for (id, row) in view.agents.iter() {
+            let named = hosts.get_mut(&row.facts.info.hostname.to_ascii_lowercase()).map(Option::take);
+            if is_all || named.is_some() {
+                selected.insert(id.clone());
+            }
+        }
+    }
+    selected.extend(hosts.into_values().flatten());
+    selected
+}

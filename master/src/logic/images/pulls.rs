@@ -1,0 +1,201 @@
+//! Pulls that clients request ahead of a launch: starts them on agents, and keeps their status until it is read.
+//!
+//! A result is reported once and then forgotten, so the next request is a retry, or renews the agent's lease. Rows
+//! belong to links: after an agent has reconnected, the next request starts its pull again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::image_pull::{AgentPull, MAX_PULLS, PullState};
+use model::{AgentId, Timestamp};
+use security::access::Path;
+use wire::{link, v1};
+
+use crate::logic::ids::LinkId;
+use crate::logic::secrets::Resolver;
+use crate::logic::state::State;
+
+/// Time after which a pull that no client asks about is forgotten. The agent still finishes it.
+const FORGET_AFTER: Duration = Duration::from_secs(30);
+
+/// An image with everything that decides how it is pulled. Equal ones share their pulls.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct PullKey {
+    /// The name as in a task.
+    pub image: String,
+    /// Whether agents ask the registry even if they have the image.
+    pub force: bool,
+    /// Path of the secret with the registry credentials.
+    pub secret: Option<String>,
+    /// The path whose secrets and workload policy apply. The caller has checked the client's right to launch there.
+    pub path: Path,
+}
+
+/// The result of a request.
+#[derive(Debug, Default)]
+pub struct PullOutcome {
+    /// The state on each agent of the request.
+    pub agents: Vec<AgentPull>,
+    /// The messages that start pulls, for the caller to send.
+    pub messages: Vec<(LinkId, link::PullImage)>,
+}
+
+/// Why no pull was started.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum PullError {
+    /// The secret is missing, or belongs to another path.
+    #[error("{0}")]
+    Secret(String),
+    /// This top-level path has too many pulls.
+    #[error("{0} has {MAX_PULLS} unfinished image pulls; try again when some have finished")]
+    TooMany(Path),
+}
+
+/// The pulls that clients wait for.
+#[derive(Debug, Default)]
+pub(in crate::logic) struct Pulls {
+    /// The id of each pull, by top-level path.
+    ids: BTreeMap<Path, BTreeMap<PullKey, u64>>,
+    rows: BTreeMap<u64, BTreeMap<LinkId, Row>>,
+    last_id: u64,
+    next_sweep: Timestamp,
+}
+
+/// A pull on one agent.
+#[derive(Debug)]
+struct Row {
+    /// When a client last asked.
+    asked: Timestamp,
+    status: link::ImageStatus,
+}
+
+impl Pulls {
+    fn id_of(&mut self, key: &PullKey) -> Result<u64, PullError> {
+        let team = key.path.top_level();
+        let ids = self.ids.entry(team.clone()).or_default();
+        if let Some(id) = ids.get(key) {
+            return Ok(*id);
+        }
+        if ids.len() >= MAX_PULLS {
+            return Err(PullError::TooMany(team));
+        }
+        self.last_id += 1;
+        ids.insert(key.clone(), self.last_id);
+        Ok(self.last_id)
+    }
+
+    fn remove_if_finished(&mut self, key: &PullKey, id: u64) {
+        if self.rows.get(&id).is_none_or(BTreeMap::is_empty) {
+            self.rows.remove(&id);
+            self.ids.entry(key.path.top_level()).or_default().remove(key);
+        }
+    }
+
+    /// Forgets abandoned pulls.
+    fn sweep(&mut self, now: Timestamp) {
+        if now < self.next_sweep {
+            return;
+        }
+        self.next_sweep = now + FORGET_AFTER / 3;
+        self.rows.retain(|_, rows| {
+            rows.retain(|_, row| now < row.asked + FORGET_AFTER);
+            !rows.is_empty()
+        });
+        self.ids.retain(|_, ids| {
+            ids.retain(|_, id| self.rows.contains_key(id));
+            !ids.is_empty()
+        });
+    }
+
+    /// Records an agent's report, unless no client waits for it.
+    pub(in crate::logic) fn on_status(&mut self, link: LinkId, status: link::ImageStatus) {
+        if let Some(row) = self.rows.get_mut(&status.id).and_then(|rows| rows.get_mut(&link)) {
+            row.status = status;
+        }
+    }
+
+    /// Fills in the state of a pull that was started earlier. Returns false if there is none.
+    fn read(&mut self, now: Timestamp, id: u64, link: LinkId, pull: &mut AgentPull) -> bool {
+        let Some(rows) = self.rows.get_mut(&id) else { return false };
+        let Some(row) = rows.get_mut(&link) else { return false };
+        row.asked = now;
+        let status = &row.status;
+        pull.bytes = status.done;
+        pull.total_bytes = status.total;
+        pull.source.clone_from(&status.source);
+        if let Some(why) = &status.failure {
+            pull.state = PullState::Failed;
+            pull.message.clone_from(why);
+        } else if status.present {
+            pull.state = PullState::Present;
+        }
+        if pull.state != PullState::Pulling {
+            rows.remove(&link);
+        }
+        true
+    }
+}
+
+impl State {
+    /// Reports the state of a pull on these agents, and starts it where it isn't in progress. `is_supported` tells
+    /// whether the agent on a link can pull ahead.
+    pub fn pull_image(
+        &mut self,
+        now: Timestamp,
+        key: &PullKey,
+        agents: &[AgentId],
+        is_supported: &dyn Fn(LinkId) -> bool,
+    ) -> Result<PullOutcome, PullError> {
+        let config = key.secret.as_deref().map(|name| self.pull_config(name, &key.path)).transpose()?;
+        self.pulls.sweep(now);
+        let id = self.pulls.id_of(key)?;
+        let mut outcome = PullOutcome::default();
+        for agent in agents {
+            let hostname = self.agents.display_name(agent);
+            let mut pull = AgentPull { id: agent.to_string(), hostname, ..AgentPull::default() };
+            match self.responding_link(agent) {
+                Err(why) => {
+                    pull.state = PullState::Unreachable;
+                    pull.message = why;
+                }
+                Ok(link) if !is_supported(link) => {
+                    pull.state = PullState::Unsupported;
+                    "the agent is older than its master, and pulls only for tasks; upgrade it"
+                        .clone_into(&mut pull.message);
+                }
+                Ok(link) => {
+                    if !self.pulls.read(now, id, link, &mut pull) {
+                        let row = Row { asked: now, status: link::ImageStatus::default() };
+                        self.pulls.rows.entry(id).or_default().insert(link, row);
+                        let message = link::PullImage {
+                            id,
+                            image: key.image.clone(),
+                            force: key.force,
+                            config: config.clone(),
+                            path: key.path.to_string(),
+                        };
+                        outcome.messages.push((link, message));
+                    }
+                }
+            }
+            outcome.agents.push(pull);
+        }
+        self.pulls.remove_if_finished(key, id);
+        Ok(outcome)
+    }
+
+    /// Resolves a secret as a launch at this path would.
+    fn pull_config(&self, name: &str, path: &Path) -> Result<v1::secret::Value, PullError> {
+        let reference = v1::secret::Reference { name: name.to_owned(), key: None };
+        let value = Resolver::new(&self.secrets).value(&reference, path);
+        let value = value.map_err(|update| PullError::Secret(update.message))?;
+        Ok(v1::secret::Value { data: value.into() })
+    }
+
+    /// The link of an agent that responds. The error is a sentence for users.
+    fn responding_link(&self, agent: &AgentId) -> Result<LinkId, String> {
+        let row = self.agents.get(agent).ok_or("no such agent is registered")?;
+        let link = row.link.filter(|_| row.silent_since.is_none());
+        link.ok_or_else(|| row.problem().map(|problem| problem.text).unwrap_or_default())
+    }
+}

@@ -1,0 +1,59 @@
+//! An agent as a source of images, and the rules for which agents may exchange them.
+
+use std::sync::Arc;
+
+use security::TicketScope;
+use wire::link;
+
+use crate::logic::tables::AgentFacts;
+
+#[derive(Debug)]
+pub(super) struct Peer {
+    /// `ip:port` at which its children connect.
+    pub(super) address: String,
+    pub(super) hostname: String,
+    /// Region and zone.
+    pub(super) zone: Option<Arc<str>>,
+    pub(super) announced: link::ImagePeer,
+}
+
+impl Peer {
+    pub(super) fn new(facts: &AgentFacts, announced: link::ImagePeer) -> Peer {
+        let domain = facts.info.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref());
+        let loopback = &announced.loopback_address;
+        Peer {
+            address: if loopback.is_empty() { facts.address.clone() } else { loopback.clone() },
+            hostname: facts.info.hostname.clone(),
+            zone: domain.map(|domain| format!("{}/{}", domain.region.name, domain.zone.name).into()),
+            announced,
+        }
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        !self.announced.ticket_key.is_empty()
+    }
+
+    /// Whether the child can reach and verify this agent, and the connection is safe enough for the image.
+    pub(super) fn can_serve(&self, child: &Peer, is_private: bool) -> bool {
+        let own = &self.announced;
+        let other = &child.announced;
+        let is_loopback = !own.loopback_address.is_empty();
+        if is_loopback && own.host_id != other.host_id {
+            return false;
+        }
+        if own.uses_tls {
+            return other.uses_tls;
+        }
+        !is_private || is_loopback || own.insecure && other.insecure
+    }
+
+    pub(super) fn as_parent(&self, repository: &str, digest: &str) -> link::ImageParent {
+        link::ImageParent {
+            address: self.address.clone(),
+            hostname: self.hostname.clone(),
+            ticket: TicketScope { repository, digest }.issue(&self.announced.ticket_key),
+            uses_tls: self.announced.uses_tls,
+            certified_by_name: self.announced.certified_by_name,
+        }
+    }
+}

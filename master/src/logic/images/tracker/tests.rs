@@ -1,0 +1,175 @@
+//! Tests of the choice of parents and of lookups, with helpers for the simulation.
+
+use security::TicketScope;
+
+use super::*;
+
+const REPOSITORY: &str = "r.example/shop";
+
+pub(super) fn id(digest: &str) -> link::ImageId {
+    link::ImageId { repository: REPOSITORY.to_owned(), digest: digest.to_owned() }
+}
+
+/// An agent whose address and host name are its number.
+pub(super) fn peer(number: u64) -> Peer {
+    let announced = link::ImagePeer { ticket_key: format!("key {number}").into(), ..Default::default() };
+    Peer { address: number.to_string(), hostname: number.to_string(), zone: None, announced }
+}
+
+fn tracker_of(agents: u64) -> Tracker {
+    let mut tracker = Tracker::default();
+    (1..=agents).for_each(|number| tracker.join(LinkId(number), peer(number)));
+    tracker
+}
+
+fn wanted(not_from: &[u64]) -> link::ImageWanted {
+    let not_from = not_from.iter().map(u64::to_string).collect();
+    link::ImageWanted { id: Some(id("d")), not_from, ..Default::default() }
+}
+
+pub(super) fn ask(tracker: &mut Tracker, number: u64, not_from: &[u64]) -> Option<u64> {
+    let parent = tracker.find_parent(LinkId(number), wanted(not_from), &|_| true)?;
+    parent.address.parse().ok()
+}
+
+/// Reports the end of a pull, and the image if the pull has succeeded.
+pub(super) fn finish(tracker: &mut Tracker, number: u64, stage: Option<Stage>) {
+    let image = |stage: Stage| link::SharedImage {
+        id: Some(id("d")),
+        complete: stage == Stage::Complete,
+        resolutions: vec![],
+    };
+    let added = stage.map(image).into_iter().collect();
+    tracker.report(LinkId(number), link::SharedImages { added, removed: vec![], finished: vec![id("d")] });
+}
+
+#[test]
+fn simultaneous_pulls_form_a_binary_tree_below_one_download() {
+    let mut tracker = tracker_of(10_000);
+    assert_eq!(ask(&mut tracker, 1, &[]), None);
+    for number in 2..=10_000 {
+        assert_eq!(ask(&mut tracker, number, &[]), Some(number / 2));
+    }
+    (1..=10_000).for_each(|number| finish(&mut tracker, number, Some(Stage::Complete)));
+    let remembered = tracker.members.values().filter(|member| !member.images.is_empty()).count();
+    assert_eq!(remembered, 256);
+    (1..=10_000).for_each(|number| tracker.leave(LinkId(number)));
+    assert!(tracker.swarms.is_empty());
+}
+
+#[test]
+fn the_children_of_a_lost_parent_cause_one_more_download() {
+    let mut tracker = tracker_of(7);
+    (1..=7).for_each(|number| _ = ask(&mut tracker, number, &[]));
+    tracker.leave(LinkId(1));
+    assert_eq!(ask(&mut tracker, 3, &[1]), Some(2), "the only earlier agent, although it has two children");
+    assert_eq!(ask(&mut tracker, 2, &[1]), None);
+}
+
+#[test]
+fn complete_holders_come_first_and_partial_ones_last() {
+    let mut tracker = tracker_of(7);
+    finish(&mut tracker, 1, Some(Stage::Partial));
+    assert_eq!(ask(&mut tracker, 2, &[]), Some(1));
+    assert_eq!(ask(&mut tracker, 3, &[]), Some(2));
+    finish(&mut tracker, 4, Some(Stage::Complete));
+    let parents: Vec<_> = (5..=7).map(|number| ask(&mut tracker, number, &[])).collect();
+    assert_eq!(parents, [Some(4), Some(4), Some(2)]);
+    assert_eq!(tracker.find_parent(LinkId(2), wanted(&[]), &|_| false), None, "silent agents are skipped");
+}
+
+#[test]
+fn a_free_parent_in_the_same_zone_is_preferred() {
+    let mut tracker = Tracker::default();
+    for (number, zone) in (1..).zip(["a", "b", "b", "b", "c"]) {
+        tracker.join(LinkId(number), Peer { zone: Some(zone.into()), ..peer(number) });
+    }
+    let parents: Vec<_> = (1..=5).map(|number| ask(&mut tracker, number, &[])).collect();
+    assert_eq!(parents, [None, Some(1), Some(2), Some(2), Some(1)]);
+}
+
+#[test]
+fn images_travel_only_where_they_can_and_may() {
+    type Change = fn(&mut link::ImagePeer);
+    let plain: Change = |_| {};
+    let tls: Change = |peer| peer.uses_tls = true;
+    let insecure: Change = |peer| peer.insecure = true;
+    let loopback: Change = |peer| peer.loopback_address = "127.0.0.1:5051".to_owned();
+    let elsewhere: Change = |peer| peer.host_id = "other".to_owned();
+    let receives_only: Change = |peer| peer.ticket_key.clear();
+    let arm: Change = |peer| peer.platform = "linux/arm64".to_owned();
+    // Parent, child, and whether a public and a private image are served.
+    let cases = [
+        (plain, plain, [true, false]),
+        (plain, tls, [true, false]),
+        (tls, tls, [true, true]),
+        (tls, plain, [false, false]),
+        (insecure, insecure, [true, true]),
+        (insecure, plain, [true, false]),
+        (plain, insecure, [true, false]),
+        (loopback, plain, [true, true]),
+        (loopback, elsewhere, [false, false]),
+        (receives_only, plain, [false, false]),
+        (tls, arm, [false, false]),
+        (plain, arm, [false, false]),
+    ];
+    for (case, (parent, child, expected)) in cases.into_iter().enumerate() {
+        let mut tracker = Tracker::default();
+        for (number, change) in [(1, parent), (2, child)] {
+            let mut peer = peer(number);
+            change(&mut peer.announced);
+            tracker.join(LinkId(number), peer);
+        }
+        ask(&mut tracker, 1, &[]);
+        let found = [false, true].map(|is_private| {
+            tracker.find_parent(LinkId(2), link::ImageWanted { is_private, ..wanted(&[]) }, &|_| true)
+        });
+        assert_eq!(found.each_ref().map(Option::is_some), expected, "case {case}");
+        let scope = TicketScope { repository: REPOSITORY, digest: "d" };
+        assert!(found.iter().flatten().all(|parent| scope.is_opened_by(&parent.ticket, b"key 1")));
+    }
+}
+
+#[test]
+fn a_name_is_resolved_only_for_the_same_or_no_credentials() {
+    let mut tracker = tracker_of(5);
+    let reports = [
+        ("old", "v1", "", 10),
+        ("new", "v1", "", 20),
+        ("newest", "v1", "alice", 30),
+        ("hidden", "v2", "alice", 5),
+    ];
+    for (number, (digest, tag, login, resolved_at)) in (1..).zip(reports) {
+        let resolutions = vec![link::ImageResolution { tag: tag.into(), login: login.into(), resolved_at }];
+        let added = vec![link::SharedImage { id: Some(id(digest)), complete: true, resolutions }];
+        tracker.report(LinkId(number), link::SharedImages { added, ..Default::default() });
+    }
+    let look_up = |repository: &str, tag: &str, digest: &str, login: &str| {
+        let lookup = link::ImageLookup {
+            request: 0,
+            repository: repository.into(),
+            tag: tag.into(),
+            digest: digest.into(),
+            logins: vec![login.into()],
+        };
+        tracker.look_up(LinkId(5), &lookup).map(|known| format!("{} by {}", known.digest, known.agent))
+    };
+    assert_eq!(look_up(REPOSITORY, "v1", "", "bob").as_deref(), Some("new by 2"));
+    assert_eq!(look_up(REPOSITORY, "v1", "", "alice").as_deref(), Some("newest by 3"));
+    assert_eq!(look_up(REPOSITORY, "", "hidden", "alice").as_deref(), Some("hidden by 4"));
+    for (tag, digest) in [("v2", ""), ("v3", ""), ("", "hidden"), ("", "ne")] {
+        assert_eq!(look_up(REPOSITORY, tag, digest, "bob"), None, "{tag}{digest}");
+    }
+    assert_eq!(look_up("r.example/sho", "v1", "", "alice"), None);
+}
+
+#[test]
+fn incomplete_and_oversized_messages_are_refused() {
+    let is_valid = |body| check_tracker_message(link::ToTracker { body: Some(body) }).is_some();
+    let finished = |finished| to_tracker::Body::Images(link::SharedImages { finished, ..Default::default() });
+    assert!(is_valid(finished(vec![id("d"); link::MAX_SHARED_IMAGES])));
+    assert!(!is_valid(finished(vec![id("d"); link::MAX_SHARED_IMAGES + 1])));
+    assert!(!is_valid(finished(vec![id(&"d".repeat(301))])));
+    assert!(!is_valid(to_tracker::Body::Wanted(Default::default())));
+    assert!(!is_valid(to_tracker::Body::Lookup(Default::default())));
+}
