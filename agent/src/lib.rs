@@ -112,6 +112,9 @@ pub enum AgentError {
     Images { path: PathBuf, source: images::StoreError },
     #[error("--docker_config can't be used")]
     Credentials(#[source] images::DockerConfigError),
+    /// The policy or one of its keys is unreadable or invalid.
+    #[error("--image_policy can't be used")]
+    ImagePolicy(#[source] images::PolicyError),
     /// The configuration of CNI networks can't be read.
     #[error("{0}")]
     Cni(String),

@@ -8,6 +8,8 @@ use crate::reference::{DEFAULT_REGISTRY, ImageName};
 use crate::registry::fuzzing as responses;
 use crate::unpack::{TarStream, UnpackLimits};
 
+pub use crate::signature::fuzzing::{policy, signed_payloads};
+
 /// An image name; an accepted name must survive being printed and parsed again.
 pub fn reference(text: &str) {
     if let Ok(name) = ImageName::parse(text, DEFAULT_REGISTRY) {

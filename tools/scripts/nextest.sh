@@ -28,6 +28,8 @@ missing_features() {
     [ -e "/sys/dev/block/$(stat --format=%Hd:%Ld "${TMPDIR:-/tmp}")" ] || echo "a disk"
     [ -x /usr/bin/chromium ] || echo "chromium"
     [ -e "$(target_dir)/clients/libmesos/stamp" ] || echo "libmesos"
+    # Only `make soak` installs cosign, and runs its test.
+    [ "$profile" != soak ] || [ -x "$(target_dir)/clients/cosign/3.0.4/bin/cosign" ] || echo "cosign"
 }
 
 # Prints the names of the tests that need a feature.

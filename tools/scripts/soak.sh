@@ -79,6 +79,7 @@ kills() {
 }
 
 tools/scripts/deps.sh test
+integration/clients/cosign/install.sh "$(target_dir)/clients/cosign" || echo "cosign could not be installed" >&2
 if [ $# -eq 0 ]; then set -- seeds tests system fuzz kills; fi
 for part in "$@"; do
     case "$part" in

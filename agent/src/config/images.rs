@@ -6,6 +6,7 @@ use std::time::Duration;
 use coordination::without_login;
 use images::{ImageName, Mirrors};
 use model::flags::BadFlag;
+use model::size::parse_bytes;
 
 use super::absolute;
 use super::dirs::dirs;
@@ -30,8 +31,14 @@ pub struct Images {
     pub token_services: Vec<(String, String)>,
     /// Directories below which tasks may name images as `oci:` and `docker-archive:`; without it, all directories.
     pub local_dirs: Option<Vec<PathBuf>>,
+    /// The file of the image policy; without it, all images are accepted.
+    pub policy: Option<PathBuf>,
     /// Garbage collection of unused images, if turned on.
     pub collection: Option<ImageCollection>,
+    /// Size limit of the blobs that are kept for other agents, in bytes; 0 serves none.
+    pub blob_cache: u64,
+    /// `--insecure`: private images may be exchanged without TLS.
+    pub is_insecure: bool,
     /// Ignore the ENTRYPOINT, CMD and other runtime settings of images.
     pub ignore_runtime: bool,
     /// Use the USER of an image when neither task nor framework sets a user.
@@ -65,7 +72,10 @@ pub(super) fn images(flags: &Flags) -> Result<Images, BadFlag> {
         mirrors: mirrors(flags)?,
         token_services: token_services(flags)?,
         local_dirs: dirs(&flags.local_image_dirs, ',')?,
+        policy: flags.image_policy.path(),
         collection: collection(flags)?,
+        blob_cache: blob_cache(flags)?,
+        is_insecure: flags.insecure.get()?,
         ignore_runtime: flags.docker_ignore_runtime.get()?,
         use_user: flags.image_user.get()?,
     })
@@ -86,6 +96,12 @@ fn registry(flags: &Flags, text: &str, insecure: &mut Vec<String>) -> Result<Str
         insecure.push(bare.to_owned());
     }
     Ok(bare.to_owned())
+}
+
+fn blob_cache(flags: &Flags) -> Result<u64, BadFlag> {
+    let text = flags.image_blob_cache.non_empty().trim();
+    let size = if text == "0" { Some(0) } else { parse_bytes(text) };
+    size.ok_or_else(|| flags.image_blob_cache.invalid("expected a size such as 10GB, or 0"))
 }
 
 fn mirrors(flags: &Flags) -> Result<Mirrors, BadFlag> {

@@ -115,12 +115,16 @@ model::flags! {
         registry_ca_file: shared::RegistryCaFile,
         registry_mirrors: shared::RegistryMirrors,
         registry_token_services: shared::RegistryTokenServices,
+        image_policy: shared::ImagePolicy,
         /// Comma-separated directories from which tasks may use local images (oci:, docker-archive:). Default: any
         /// directory; none under a workload policy.
         local_image_dirs: Option<String>,
         /// Remove unused images when the disk fills up: JSON with image_disk_headroom, image_disk_watch_interval and
         /// excluded_images.
         image_gc_config: Option<Json>,
+        /// Size limit of the compressed layers that are kept for other agents, at most a tenth of the disk. With 0 the
+        /// agent gets images from others, but serves none.
+        image_blob_cache: String = "10GB",
         /// Run a task as the USER of its image if its command names no user.
         image_user: bool,
         /// Size limit of the fetcher's cache. 0B disables the cache.

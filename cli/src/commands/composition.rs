@@ -33,6 +33,7 @@ model::flags! {
         local_image_dirs: Option<String>,
         /// PEM file with additional CA certificates for registries.
         registry_ca_file: Option<PathBuf>,
+        image_policy: shared::ImagePolicy,
         /// Run a task as the USER of its image if its command names no user.
         image_user: Option<bool>,
         /// Capabilities that tasks may request, see `tepui agent --help`.

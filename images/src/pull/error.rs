@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use crate::digest::Digest;
 use crate::manifest::{ConfigError, ManifestError};
+use crate::reference::ImageName;
+use crate::signature::Refusal;
 use crate::source::SourceError;
 use crate::store::StoreError;
 use crate::unpack::UnpackError;
@@ -14,8 +16,8 @@ use crate::unpack::UnpackError;
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("cannot pull {name}")]
 pub struct PullError {
-    pub(super) name: String,
-    pub(super) source: Arc<PullFailure>,
+    name: String,
+    source: Arc<PullFailure>,
 }
 
 /// The cause of a [`PullError`].
@@ -27,6 +29,11 @@ pub(super) enum PullFailure {
     Manifest(#[from] ManifestError),
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The policy refuses the stored image, and the registry can't tell whether it has been signed since.
+    #[error("{refusal}; the search for newer signatures failed")]
+    StoredRefused { refusal: Box<Refusal>, source: SourceError },
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(
@@ -87,6 +94,10 @@ pub(super) enum LayerError {
 }
 
 impl PullError {
+    pub(super) fn new(name: &ImageName, failure: PullFailure) -> Self {
+        Self { name: name.to_string(), source: Arc::new(failure) }
+    }
+
     /// This error and its causes in one line.
     pub fn report(&self) -> String {
         let mut text = self.to_string();

@@ -11,6 +11,7 @@ use crate::digest::Digest;
 use crate::lock;
 use crate::progress::{Fanout, Progress};
 use crate::reference::ImageName;
+use crate::signature::TrustedKeys;
 use crate::store::{CredentialFingerprint, Image, LayerLease};
 
 /// All pulls in progress of one store.
@@ -28,6 +29,7 @@ pub(super) struct ImageKey {
     pub(super) grant: Option<CredentialFingerprint>,
     pub(super) fence: Option<String>,
     pub(super) excluded_dirs: Vec<std::path::PathBuf>,
+    pub(super) trusted: Option<TrustedKeys>,
 }
 
 /// Downloads are merged only within a registry, so that one which stalls can't hold up the pulls from others.

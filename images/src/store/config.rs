@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use crate::limits::Limits;
 use crate::reference::{DEFAULT_REGISTRY, ImageName, NameError};
 use crate::registry::{CERTS_DIR, DockerConfig, Mirrors};
+use crate::signature::ImagePolicy;
 
 /// Configuration of an image store.
 #[derive(Debug, Clone)]
@@ -29,6 +30,8 @@ pub struct StoreConfig {
     pub token_services: Vec<(String, String)>,
     /// Directories that must contain local images; none to allow any place.
     pub local_dirs: Option<Vec<PathBuf>>,
+    /// Which images may be pulled, and who must have signed them; none to allow all.
+    pub policy: Option<ImagePolicy>,
     /// Limits of one pull.
     pub limits: Limits,
 }
@@ -46,6 +49,7 @@ impl StoreConfig {
             mirrors: Mirrors::default(),
             token_services: Vec::new(),
             local_dirs: None,
+            policy: None,
             limits: Limits::default(),
         }
     }

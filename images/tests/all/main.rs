@@ -16,6 +16,7 @@
 //! | I10 logins that leak | `login::no_credential_leaves_the_registry`, `mirrors::each_server_gets_its_own_login_only`, `secrets::credential_helpers_are_run_for_the_operator_only`, `hostile::foreign_urls_are_never_asked` |
 //! | I11 a cached image for the wrong task | `secrets::a_private_image_in_the_store_is_for_those_who_may_have_it`, `basics::a_second_pull_needs_no_network_and_force_looks_again` |
 //! | I12 stalls and resumed pulls | `slow`, `resume`, `hiccup` |
+//! | I13 unsigned images | `signatures`, `shared_signatures` |
 //! | I14 archives that are not images | `files` |
 //! | I15 garbage collection during a launch | `collect::collection_takes_nothing_from_a_launch`, `keep::layers_in_use_stay_whoever_asks` |
 //! | I16 device nodes and privileged attributes | `tar_layers::device_nodes_are_left_out`, unit test `only_harmless_attributes_are_kept` |
@@ -41,10 +42,13 @@ mod keep;
 mod labels;
 mod login;
 mod mirrors;
+mod peers;
 mod push;
 mod race;
 mod resume;
 mod secrets;
+mod shared_signatures;
+mod signatures;
 mod slow;
 mod snapshots;
 mod tar_corpus;

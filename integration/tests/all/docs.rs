@@ -48,6 +48,8 @@ pages! {
     jobs: "docs/jobs.md",
     compose: "docs/compose.md",
     images: "docs/images.md",
+    image_sharing: "docs/image-sharing.md",
+    image_signatures: "docs/image-signatures.md",
     devices: "docs/devices.md",
     networks: "docs/networks.md",
     reservations: "docs/reservations.md",

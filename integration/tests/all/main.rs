@@ -34,6 +34,8 @@ mod flags_page;
 mod gateway;
 mod hostile_http;
 mod hostile_link;
+mod image_signatures;
+mod image_sharing;
 mod image_volumes;
 mod invalid_bodies;
 mod isolation;

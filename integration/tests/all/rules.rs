@@ -106,6 +106,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "wire",
             "model",
+            "compose",
             "coordination",
             "serving",
             "security",

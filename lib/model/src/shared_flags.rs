@@ -49,6 +49,9 @@ crate::shared_flags! {
     /// PEM file with CAs that may sign the certificates of registries, besides those that the host trusts. For
     /// single registries: /etc/docker/certs.d/HOST/ca.crt.
     pub RegistryCaFile: Option<PathBuf>,
+    /// JSON file that says which images are accepted, rejected, or must be signed with cosign. Changes to it and to its
+    /// keys need no restart. Default: all images are accepted.
+    pub ImagePolicy: Option<PathBuf>,
     /// Mirrors to try before the registry itself: registry=mirror,mirror;... such as
     /// docker.io=http://m1:5000,m2/prefix.
     pub RegistryMirrors: Option<String>,

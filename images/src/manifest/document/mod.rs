@@ -83,7 +83,7 @@ impl Descriptor {
         self.annotation("io.containerd.image.name")
     }
 
-    fn annotation(&self, key: &str) -> Option<&str> {
+    pub(crate) fn annotation(&self, key: &str) -> Option<&str> {
         self.annotations.as_ref()?.get(key).map(String::as_str)
     }
 

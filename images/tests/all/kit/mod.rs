@@ -1,5 +1,6 @@
 //! Helpers shared by the tests.
 
+pub mod cosign;
 pub mod layout;
 pub mod proxy;
 pub mod registry;

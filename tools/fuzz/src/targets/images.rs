@@ -1,4 +1,4 @@
-//! Data from registries and images: names, manifests, configurations, logins, layers.
+//! Data from registries and images: names, manifests, configurations, logins, layers, signatures.
 
 use std::fs;
 use std::io::Write;
@@ -116,6 +116,20 @@ pub(crate) fn layer(data: &[u8]) {
 pub(crate) fn registry(data: &[u8]) {
     if let Some((kind, response)) = choice(data) {
         fuzzing::registry(kind, response);
+    }
+}
+
+/// An image policy, a public key or a signature. The seeds' key has signed two payloads, and no other is ever accepted.
+pub(crate) fn signature(data: &[u8]) {
+    const SIGNED: [&[u8]; 2] =
+        [include_bytes!("../../corpus/signature/bundle"), include_bytes!("../../corpus/signature/stored")];
+    fuzzing::policy(data);
+    let digest = "sha256:a72611d6d9959246739c9d7ef4a85f9b270b6d255c19ede8b0e6f6053670fea3";
+    let digest = digest.parse().expect("the digest is valid");
+    let accepted =
+        |data: &[u8]| fuzzing::signed_payloads(data, &digest, include_str!("../../corpus/signature/key"));
+    for payload in accepted(data) {
+        assert!(SIGNED.iter().any(|seed| accepted(seed).contains(&payload)), "{payload}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! The fuzz targets, grouped by their input.
 
+pub(crate) mod compose;
 pub(crate) mod coordination;
 pub(crate) mod definitions;
 pub(crate) mod drivers;

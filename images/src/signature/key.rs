@@ -1,0 +1,36 @@
+//! Public keys as `cosign generate-key-pair` writes them: ECDSA P-256 in PEM.
+
+use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
+use rustls::pki_types::SubjectPublicKeyInfoDer;
+use rustls::pki_types::pem::PemObject as _;
+
+/// DER has one encoding for each value, so every `SubjectPublicKeyInfo` with an uncompressed point on P-256 begins with
+/// these bytes.
+const P256_HEADER: &[u8] =
+    b"\x30\x59\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x03\x42\x00";
+
+/// An uncompressed point on P-256.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct PublicKey([u8; 65]);
+
+impl PublicKey {
+    /// Parses all keys of a file. The error never repeats the text, which may be a private key.
+    pub(super) fn parse_all(text: &str) -> Result<Vec<PublicKey>, &'static str> {
+        let lines: Vec<&str> = text.lines().map(str::trim).collect();
+        let pem = lines.join("\n");
+        let mut keys = Vec::new();
+        for der in SubjectPublicKeyInfoDer::pem_slice_iter(pem.as_bytes()) {
+            let der = der.map_err(|_| "it is not valid PEM")?;
+            let point = der.strip_prefix(P256_HEADER).and_then(|point| <[u8; 65]>::try_from(point).ok());
+            keys.push(PublicKey(point.ok_or("only ECDSA P-256 keys, cosign's default, are supported")?));
+        }
+        if keys.is_empty() {
+            return Err("it has no PEM block PUBLIC KEY; use the .pub file of `cosign generate-key-pair`");
+        }
+        Ok(keys)
+    }
+
+    pub(super) fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
+        UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &self.0).verify(message, signature).is_ok()
+    }
+}
