@@ -4,6 +4,8 @@
 //! layers into a content-addressed store and returns [`Snapshot`]s: the directories that overlayfs needs.
 //! It knows nothing of tasks, containers or mounts.
 //!
+//! With a [`Tracker`], the stores of a cluster get blobs from each other.
+//!
 //! [`push`] and [`list_tags`] talk to a registry without a store.
 //!
 //! A [`Downloader`] downloads other files over HTTP, and [`unpack_files`] unpacks archives among them with the same
@@ -32,11 +34,13 @@ pub mod fuzzing;
 mod limits;
 mod local;
 mod manifest;
+mod peer;
 mod progress;
 mod pull;
 mod push;
 mod reference;
 mod registry;
+mod signature;
 mod snapshot;
 mod source;
 mod store;
@@ -51,11 +55,16 @@ pub use fence::{Fence, Fenced, is_host_address};
 pub use limits::Limits;
 pub use local::{LocalError, LocalPath, host_files};
 pub use manifest::{ConfigError, HistoryEntry, ImageConfig, ManifestError};
+pub use peer::{
+    ImageId, KnownName, NameLookup, Parent, ParentRequest, Resolution, Served, SharedImage, TICKET_HEADER,
+    Tracker, Traffic, host_platform,
+};
 pub use progress::{LayerEvent, NoProgress, Progress};
 pub use pull::{PullError, PullOptions};
 pub use push::{PushError, Pushed, push};
 pub use reference::{ArchiveRef, DEFAULT_REGISTRY, ImageName, LayoutRef, NameError, RegistryRef};
 pub use registry::{DockerConfig, DockerConfigError, Mirrors, MirrorsError, RegistryError, list_tags};
+pub use signature::{ImagePolicy, PolicyError};
 pub use snapshot::{
     CopySnapshotter, LayerDir, OverlaySnapshotter, Snapshot, SnapshotError, Snapshotter, extract_directory,
 };

@@ -40,6 +40,9 @@ pub trait Progress: Send + Sync {
 
     /// The registry failed or requested a pause before the layers are known; another attempt follows after the pause.
     fn waiting(&self, _why: &str, _pause: Duration) {}
+
+    /// Bytes of a layer come from the agent with this host name, not from the registry.
+    fn source(&self, _agent: &str) {}
 }
 
 /// Ignores every event.
@@ -73,5 +76,9 @@ impl Progress for Fanout {
 
     fn waiting(&self, why: &str, pause: Duration) {
         self.all().iter().for_each(|listener| listener.waiting(why, pause));
+    }
+
+    fn source(&self, agent: &str) {
+        self.all().iter().for_each(|listener| listener.source(agent));
     }
 }

@@ -1,16 +1,19 @@
-//! Interface between pulls and the sources of manifests and blobs: registries, directories and archives.
+//! Interface between pulls and the sources of manifests and blobs: registries, other agents, directories and archives.
 
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::local::LocalError;
 use crate::manifest::Descriptor;
+use crate::peer::{Offer, Resolution};
 use crate::registry::RegistryError;
+use crate::signature::{Signature, SignatureVerifier};
 
 /// Why a source could not provide a document or blob.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -113,12 +116,28 @@ pub(crate) trait BlobSource: Send + Sync + 'static {
     /// A manifest from an index.
     fn manifest(&self, of: &Descriptor) -> impl Future<Output = Result<RawDocument, SourceError>> + Send;
 
+    /// The configuration of an image.
+    fn config(&self, of: &Descriptor) -> impl Future<Output = Result<Bytes, SourceError>> + Send
+    where
+        Self: Sized,
+    {
+        read_whole(self, of)
+    }
+
     /// A configuration or layer.
     fn blob(
         &self,
         of: &Descriptor,
         start: FetchOptions,
     ) -> impl Future<Output = Result<Self::Body, SourceError>> + Send;
+
+    /// The first signature that the verifier accepts.
+    fn find_signature<'a>(
+        &'a self,
+        _verifier: &'a mut SignatureVerifier,
+    ) -> BoxFuture<'a, Result<Option<Signature>, SourceError>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// The digest in the image's name, if any.
     fn expected_digest(&self) -> Option<&Digest>;
@@ -128,8 +147,18 @@ pub(crate) trait BlobSource: Send + Sync + 'static {
         FetchOptions { from: 0, waiting: Arc::new(|_, _| {}) }
     }
 
-    /// The same source without mirrors, if it has any.
-    fn without_mirrors(&self) -> Option<Arc<Self>> {
+    /// The same source without the mirrors or agents that may have sent wrong content for a blob, if there are any.
+    fn without_senders_of(&self, _blob: &Digest) -> Option<Arc<Self>> {
+        None
+    }
+
+    /// Where the pull offers its blobs to other agents, if it does.
+    fn offer(&self) -> Option<Arc<Offer>> {
+        None
+    }
+
+    /// How the name was resolved, for the tracker.
+    fn resolution(&self) -> Option<Resolution> {
         None
     }
 }
@@ -142,6 +171,11 @@ pub(crate) trait BlobBody: Send + 'static {
     /// Whether it was put together from several responses.
     fn is_resumed(&self) -> bool {
         false
+    }
+
+    /// Host name of the agent that sent the last bytes; none for other sources.
+    fn agent(&self) -> Option<&str> {
+        None
     }
 }
 

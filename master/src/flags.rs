@@ -76,6 +76,9 @@ model::flags! {
         /// Subnet of the virtual IPs (VIPs) for tasks whose ports have labels such as VIP_0=/web:80, or none to turn
         /// VIPs off. Hosts can't reach other servers in it.
         virtual_addresses: String = "11.0.0.0/8",
+        /// Peer-to-peer image distribution. all: agents get layers from each other, and resolve tags for each other while
+        /// a registry is down; digests: only the registry resolves tags; none: agents use only registries.
+        image_sharing: String = "all",
         /// Include metrics of each framework.
         publish_per_framework_metrics: bool = "true",
         /// Log file of this master, written by another program such as syslog; served as /master/log. tepui only reads

@@ -32,6 +32,8 @@ impl Route {
     fn check(self, uri: &Uri) -> Check {
         match self {
             Route::Health | Route::Absent => Check::Open,
+            // The handler requires a ticket.
+            Route::Images => Check::Open,
             // The handler identifies executors.
             Route::Executor => Check::Login,
             Route::Operator => Check::ByCall,

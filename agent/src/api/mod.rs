@@ -8,6 +8,7 @@ mod clusterd;
 mod containers;
 mod drivers;
 mod executor;
+mod images;
 mod launch;
 mod metrics;
 mod network;
@@ -50,7 +51,9 @@ use crate::AgentError;
 use crate::config::{Config, READONLY, READWRITE};
 use crate::containerizer::{Containerizer, ImageCache, ImagePull};
 use crate::logic::View;
-use crate::service::{AgentPolicy, DiskUsage, ExecutorAccess, ExecutorStreams, Handle, Paths, Sessions};
+use crate::service::{
+    AgentPolicy, DiskUsage, ExecutorAccess, ExecutorStreams, Handle, ImageSharing, Paths, Sessions,
+};
 use client::{ClientPages, ClientView};
 use drivers::Drivers;
 pub(crate) use drivers::NetworkPort;
@@ -96,6 +99,8 @@ pub(crate) struct AgentContext {
     pub(crate) master: watch::Receiver<Option<HostPort>>,
     pub(crate) containers: Arc<dyn Containerizer>,
     pub(crate) images: Arc<dyn ImageCache>,
+    /// None with the components of tests.
+    pub(crate) image_sharing: Option<Arc<ImageSharing>>,
     pub(crate) disk: DiskUsage,
     pub(crate) policy: AgentPolicy,
     pub(crate) sessions: Sessions,
@@ -212,6 +217,7 @@ impl Api {
             Route::Executor => executor::handle(self, request, connection).await,
             Route::Audit => self.audit.page(&query).await,
             Route::Health => Ok(empty(StatusCode::OK)),
+            Route::Images => images::handle(self, request.into_parts().0, &found.rest, &query).await,
             Route::Process(page) => {
                 let pages = ClientPages { api: self, caller: &caller };
                 process_api::page(&pages, page, query, connection.clone()).await
@@ -270,7 +276,7 @@ impl Api {
             let optional = || self.guard.optional_principal(request.headers()).filter(|_| !is_open);
             let caller = Caller::of(principal.or_else(optional), connection.peer().ip());
             audit::set_caller(&caller);
-            if !matches!(found, Some(Route::Executor | Route::Health)) {
+            if !matches!(found, Some(Route::Executor | Route::Health | Route::Images)) {
                 self.limits.admit(caller.principal.as_deref(), connection.peer().ip())?;
             }
             return Ok(caller);

@@ -17,6 +17,8 @@ pub(super) enum Route {
     Audit,
     /// `/health`
     Health,
+    /// `/images/DIGEST/blobs/BLOB`, for other agents.
+    Images,
     /// `/metrics`, for Prometheus.
     Prometheus,
     /// A page that masters have as well.
@@ -64,15 +66,18 @@ impl Route {
             Route::Process(page) => page == ProcessPage::Logging && uri.query().is_some(),
             Route::Executor | Route::Absent | Route::Audit | Route::Health | Route::Prometheus => false,
             Route::Page(_) | Route::Trash | Route::Volumes | Route::Network { takes_name: false } => false,
+            Route::Images => false,
         }
     }
 
     /// The realm in which the client may have to authenticate. Mesos: endpoints that show nothing of the tasks are
-    /// never protected. Executors have no credentials; the handler of their calls identifies them.
+    /// never protected. Executors have no credentials; the handler of their calls identifies them. Other agents
+    /// have tickets instead.
     pub(super) fn realm(self) -> Option<&'static str> {
         match self {
             Route::Health
             | Route::Executor
+            | Route::Images
             | Route::Absent
             | Route::Process(ProcessPage::Version | ProcessPage::System) => None,
             Route::Operator
@@ -109,6 +114,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("files/read", Route::Process(ProcessPage::Read)),
     ("flags", Route::Process(ProcessPage::Flags)),
     ("health", Route::Health),
+    ("images", Route::Images),
     ("logging/toggle", Route::Process(ProcessPage::Logging)),
     ("metrics", Route::Prometheus),
     ("metrics/snapshot", Route::Process(ProcessPage::Metrics)),

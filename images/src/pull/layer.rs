@@ -4,8 +4,8 @@
 //! saved part, network -> hash of the blob, decompress -> hash of the tar
 //!                        (saves new bytes)            -> unpack into staging
 //! ```
-//! Only when both digests are right is the staged directory renamed into the store. If the content is wrong and was put
-//! together from several responses, the layer is downloaded once more, in one piece.
+//! Only when both digests are right is the staged directory renamed into the store. If the content is wrong and came from
+//! another agent, a mirror or several responses, the layer is downloaded again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,9 +21,12 @@ use super::inflate::Inflater;
 use super::pipe::{self, Flow, TarReader};
 use super::plan::PlannedLayer;
 use crate::digest::{Algorithm, Digest, Hasher};
+use crate::peer::Offer;
 use crate::progress::{Fanout, LayerEvent, Progress as _};
 use crate::source::{BlobBody, BlobSource, FetchOptions};
-use crate::store::{LayerAccess, LayerLease, LayerOrigin, LayerRecord, Partial, StagedLayer, StoreState};
+use crate::store::{
+    BlobFile, LayerAccess, LayerLease, LayerOrigin, LayerRecord, Partial, StagedLayer, StoreState,
+};
 use crate::unpack::{UnpackLimits, Unpacked, unpack_below};
 
 /// Bytes between two progress events.
@@ -34,11 +37,21 @@ pub(super) struct LayerPull {
     pub(super) store: Arc<StoreState>,
     pub(super) layer: PlannedLayer,
     pub(super) origin: LayerOrigin,
+    /// Set if the blob is served to other agents.
+    pub(super) offer: Option<Arc<Offer>>,
     /// Uncompressed bytes that remain of the image's limit.
     pub(super) budget: Arc<AtomicU64>,
     pub(super) fanout: Arc<Fanout>,
     /// While this sender exists, the pull knows that the layer may still have files on the disk.
     pub(super) _working: mpsc::Sender<()>,
+}
+
+impl LayerPull {
+    fn offer_download(&self, file: Option<BlobFile>) {
+        if let Some(offer) = &self.offer {
+            offer.set_download(&self.layer.blob.digest, file);
+        }
+    }
 }
 
 /// Leases the layer, downloading it if it is not in the store, or if its repository must show that it has it.
@@ -47,14 +60,17 @@ pub(super) async fn pull_layer<S: BlobSource>(
     source: Arc<S>,
 ) -> Result<Arc<LayerLease>, Arc<LayerError>> {
     let job = Arc::new(job);
-    let digest = job.layer.blob.digest.clone();
-    let fanout = job.fanout.clone();
-    if let Some(lease) = lease_stored(&job, &*source).await.map_err(Arc::new)? {
-        fanout.layer(&digest, LayerEvent::Cached);
-        return Ok(lease);
+    let (lease, event) = match lease_stored(&job, &*source).await.map_err(Arc::new)? {
+        Some(lease) => (lease, LayerEvent::Cached),
+        None => (fetch(&job, source).await.map_err(Arc::new)?, LayerEvent::Done),
+    };
+    let PlannedLayer { blob, diff_id } = job.layer.clone();
+    job.fanout.layer(&blob.digest, event);
+    if let Some(offer) = &job.offer {
+        offer.set_stored(&blob.digest, diff_id.clone(), blob.size);
+        // Opening marks the blob as used, so that the base layers of new images are not evicted first.
+        job.store.blocking(move |store| drop(store.open_blob(&diff_id, &blob.digest, blob.size))).await;
     }
-    let lease = fetch(job, source).await.map_err(Arc::new)?;
-    fanout.layer(&digest, LayerEvent::Done);
     Ok(lease)
 }
 
@@ -78,35 +94,47 @@ async fn lease_stored(
     Ok(Some(lease))
 }
 
-/// Downloads the layer, at most twice: wrong content may come from the saved part or from a mirror.
-async fn fetch<S: BlobSource>(job: Arc<LayerPull>, source: Arc<S>) -> Result<Arc<LayerLease>, LayerError> {
-    let digest = job.layer.blob.digest.clone();
+/// Downloads the layer. Wrong content may come from the saved part, a mirror or another agent, so the download is repeated
+/// without them.
+async fn fetch<S: BlobSource>(
+    job: &Arc<LayerPull>,
+    mut source: Arc<S>,
+) -> Result<Arc<LayerLease>, LayerError> {
+    let digest = &job.layer.blob.digest;
     // A saved part may be the whole blob, so only its own repository continues a private one.
     let saved_as = match source.is_private() {
         true => Digest::of(Algorithm::Sha256, format!("{:?}", job.origin).as_bytes()),
         false => digest.clone(),
     };
-    let partial = match S::RESUMES {
-        true => {
-            let (store, of, size) = (job.store.clone(), saved_as.clone(), job.layer.blob.size);
-            blocking(move || store.partial(&of, size)).await
+    let size = job.layer.blob.size;
+    let is_saved = S::RESUMES && (size >= job.store.limits.resume_from || job.offer.is_some());
+    let mut is_first = true;
+    loop {
+        let name = saved_as.clone();
+        let partial = match is_saved {
+            true => job.store.blocking(move |store| store.partial(&name, size)).await,
+            false => None,
+        };
+        let attempt = Attempt::new(job, &saved_as, partial.as_ref().is_some_and(|partial| partial.len() > 0));
+        let error = match attempt.run(&*source, partial).await {
+            Ok(lease) => return Ok(lease),
+            Err(error) => error,
+        };
+        if is_first && matches!(error, LayerError::NoSpace(_)) {
+            // Tasks matter more than the blob cache.
+            if job.store.blocking(|store| store.evict_blobs(u64::MAX, false)).await.unwrap_or(0) == 0 {
+                return Err(error);
+            }
+        } else if !error.is_content_error() {
+            return Err(error);
+        } else if let Some(others) = source.without_senders_of(digest) {
+            source = others;
+        } else if !(is_first && attempt.is_resumed.load(Ordering::Relaxed)) {
+            return Err(error);
         }
-        false => None,
-    };
-    let first = Attempt::new(&job, &saved_as, partial.as_ref().is_some_and(|partial| partial.len() > 0));
-    let error = match first.run(&*source, partial).await {
-        Ok(lease) => return Ok(lease),
-        Err(error) => error,
-    };
-    if !error.is_content_error() {
-        return Err(error);
+        is_first = false;
+        tracing::warn!(layer = %digest, %error, "fetching the layer once more, in one piece");
     }
-    let origin = source.without_mirrors();
-    if !first.is_resumed.load(Ordering::Relaxed) && origin.is_none() {
-        return Err(error);
-    }
-    tracing::warn!(layer = %digest, %error, "fetching the layer once more, in one piece");
-    Attempt::new(&job, &saved_as, false).run(&*origin.unwrap_or(source), None).await
 }
 
 /// One attempt to download and unpack the layer.
@@ -135,14 +163,26 @@ impl Attempt {
         source: &S,
         partial: Option<Partial>,
     ) -> Result<Arc<LayerLease>, LayerError> {
+        let job = &self.job;
+        let file = partial.as_ref().filter(|_| job.offer.is_some()).and_then(Partial::reader);
+        job.offer_download(file.clone());
         let outcome = self.unpack(source, partial).await;
         if outcome.is_err() {
-            self.job.budget.fetch_add(self.spent.swap(0, Ordering::Relaxed), Ordering::Relaxed);
+            job.offer_download(None);
+            job.budget.fetch_add(self.spent.swap(0, Ordering::Relaxed), Ordering::Relaxed);
         }
         // A later pull can continue only after a network failure.
         if S::RESUMES && outcome.as_ref().err().is_none_or(LayerError::invalidates_partial) {
-            let (store, digest) = (self.job.store.clone(), self.saved_as.clone());
-            blocking(move || store.forget_partial(&digest)).await;
+            let job = job.clone();
+            let saved_as = self.saved_as.clone();
+            let verified = file.filter(|_| outcome.is_ok());
+            blocking(move || {
+                if let Some(file) = verified {
+                    job.store.keep_blob(&file, &saved_as, &job.layer.diff_id, &job.layer.blob.digest);
+                }
+                job.store.forget_partial(&saved_as);
+            })
+            .await;
         }
         outcome
     }
@@ -240,10 +280,16 @@ impl Attempt {
                 self.is_resumed.fetch_or(body.is_resumed(), Ordering::Relaxed);
                 let Some(piece) = piece? else { break };
                 done += piece.len() as u64;
+                if job.origin.origin.registry.is_some() {
+                    job.store.peers.count_received(piece.len() as u64, body.agent().is_some());
+                }
                 if to.send(Flow::Data(piece)).await.is_err() {
                     return Err(LayerError::Aborted);
                 }
                 if done - reported >= PROGRESS_STEP || done == total {
+                    if let Some(agent) = body.agent() {
+                        job.fanout.source(agent);
+                    }
                     job.fanout.layer(digest, LayerEvent::Fetching { done, total });
                     reported = done;
                 }

@@ -2,7 +2,7 @@
 //! image to the store.
 //!
 //! Layers are unpacked while they arrive, and a resumed pull hashes again what it has kept. The tar is not stored: a
-//! digest over the unpacked files shows later whether they have changed.
+//! digest over the unpacked files shows later whether they have changed. Only agents keep blobs, for each other.
 
 mod error;
 mod flight;
@@ -25,9 +25,11 @@ use crate::fence::Fence;
 use crate::local::host_files::AllowedDirs;
 use crate::local::{ArchiveSource, DecompressOptions, FileIdentity, LayoutSource, LocalError};
 use crate::lock;
+use crate::peer::{Offer, PeerSource, signature_blob};
 use crate::progress::{Fanout, LayerEvent, Progress};
 use crate::reference::{ArchiveRef, ImageName};
-use crate::registry::DockerConfig;
+use crate::registry::{DockerConfig, RegistrySource};
+use crate::signature::{Refusal, SignatureVerifier, TrustedKeys};
 use crate::source::{BlobSource, RetryListener, SourceError};
 use crate::store::{CredentialFingerprint, Image, ImageRecord, Layer, LayerLease, LayerOrigin, StoreState};
 
@@ -72,6 +74,8 @@ pub(crate) async fn pull(
     options: PullOptions,
     progress: Arc<dyn Progress>,
 ) -> Result<Image, PullError> {
+    let trusted =
+        required_keys(&store, &name).await.map_err(|refusal| PullError::new(&name, refusal.into()))?;
     let grant = options.secret.as_ref().map(|secret| store.fingerprint(secret));
     let key = ImageKey {
         name: name.clone(),
@@ -79,10 +83,19 @@ pub(crate) async fn pull(
         grant: grant.clone(),
         fence: options.fence.as_ref().map(|fence| fence.name().to_owned()),
         excluded_dirs: options.excluded_dirs.clone(),
+        trusted: trusted.clone(),
     };
-    let start =
-        |fanout| run_with_timeout(Pull { store: store.clone(), name, options, grant, fanout }).boxed();
+    let start = |fanout| {
+        run_with_timeout(Pull { store: store.clone(), name, options, grant, trusted, fanout }).boxed()
+    };
     store.flights.images.join(key, progress, start).await
+}
+
+/// Applies the current policy to the name.
+async fn required_keys(store: &StoreState, name: &ImageName) -> Result<Option<TrustedKeys>, Refusal> {
+    let Some(policy) = store.policy.clone() else { return Ok(None) };
+    let name = name.clone();
+    blocking(move || policy.required_keys(&name)).await
 }
 
 /// A pull, with the options of its first caller.
@@ -92,6 +105,8 @@ struct Pull {
     options: PullOptions,
     /// Identifies the credentials of this pull.
     grant: Option<CredentialFingerprint>,
+    /// One of these keys must have signed the image.
+    trusted: Option<TrustedKeys>,
     fanout: Arc<Fanout>,
 }
 
@@ -105,7 +120,7 @@ async fn run_with_timeout(pull: Pull) -> Result<Image, PullError> {
     let limit = pull.store.limits.pull_timeout;
     let outcome = tokio::time::timeout(limit, run(&pull)).await;
     let outcome = outcome.unwrap_or(Err(PullFailure::TimedOut { seconds: limit.as_secs() }));
-    outcome.map_err(|failure| PullError { name: pull.name.to_string(), source: Arc::new(failure) })
+    outcome.map_err(|failure| PullError::new(&pull.name, failure))
 }
 
 async fn run(pull: &Pull) -> Result<Image, PullFailure> {
@@ -120,12 +135,14 @@ async fn run(pull: &Pull) -> Result<Image, PullFailure> {
             let source = store.registries.source(reference, tokens, options.fence.as_ref(), waiting);
             let source = source.map_err(SourceError::from)?;
             source.check_fence().await.map_err(SourceError::from)?;
-            if !options.force
-                && let Some(image) = cached(pull).await?
-            {
-                return Ok(image);
-            }
-            fetch(pull, source).await
+            let stored = if options.force { None } else { cached(pull).await? };
+            let Some(image) = stored else { return fetch_remote(pull, source).await };
+            let Err(refusal) = check_stored(pull, &image) else { return Ok(image) };
+            // It may have been signed or replaced since.
+            fetch_remote(pull, source).await.map_err(|failure| match failure {
+                PullFailure::Source(source) => PullFailure::StoredRefused { refusal: refusal.into(), source },
+                other => other,
+            })
         }
         // A local layout is cheap to read, so its present content counts.
         ImageName::Layout(layout) => {
@@ -148,6 +165,21 @@ async fn run(pull: &Pull) -> Result<Image, PullFailure> {
                 }
             }
         }
+    }
+}
+
+/// Verifies the signature that is stored with an image, if the policy requires one.
+fn check_stored(pull: &Pull, image: &Image) -> Result<(), Refusal> {
+    let Some(trusted) = &pull.trusted else { return Ok(()) };
+    let mut verifier = SignatureVerifier::new(trusted, &image.top, &image.manifest_digest);
+    let is_accepted = image.signature.as_ref().is_some_and(|signature| verifier.accepts(signature));
+    if is_accepted { Ok(()) } else { Err(verifier.refusal()) }
+}
+
+async fn fetch_remote(pull: &Pull, source: RegistrySource) -> Result<Image, PullFailure> {
+    match PeerSource::resolver(&pull.store) {
+        Some(resolver) => Box::pin(fetch(pull, resolver.resolve(source, pull.options.force).await?)).await,
+        None => fetch(pull, source).await,
     }
 }
 
@@ -192,9 +224,12 @@ async fn cached(pull: &Pull) -> Result<Option<Image>, PullFailure> {
 
 async fn fetch<S: BlobSource>(pull: &Pull, source: S) -> Result<Image, PullFailure> {
     let Pull { store, name, fanout, .. } = pull;
-    let plan = plan::resolve(&source, &name.to_string(), store).await?;
+    let plan = plan::resolve(&source, &name.to_string(), store, pull.trusted.as_ref()).await?;
     for layer in &plan.layers {
         fanout.layer(&layer.blob.digest, LayerEvent::Planned { total: layer.blob.size });
+    }
+    if let Some(offer) = source.offer() {
+        plan.publish(&offer);
     }
     let source = Arc::new(source);
     let leases = fetch_layers(store, source.clone(), &plan.layers, fanout).await?;
@@ -203,9 +238,10 @@ async fn fetch<S: BlobSource>(pull: &Pull, source: S) -> Result<Image, PullFailu
     // Images that the registry gave without credentials of this pull are available to every pull.
     let grant = pull.grant.clone().filter(|_| matches!(name, ImageName::Registry(_)) && source.is_private());
     let layers = image.leases.clone();
+    let resolutions = source.resolution().into_iter().collect();
     blocking(move || {
         store.check_layers(&layers)?;
-        let Plan { top, manifest, media_type, config, manifest_bytes, config_bytes, .. } = plan;
+        let Plan { top, manifest, media_type, config, index_bytes, manifest_bytes, config_bytes, .. } = plan;
         let pulled_at = ImageRecord::now();
         let record = ImageRecord {
             name: canonical,
@@ -216,8 +252,10 @@ async fn fetch<S: BlobSource>(pull: &Pull, source: S) -> Result<Image, PullFailu
             pulled_at,
             grants: None,
             pinned: false,
+            resolutions,
+            signature: plan.signature,
         };
-        store.save_image(record, grant, &manifest_bytes, &config_bytes)
+        store.save_image(record, grant, index_bytes.as_deref(), &manifest_bytes, &config_bytes)
     })
     .await?;
     tracing::info!(image = %name, manifest = %image.manifest_digest, layers = image.layers.len(), "image pulled");
@@ -240,6 +278,7 @@ async fn fetch_layers<S: BlobSource>(
             store: store.clone(),
             layer: layer.clone(),
             origin: LayerOrigin { origin: source.repository(), blob: digest.clone() },
+            offer: source.offer(),
             budget: budget.clone(),
             fanout,
             _working: working.clone(),
@@ -275,6 +314,16 @@ async fn fetch_layers<S: BlobSource>(
 }
 
 impl Plan {
+    fn publish(&self, offer: &Offer) {
+        let mut documents = vec![
+            (self.manifest.clone(), self.manifest_bytes.clone()),
+            (self.config.clone(), self.config_bytes.clone()),
+        ];
+        documents.extend(self.index_bytes.clone().map(|index| (self.top.clone(), index)));
+        documents.extend(self.signature.as_ref().map(|it| (signature_blob(), it.encode().into())));
+        offer.publish(documents, self.layers.iter().map(|layer| layer.blob.digest.clone()).collect());
+    }
+
     fn image(&self, name: &ImageName, leases: Vec<Arc<LayerLease>>) -> Image {
         let layers = self.layers.iter().map(|layer| Layer {
             digest: layer.blob.digest.clone(),
@@ -287,6 +336,8 @@ impl Plan {
             config: self.image_config.clone(),
             layers: layers.collect(),
             leases: leases.into(),
+            top: self.top.clone(),
+            signature: self.signature.clone(),
         }
     }
 }

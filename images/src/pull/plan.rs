@@ -1,5 +1,5 @@
 //! Resolves an image name to the exact list of blobs: index, manifest and configuration, each verified before it is
-//! used.
+//! used. If the policy requires a signature, nothing below the manifest is read without one.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::limits::Limits;
 use crate::manifest::{
     ConfigFile, Descriptor, Document, ImageConfig, Manifest, ManifestError, Platform, essence, is_generic,
 };
-use crate::source::{BlobSource, RawDocument, read_whole};
+use crate::signature::{Signature, SignatureVerifier, TrustedKeys};
+use crate::source::{BlobSource, RawDocument};
 use crate::store::StoreState;
 
 /// Maximum nesting: an index may refer to an index, and that to a manifest.
@@ -24,9 +25,12 @@ pub(super) struct Plan {
     pub(super) manifest: Digest,
     pub(super) media_type: Option<String>,
     pub(super) config: Digest,
+    /// The document `top`, if it is an index that this pull has read.
+    pub(super) index_bytes: Option<Bytes>,
     pub(super) manifest_bytes: Bytes,
     pub(super) config_bytes: Bytes,
     pub(super) image_config: ImageConfig,
+    pub(super) signature: Option<Signature>,
     /// Lowest first.
     pub(super) layers: Vec<PlannedLayer>,
 }
@@ -41,6 +45,7 @@ pub(super) struct PlannedLayer {
 /// A manifest and its digests.
 struct ResolvedManifest {
     top: Digest,
+    index_bytes: Option<Bytes>,
     digest: Digest,
     raw: RawDocument,
     manifest: Manifest,
@@ -50,9 +55,15 @@ pub(super) async fn resolve(
     source: &impl BlobSource,
     name: &str,
     store: &Arc<StoreState>,
+    trusted: Option<&TrustedKeys>,
 ) -> Result<Plan, PullFailure> {
     let (host, limits) = (Platform::host(), &store.limits);
-    let ResolvedManifest { top, digest, raw, manifest } = find_manifest(source, name, store, &host).await?;
+    let ResolvedManifest { top, index_bytes, digest, raw, manifest } =
+        find_manifest(source, name, store, &host).await?;
+    let signature = match trusted.map(|trusted| SignatureVerifier::new(trusted, &top, &digest)) {
+        Some(verifier) => Some(require_signature(source, name, store, verifier).await?),
+        None => None,
+    };
     let config_bytes = match stored_document(store, source, "configs", &manifest.config.digest).await {
         Some(bytes) => bytes,
         None => fetch_config(source, limits, &manifest.config).await?,
@@ -75,11 +86,29 @@ pub(super) async fn resolve(
         manifest: digest,
         media_type: raw.content_type,
         config: manifest.config.digest,
+        index_bytes,
         manifest_bytes: raw.bytes,
         config_bytes,
         image_config,
+        signature,
         layers: layers.collect(),
     })
+}
+
+/// The stored signature if it is accepted, which saves requests; otherwise one from the source.
+async fn require_signature(
+    source: &impl BlobSource,
+    name: &str,
+    store: &Arc<StoreState>,
+    mut verifier: SignatureVerifier,
+) -> Result<Signature, PullFailure> {
+    let name = name.to_owned();
+    let record = store.blocking(move |store| store.read_image_record(&name)).await?;
+    if let Some(stored) = record.and_then(|record| record.signature).filter(|it| verifier.accepts(it)) {
+        return Ok(stored);
+    }
+    let found = source.find_signature(&mut verifier).await?;
+    found.ok_or_else(|| verifier.refusal().into())
 }
 
 async fn find_manifest(
@@ -96,12 +125,16 @@ async fn find_manifest(
     let demanded = source.expected_digest().cloned();
     let top = verify("manifest", &raw.bytes, demanded)?;
     let mut digest = top.clone();
+    let mut index_bytes = None;
     for _ in 0..=MAX_NESTED_INDEXES {
         let document = Document::parse(&raw.bytes, raw.content_type.as_deref(), limits);
         let index = match document? {
-            Document::Manifest(manifest) => return Ok(ResolvedManifest { top, digest, raw, manifest }),
+            Document::Manifest(manifest) => {
+                return Ok(ResolvedManifest { top, index_bytes, digest, raw, manifest });
+            }
             Document::Index(index) => index,
         };
+        index_bytes.get_or_insert_with(|| raw.bytes.clone());
         let entry = index.choose(host)?;
         check_size("manifest", entry.size, limits)?;
         raw = match stored_document(store, source, "manifests", &entry.digest).await {
@@ -132,7 +165,7 @@ async fn unchanged_manifest(
         return None;
     }
     let raw = RawDocument { bytes, content_type: record.media_type };
-    Some(ResolvedManifest { top: record.top, digest: record.manifest, raw, manifest })
+    Some(ResolvedManifest { top: record.top, index_bytes: None, digest: record.manifest, raw, manifest })
 }
 
 /// A document that is already in the store, and that this source may use. It needs no request.
@@ -165,7 +198,7 @@ async fn fetch_config(
     config: &Descriptor,
 ) -> Result<Bytes, PullFailure> {
     check_size("configuration", config.size, limits)?;
-    let bytes = read_whole(source, config).await?;
+    let bytes = source.config(config).await?;
     same_size("configuration", config.size, &bytes)?;
     verify("configuration", &bytes, Some(config.digest.clone()))?;
     Ok(bytes)

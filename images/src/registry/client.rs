@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use futures_util::future::BoxFuture;
 use reqwest::{Method, StatusCode};
 
 use super::blob::RegistryBody;
@@ -17,6 +18,7 @@ use crate::digest::Digest;
 use crate::fence::Fence;
 use crate::manifest::Descriptor;
 use crate::reference::{RegistryRef, canonical_registry};
+use crate::signature::{Signature, SignatureVerifier};
 use crate::source::{BlobSource, FetchOptions, Origin, RawDocument, RetryListener, SourceError};
 use crate::store::StoreConfig;
 
@@ -102,6 +104,43 @@ impl RegistrySource {
         self.endpoints.last().expect("the registry is always there")
     }
 
+    /// The name of the image.
+    pub(crate) fn name(&self) -> &RegistryRef {
+        &self.origin().reference
+    }
+
+    /// Requests the digest of the image from the mirrors in their order, then from the registry itself, without retries.
+    /// None if the server that has the image doesn't state it.
+    pub(crate) async fn head(&self) -> Result<Option<Digest>, RegistryError> {
+        let target = self.name().target();
+        for mirror in self.endpoints.iter().filter(|endpoint| endpoint.is_mirror) {
+            if let Ok(digest) = mirror.digest_of(&target, &self.waiting).await {
+                return Ok(digest);
+            }
+        }
+        self.origin().digest_of(&target, &self.waiting).await
+    }
+
+    /// The credential that the registry or else a mirror has required, if any. Holds the secret.
+    pub(crate) async fn used_login(&self) -> Option<String> {
+        for endpoint in self.endpoints.iter().rev() {
+            if let Some(credential) = endpoint.tokens.used_credential(&endpoint.reference).await {
+                return Some(endpoint.login(&credential));
+            }
+        }
+        None
+    }
+
+    /// The credentials that the registry and its mirrors would get, in the same form.
+    pub(crate) async fn available_logins(&self) -> Vec<String> {
+        let mut logins = Vec::new();
+        for endpoint in self.endpoints.iter().rev() {
+            let credential = endpoint.tokens.credential(&endpoint.reference).await.ok().flatten();
+            logins.extend(credential.map(|credential| endpoint.login(&credential)));
+        }
+        logins
+    }
+
     /// Requires that the registry itself is within the fence of the pull.
     pub(crate) async fn check_fence(&self) -> Result<(), RegistryError> {
         let Endpoint { http, peer, .. } = &**self.origin();
@@ -110,7 +149,7 @@ impl RegistrySource {
 
     /// Requests a document from the mirrors in their order, then from the registry itself. If the digest is known, a
     /// mirror's response with another one is skipped.
-    async fn document(
+    pub(crate) async fn document(
         &self,
         target: &str,
         limit: u64,
@@ -181,7 +220,7 @@ impl BlobSource for RegistrySource {
 
     async fn root_digest(&self) -> Option<Digest> {
         let first = self.endpoints.iter().find(|endpoint| endpoint.is_up())?;
-        first.digest_of(&self.origin().reference.target(), &self.waiting).await
+        first.digest_of(&self.origin().reference.target(), &self.waiting).await.ok()?
     }
 
     async fn manifest(&self, of: &Descriptor) -> Result<RawDocument, SourceError> {
@@ -192,6 +231,13 @@ impl BlobSource for RegistrySource {
         Ok(RegistryBody::open(self.clone(), of, start).await?)
     }
 
+    fn find_signature<'a>(
+        &'a self,
+        verifier: &'a mut SignatureVerifier,
+    ) -> BoxFuture<'a, Result<Option<Signature>, SourceError>> {
+        Box::pin(async move { Ok(self.search_signatures(verifier).await?) })
+    }
+
     fn expected_digest(&self) -> Option<&Digest> {
         self.digest.as_ref()
     }
@@ -200,7 +246,7 @@ impl BlobSource for RegistrySource {
         FetchOptions { from: 0, waiting: self.waiting.clone() }
     }
 
-    fn without_mirrors(&self) -> Option<Arc<Self>> {
+    fn without_senders_of(&self, _: &Digest) -> Option<Arc<Self>> {
         (self.endpoints.len() > 1).then(|| {
             let endpoints: Arc<[Arc<Endpoint>]> = Arc::new([self.origin().clone()]);
             Arc::new(Self { endpoints, digest: self.digest.clone(), waiting: self.waiting.clone() })

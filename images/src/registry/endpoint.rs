@@ -9,6 +9,7 @@ use reqwest::{Method, Response, StatusCode, Url};
 
 use super::auth;
 use super::backoff::Backoff;
+use super::docker_config::Credential;
 use super::error::RegistryError;
 use super::error_message::error_message;
 use super::host::RegistryHost;
@@ -163,16 +164,27 @@ impl Endpoint {
     }
 
     /// The current digest of a tag, by a HEAD request, which registries don't count as a pull. None if this server
-    /// doesn't support it.
-    pub(super) async fn digest_of(&self, target: &str, waiting: &RetryListener) -> Option<Digest> {
+    /// doesn't state it.
+    pub(super) async fn digest_of(
+        &self,
+        target: &str,
+        waiting: &RetryListener,
+    ) -> Result<Option<Digest>, RegistryError> {
         let start = FetchOptions { from: 0, waiting: waiting.clone() };
         let what = format!("the digest of {}:{target}", self.reference.repository);
         // The manifest is requested next, with retries; this request needs none.
         let mut backoff = self.backoff().at_most(0);
-        let response =
-            self.request(Method::HEAD, &format!("manifests/{target}"), what, &start, &mut backoff).await;
-        let response = response.ok().filter(|response| response.status().is_success())?;
-        response.headers().get(DIGEST_HEADER)?.to_str().ok()?.parse().ok()
+        let path = format!("manifests/{target}");
+        let response = self.request(Method::HEAD, &path, what.clone(), &start, &mut backoff).await?;
+        if !response.status().is_success() {
+            return Err(self.refusal(response, what, Missing::Image(target)).await);
+        }
+        Ok(response.headers().get(DIGEST_HEADER).and_then(|digest| digest.to_str().ok()?.parse().ok()))
+    }
+
+    /// Identifies a credential for this server. Holds the secret, so never print it.
+    pub(super) fn login(&self, credential: &Credential) -> String {
+        format!("{}\0{}", self.peer.registry, credential.bytes())
     }
 
     /// Requests a manifest or index by tag or digest. If the connection breaks in the middle, the request is repeated.

@@ -20,6 +20,7 @@ mod host;
 mod http;
 mod mirrors;
 mod repository;
+mod signatures;
 mod token;
 mod verifier;
 
@@ -30,9 +31,9 @@ pub use repository::list_tags;
 
 pub(crate) use auth::challenges;
 pub(crate) use backoff::{Backoff, RETRY_RESET_BYTES, SLOW_FAILURE_COST};
-pub(crate) use blob::is_rest;
+pub(crate) use blob::{RegistryBody, is_rest};
 pub(crate) use certificates::CERTS_DIR;
-pub(crate) use client::Registries;
+pub(crate) use client::{Registries, RegistrySource};
 pub(crate) use clients::client_builder;
 pub(crate) use guard::{GuardedResolver, ip_literal, is_forbidden, is_loopback_host};
 pub(crate) use http::{RateWindow, is_temporary, next_url, retry_after};

@@ -30,11 +30,13 @@ const MAX_SLOTS: usize = 1000;
 struct CachedToken {
     header: String,
     until: Instant,
+    /// None for an anonymous token.
+    credential: Option<Credential>,
 }
 
 impl CachedToken {
     fn for_a_day(header: String) -> Self {
-        Self { header, until: Instant::now() + Duration::from_secs(DAY) }
+        Self { header, until: Instant::now() + Duration::from_secs(DAY), credential: None }
     }
 }
 
@@ -109,7 +111,14 @@ impl TokenCache {
         slots.entry((of.registry.clone(), of.repository.clone())).or_default().clone()
     }
 
-    async fn credential(&self, of: &RegistryRef) -> Result<Option<Credential>, RegistryError> {
+    /// The credential with which the repository was last accessed, if it required one.
+    pub(super) async fn used_credential(&self, of: &RegistryRef) -> Option<Credential> {
+        let slot = self.slot(of);
+        let cached = slot.lock().await;
+        cached.as_ref()?.credential.clone()
+    }
+
+    pub(super) async fn credential(&self, of: &RegistryRef) -> Result<Option<Credential>, RegistryError> {
         if let Some(own) = self.secret.as_ref().and_then(|secret| secret.stored(of)) {
             self.secret_used.store(true, Ordering::Relaxed);
             return Ok(Some(own.clone()));
@@ -144,13 +153,14 @@ impl TokenCache {
             return Ok(Some(other.header.clone()));
         }
         let credential = self.credential(request.of).await?;
-        let fresh = match (request.challenge, credential) {
+        let fresh = match (request.challenge, credential.clone()) {
             (_, Some(token @ Credential::RegistryToken(_))) => token.header().map(CachedToken::for_a_day),
             (Challenge::Basic, credential) => credential.and_then(|c| c.header()).map(CachedToken::for_a_day),
             (Challenge::Bearer { realm, service }, credential) => {
                 Some(request.token(self, realm, service.as_deref(), credential, backoff).await?)
             }
         };
+        let fresh = fresh.map(|token| CachedToken { credential, ..token });
         // Credentials that were refused already are not tried again.
         cached.clone_from(&fresh);
         Ok(fresh.map(|token| token.header).filter(|header| !is_refused(header)))
@@ -264,13 +274,14 @@ impl AuthRequest<'_> {
         login: &str,
         backoff: &mut Backoff,
     ) -> Result<CachedToken, RegistryError> {
+        let response = self.http.send(self.peer, request, backoff).await?;
+        let status = response.status();
         let failed = |why: String| RegistryError::Token {
             registry: self.peer.registry.clone(),
             realm: request.url.host_str().unwrap_or_default().to_owned(),
+            status: status.as_u16(),
             why,
         };
-        let response = self.http.send(self.peer, request, backoff).await?;
-        let status = response.status();
         if !status.is_success() {
             return Err(failed(format!("it answers {} {login}", status.as_u16())));
         }
@@ -278,7 +289,7 @@ impl AuthRequest<'_> {
         let (token, seconds) = parse_token(&bytes).map_err(|why| failed(why.into()))?;
         // A tenth less, so that a token does not expire during a request.
         let until = Instant::now() + Duration::from_secs(seconds - seconds / 10);
-        Ok(CachedToken { header: format!("Bearer {token}"), until })
+        Ok(CachedToken { header: format!("Bearer {token}"), until, credential: None })
     }
 
     /// A GET with the credentials; for an identity token a POST as in OAuth2.

@@ -13,6 +13,7 @@ use crate::digest::Digest;
 use crate::lock;
 use crate::manifest::{ConfigFile, Document, ImageConfig};
 use crate::reference::ImageName;
+use crate::signature::Signature;
 use crate::snapshot::{Inheritance, LayerDir, Snapshot, Snapshotter};
 
 /// Maximum number of cached results of [`StoreState::inheritance`].
@@ -40,6 +41,9 @@ pub struct Image {
     /// Lowest first.
     pub layers: Vec<Layer>,
     pub(crate) leases: Arc<[Arc<LayerLease>]>,
+    /// Digest of the document that the name refers to: an index, or the manifest itself.
+    pub(crate) top: Digest,
+    pub(crate) signature: Option<Signature>,
 }
 
 /// An entry of `image list`.
@@ -107,6 +111,8 @@ impl StoreState {
             config: parts.config,
             layers: parts.layers,
             leases: leases.into(),
+            top: record.top,
+            signature: record.signature,
         }))
     }
 
@@ -115,12 +121,14 @@ impl StoreState {
         &self,
         mut record: ImageRecord,
         grant: Option<CredentialFingerprint>,
+        index: Option<&[u8]>,
         manifest: &[u8],
         config: &[u8],
     ) -> Result<(), StoreError> {
         let _locked = self.root.lock()?;
         let before = self.read_image_record(&record.name)?;
         record.inherit(before.clone(), grant);
+        index.map_or(Ok(()), |index| self.save_document("manifests", &record.top, index))?;
         self.save_document("manifests", &record.manifest, manifest)?;
         self.save_document("configs", &record.config, config)?;
         match before {

@@ -4,7 +4,8 @@
 //! lock                      flock: one process at a time changes names, adds or removes layers
 //! staging/<session>/<n>/    unfinished layers; a session is locked while its process lives
 //! layers/<algo>/<hex>/      fs/ (the unpacked layer), layer.json, seal (one digest over fs/), settled (synced to the disk),
-//!                           inherited (which parts depend on the layers below), origins (who may use a private layer)
+//!                           inherited (which parts depend on the layers below), origins (who may use a private layer),
+//!                           blob-<hex> (the compressed layer, cached for other agents)
 //! manifests/<algo>/<hex>    as received; verified again at each reading
 //! configs/<algo>/<hex>
 //! partial/<algo>/<hex>      blobs that did not arrive completely
@@ -20,6 +21,7 @@
 //!
 //! Containers hold shared locks on their layers, which protects these from garbage collection.
 
+mod blobs;
 mod collect;
 mod config;
 mod content;
@@ -34,6 +36,7 @@ mod partial;
 mod prune;
 mod remove;
 mod seal;
+mod shared;
 mod staging;
 mod verify;
 
@@ -44,28 +47,33 @@ pub use inspect::{Inspection, LayerInspection};
 pub use prune::{PrunePolicy, PruneReport};
 pub use verify::{Problem, Verification};
 
+pub(crate) use blobs::BlobFile;
 pub(crate) use error::is_no_space;
 pub(crate) use files::Root;
 pub(crate) use layers::{LayerLease, LayerRecord};
 pub(crate) use names::{CredentialFingerprint, ImageRecord};
 pub(crate) use origins::{LayerAccess, LayerOrigin};
 pub(crate) use partial::Partial;
+pub(crate) use shared::StoredBlob;
 pub(crate) use staging::StagedLayer;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
+use futures_util::future::BoxFuture;
 use layers::SyncLocks;
 use staging::StagingArea;
 
 use crate::digest::Digest;
 use crate::limits::Limits;
 use crate::local::FileIdentity;
+use crate::peer::{self, ImageId, Peers, Served, SharedImage, Tracker, Traffic};
 use crate::progress::Progress;
 use crate::pull::{InFlightPulls, PullError, PullOptions};
 use crate::reference::{ImageName, NameError};
 use crate::registry::{Access, Registries};
+use crate::signature::ImagePolicy;
 use crate::snapshot::{Inheritance, OverlaySnapshotter, Snapshot, Snapshotter};
 
 /// An image store on this host. Cheap to clone; several processes may open the same store.
@@ -79,13 +87,15 @@ pub(crate) struct StoreState {
     pub(crate) root: Root,
     pub(crate) limits: Limits,
     pub(crate) local_dirs: Option<Vec<PathBuf>>,
+    pub(crate) policy: Option<ImagePolicy>,
     pub(crate) registries: Registries,
     pub(crate) flights: InFlightPulls,
+    pub(crate) peers: Peers,
     pub(crate) staging: StagingArea,
     /// Leases that this process holds, shared by all images that need the layer.
     leases: Mutex<HashMap<Digest, Weak<LayerLease>>>,
     /// HMAC key for fingerprints of credentials.
-    fingerprint_key: [u8; 32],
+    pub(crate) fingerprint_key: [u8; 32],
     sync_locks: Arc<SyncLocks>,
     /// Extra top layers of images, by the directories of their layers.
     inheritances: Mutex<HashMap<Vec<PathBuf>, Arc<Inheritance>>>,
@@ -133,12 +143,14 @@ impl ImageStore {
         };
         let state = StoreState {
             flights: InFlightPulls::default(),
+            peers: Peers::default(),
             leases: Mutex::default(),
             sync_locks: Arc::default(),
             inheritances: Mutex::default(),
             known_archives: Mutex::default(),
             limits: config.limits.clone(),
             local_dirs: config.local_dirs.clone(),
+            policy: config.policy.clone(),
             registries: Registries::new(config, Access::Pull),
             staging,
             fingerprint_key,
@@ -154,7 +166,8 @@ impl ImageStore {
     }
 
     /// Makes sure that the image is in the store. An image that is already there needs no request, unless
-    /// `force` is set (Mesos: `cached=false`). Concurrent pulls of the same image are merged.
+    /// `force` is set (Mesos: `cached=false`). Concurrent pulls of the same image are merged. Each call applies the
+    /// current [`ImagePolicy`], also to a stored image.
     ///
     /// # Errors
     /// See [`PullError`]; a failed pull leaves nothing unfinished behind.
@@ -167,8 +180,8 @@ impl ImageStore {
         crate::pull::pull(self.state.clone(), name.clone(), options, progress).await
     }
 
-    /// The image, if it is completely in the store and available to pulls with any credentials; sends no request.
-    /// Blocks on the disk.
+    /// The image, if it is completely in the store and available to pulls with any credentials; sends no request, and
+    /// ignores the policy. Blocks on the disk.
     pub fn cached(&self, name: &ImageName) -> Result<Option<Image>, StoreError> {
         self.state.load(name, None)
     }
@@ -242,5 +255,40 @@ impl ImageStore {
     /// The snapshot that an earlier process created in `dir`, so that it can be removed.
     pub fn find_snapshot(&self, dir: &Path) -> Result<Option<Snapshot>, StoreError> {
         self.state.find_snapshot(dir)
+    }
+}
+
+/// Peer-to-peer distribution.
+impl ImageStore {
+    /// Makes later pulls use other agents. Only the first call has an effect.
+    pub fn set_tracker(&self, tracker: Arc<dyn Tracker>) {
+        let _ = self.state.peers.tracker.set(tracker);
+    }
+
+    /// At most `limit` images of which other agents can get layers, most recently used first. Blocks on the disk.
+    pub fn shared_images(&self, limit: usize) -> Result<Vec<SharedImage>, StoreError> {
+        self.state.shared_images(limit)
+    }
+
+    /// Reads a blob of an image from an offset on, for an agent that may have the image. Waits some seconds for a blob
+    /// that is being pulled.
+    pub fn serve(&self, image: ImageId, blob: Digest, from: u64) -> BoxFuture<'static, Served> {
+        Box::pin(peer::serve(self.state.clone(), image, blob, from))
+    }
+
+    /// Verifies a cached blob of an image, and removes it if it is damaged. Blocks on the disk.
+    pub fn recheck_blob(&self, image: &ImageId, blob: &Digest) {
+        peer::recheck(&self.state, image, blob);
+    }
+
+    /// Evicts the least recently used blobs until the cache has at most `limit` bytes, and at most a tenth of the file
+    /// system. Returns its size. Blocks on the disk.
+    pub fn trim_blobs(&self, limit: u64) -> Result<u64, StoreError> {
+        self.state.trim_blobs(limit)
+    }
+
+    /// The bytes of layers that were received and sent.
+    pub fn traffic(&self) -> Traffic {
+        self.state.peers.traffic()
     }
 }

@@ -10,8 +10,10 @@ use super::StoreState;
 use super::error::StoreError;
 use super::files;
 use crate::digest::Digest;
+use crate::peer::Resolution;
 use crate::reference::{DEFAULT_REGISTRY, ImageName};
 use crate::registry::DockerConfig;
+use crate::signature::Signature;
 
 /// A file in `names/`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +32,12 @@ pub(crate) struct ImageRecord {
     /// Protected from pruning.
     #[serde(default)]
     pub(crate) pinned: bool,
+    /// For whom the registry has resolved the name to this image, newest first. Only pulls with a tracker record that.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resolutions: Vec<Resolution>,
+    /// The signature that an image policy has last accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) signature: Option<Signature>,
 }
 
 /// HMAC of the credentials of a pull; reveals nothing about them without the store's key.
@@ -44,6 +52,8 @@ const MIN_REWRITE_INTERVAL: u64 = 60;
 /// Maximum number of fingerprints remembered for one name; pulls with older ones must be authorized by the registry
 /// again.
 const MAX_GRANTS: usize = 64;
+/// Maximum number of resolutions remembered for one name.
+const MAX_RESOLUTIONS: usize = 16;
 
 impl ImageRecord {
     pub(crate) fn now() -> u64 {
@@ -59,6 +69,10 @@ impl ImageRecord {
     /// Takes over from the previous record of this name its pin and, if the image is the same, its credentials.
     pub(super) fn inherit(&mut self, before: Option<Self>, grant: Option<CredentialFingerprint>) {
         self.pinned = before.as_ref().is_some_and(|before| before.pinned);
+        if let Some(before) = before.as_ref().filter(|before| before.top == self.top) {
+            self.merge_resolutions(before.resolutions.clone());
+            self.signature = self.signature.take().or_else(|| before.signature.clone());
+        }
         self.grants = grant.map(|grant| {
             let others = before.filter(|before| before.manifest == self.manifest).and_then(|p| p.grants);
             let mut all: Vec<CredentialFingerprint> = others.unwrap_or_default();
@@ -66,6 +80,21 @@ impl ImageRecord {
             all.push(grant);
             all.split_off(all.len().saturating_sub(MAX_GRANTS))
         });
+    }
+
+    /// Adds earlier resolutions. One that is repeated soon keeps its time, so that the record need not be written.
+    fn merge_resolutions(&mut self, mut all: Vec<Resolution>) {
+        for new in self.resolutions.drain(..) {
+            let is_same = |old: &Resolution| old.tag == new.tag && old.login == new.login;
+            let is_recent =
+                |old: &Resolution| old.resolved_at.abs_diff(new.resolved_at) < MIN_REWRITE_INTERVAL;
+            if !all.iter().any(|old| is_same(old) && is_recent(old)) {
+                all.retain(|old| !is_same(old));
+                all.insert(0, new);
+            }
+        }
+        all.truncate(MAX_RESOLUTIONS);
+        self.resolutions = all;
     }
 
     /// Whether `before` is recent and differs only in its time.
@@ -173,6 +202,8 @@ mod tests {
             pulled_at: 1000,
             grants: None,
             pinned: true,
+            resolutions: Vec::new(),
+            signature: None,
         };
         let at = |pulled_at| ImageRecord { pulled_at, ..before.clone() };
         assert!(at(1000).repeats(&before) && at(1059).repeats(&before));

@@ -7,11 +7,14 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::FlockOperation;
+use tokio::sync::watch;
 
 use super::StoreState;
+use super::blobs::BlobFile;
 use super::error::StoreError;
 use super::files;
 use super::layers::is_same;
@@ -27,14 +30,15 @@ pub(crate) struct Partial {
     file: Option<File>,
     /// Bytes from earlier downloads that have not been read yet.
     unread: u64,
+    /// Bytes in the file, for its readers.
+    written: watch::Sender<u64>,
+    /// Bytes of the whole blob.
+    size: u64,
 }
 
 impl StoreState {
-    /// Opens the partial blob; `None` if it is too small to be saved, or another download uses it.
+    /// Opens the partial blob; `None` if another download uses it.
     pub(crate) fn partial(&self, digest: &Digest, size: u64) -> Option<Partial> {
-        if size < self.limits.resume_from {
-            return None;
-        }
         let path = self.root.by_digest("partial", digest);
         open(&path, size).unwrap_or_else(|error| {
             tracing::warn!(path = %path.display(), %error, "failed to save the partial blob for resuming");
@@ -89,13 +93,25 @@ fn open(path: &Path, size: u64) -> io::Result<Option<Partial>> {
         file.set_len(0)?;
         unread = 0;
     }
-    Ok(Some(Partial { path: path.into(), file: Some(file), unread }))
+    Ok(Some(Partial {
+        path: path.into(),
+        file: Some(file),
+        unread,
+        written: watch::Sender::new(unread),
+        size,
+    }))
 }
 
 impl Partial {
     /// Bytes that need not be requested.
     pub(crate) fn len(&self) -> u64 {
         self.unread
+    }
+
+    /// A reader that follows the file while it grows. It has its own descriptor, since a duplicate would hold the lock.
+    pub(crate) fn reader(&self) -> Option<BlobFile> {
+        let file = Arc::new(File::open(&self.path).ok()?);
+        Some(BlobFile { file, written: self.written.subscribe(), size: self.size })
     }
 
     /// The next bytes from earlier downloads; empty at their end.
@@ -114,6 +130,8 @@ impl Partial {
             tracing::debug!(path = %self.path.display(), %error, "failed to save the partial blob for resuming");
             self.file = None;
             let _ = fs::remove_file(&self.path);
+        } else {
+            self.written.send_modify(|written| *written += bytes.len() as u64);
         }
     }
 }

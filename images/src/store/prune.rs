@@ -11,7 +11,7 @@ use super::StoreState;
 use super::collect::{self, GcCandidate, GcInput, GcPlan, GcTarget};
 use super::error::StoreError;
 use super::layers::{self, LayerRecord};
-use super::{ImageRecord, files, partial};
+use super::{ImageRecord, blobs, files, partial};
 use crate::digest::Digest;
 use crate::reference::ImageName;
 
@@ -42,7 +42,7 @@ pub struct PruneReport {
     pub layers: usize,
     /// Bytes of files in them.
     pub bytes: u64,
-    /// Bytes of partial blobs.
+    /// Bytes of partial blobs, and of cached blobs that were evicted for the headroom.
     pub partial_bytes: u64,
 }
 
@@ -50,14 +50,17 @@ impl StoreState {
     pub(super) fn prune(&self, policy: &PrunePolicy) -> Result<PruneReport, StoreError> {
         let locked = self.root.lock()?;
         let records = self.image_records()?;
+        let missing = self.bytes_to_free(policy.headroom)?;
+        // Cached blobs go first: no task on this host needs them.
+        let evicted = self.evict_blobs(missing, policy.dry_run)?;
+        let bytes = missing.saturating_sub(evicted);
         let input = self.gc_input(&records, &policy.keep)?;
-        let bytes = self.bytes_to_free(policy.headroom)?;
         let unused_for = policy.unused_for.map(|time| time.as_secs());
         let now = ImageRecord::now();
         let plan = collect::choose(&input, GcTarget { unused_for, bytes }, now);
         let removes_all = bytes > 0 || unused_for == Some(0);
         let min_age = if removes_all { Duration::ZERO } else { MIN_PARTIAL_AGE };
-        let partial_bytes = partial::sweep(&self.root, min_age, policy.dry_run)?;
+        let partial_bytes = evicted + partial::sweep(&self.root, min_age, policy.dry_run)?;
         let GcPlan { names, layers, bytes, in_use } = plan;
         if policy.dry_run {
             return Ok(PruneReport { names, in_use, layers: layers.len(), bytes, partial_bytes });
@@ -109,7 +112,9 @@ impl StoreState {
                 leased.insert(diff_id.clone());
             }
             let record = LayerRecord::read(&dir)?;
-            input.layers.insert(diff_id, record.map_or(0, |record| record.unpacked.bytes));
+            input
+                .layers
+                .insert(diff_id, record.map_or(0, |record| record.unpacked.bytes) + blobs::bytes_in(&dir));
         }
         input.uses.push(leased);
         Ok(input)
@@ -118,9 +123,13 @@ impl StoreState {
     /// Bytes to free for the headroom.
     fn bytes_to_free(&self, headroom: Option<f64>) -> Result<u64, StoreError> {
         let Some(headroom) = headroom else { return Ok(0) };
-        let space = rustix::fs::statvfs(self.root.path())
-            .map_err(|e| StoreError::io("measure the file system of", self.root.path(), e))?;
+        let space = self.space()?;
         Ok(blocks_to_free(space.f_blocks, space.f_bavail, headroom).saturating_mul(space.f_frsize))
+    }
+
+    pub(super) fn space(&self) -> Result<rustix::fs::StatVfs, StoreError> {
+        let path = self.root.path();
+        rustix::fs::statvfs(path).map_err(|e| StoreError::io("measure the file system of", path, e))
     }
 
     /// Protects a name from pruning, or removes that protection.

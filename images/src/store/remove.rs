@@ -9,7 +9,7 @@ use super::error::StoreError;
 use super::files;
 use super::image::{Image, Removed};
 use super::layers::{self, LayerRecord};
-use super::{ImageRecord, StoreState};
+use super::{ImageRecord, StoreState, blobs};
 use crate::digest::Digest;
 use crate::reference::ImageName;
 use crate::snapshot::Snapshot;
@@ -47,7 +47,7 @@ impl StoreState {
     pub(super) fn needed(&self, records: &[ImageRecord]) -> Result<Needed, StoreError> {
         let mut needed = Needed::default();
         for record in records {
-            needed.manifests.insert(record.manifest.clone());
+            needed.manifests.extend([record.top.clone(), record.manifest.clone()]);
             needed.configs.insert(record.config.clone());
             needed.layers.append(&mut self.diff_ids(record)?);
         }
@@ -81,6 +81,7 @@ impl StoreState {
             let dir = self.root.by_digest("layers", &diff_id);
             let Some(lock) = layers::try_lock_unused(&dir)? else { continue };
             let record = LayerRecord::read(&dir)?;
+            removed.bytes += blobs::bytes_in(&dir);
             self.remove_link(&diff_id)?;
             moved.extend(self.move_to_staging(&dir)?);
             drop(lock);

@@ -61,6 +61,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "/isolation/ingress",
         "gateways announce their ports for [network isolation](networks.md#network-isolation)",
     ),
+    ("/images", "blobs for [other agents](image-sharing.md) that have a ticket"),
     ("/images/pull", "[pulls an image on agents](images.md#pull-before-tasks-need-it)"),
     ("/logging/toggle", "the [log level](monitoring.md#logs)"),
     ("/machine", "starts and stops the maintenance of machines"),

@@ -116,6 +116,12 @@ impl SecretsKeys {
         hex::encode(&tag.as_ref()[..DIGEST_LENGTH])
     }
 
+    /// A key for another purpose, which reveals nothing about the secrets. All masters derive the same.
+    pub fn derive_key(&self, purpose: &str) -> Vec<u8> {
+        // Unlike the input of a digest, this one has no NUL.
+        hmac::sign(&self.0[0].digests, purpose.as_bytes()).as_ref().to_vec()
+    }
+
     /// The value; none if its key is missing, or it was changed or moved.
     pub fn open(&self, path: &str, sealed: &Sealed) -> Option<Vec<u8>> {
         let key = self.0.iter().find(|key| key.id == sealed.key_id)?;

@@ -24,7 +24,7 @@ use serving::client_limits::{Rate, rate_from_flags};
 use serving::server::ServerLimits;
 
 use crate::flags::{Flags, UnsupportedFlags, UnsupportedSwitches};
-use crate::logic::{Settings, check_subnet};
+use crate::logic::{ImageSharing, Settings, check_subnet};
 use crate::rate_limits::RateLimits;
 use crate::service::{LINK_LIMITS, Limits, STREAM_LIMITS, WATCH_LIMITS, server_limits};
 
@@ -208,7 +208,17 @@ fn settings(flags: &Flags) -> Result<Settings, BadFlag> {
         registry_max_agent_age: flags.registry_max_agent_age.get()?,
         registry_max_agent_count: flags.registry_max_agent_count.get()?,
         virtual_addresses: virtual_addresses(flags)?,
+        image_sharing: image_sharing(flags)?,
     })
+}
+
+fn image_sharing(flags: &Flags) -> Result<ImageSharing, BadFlag> {
+    match flags.image_sharing.non_empty().trim().to_ascii_lowercase().as_str() {
+        "all" => Ok(ImageSharing::All),
+        "digests" => Ok(ImageSharing::Digests),
+        "none" => Ok(ImageSharing::Off),
+        _ => Err(flags.image_sharing.invalid("expected all, digests or none")),
+    }
 }
 
 /// Parses the range of VIPs; none if they are off.
@@ -479,6 +489,7 @@ mod tests {
             ("firewall_rules", "{\"x\":1}"),
             ("acls", r#"{"run_task": []}"#),
             ("domain", "{}"),
+            ("image_sharing", "tags"),
             ("virtual_addresses", "off"),
             ("virtual_addresses", "11.0.0.1/8"),
             ("virtual_addresses", "10.0.0.0/8"),

@@ -22,6 +22,7 @@ mod names;
 mod networks;
 mod pull;
 mod reads;
+mod rollout;
 mod scale;
 mod server;
 mod stack;
@@ -47,6 +48,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("mesos", mesos::run),
     ("pull", pull::run),
     ("update", update::run),
+    ("rollout", rollout::run),
     ("scale", scale::run),
     ("allocator", allocator::run),
     ("marathon", marathon::run),

@@ -38,6 +38,13 @@ pub(super) fn snapshot(about: &ServerInfo, view: &View, context: &AgentContext) 
     let bytes = |size: u64| usize::try_from(size).unwrap_or(usize::MAX);
     all.gauge_count("containerizer/fetcher/cache_size_total_bytes", bytes(containers.fetch_cache_limit));
     all.gauge_count("containerizer/fetcher/cache_size_used_bytes", bytes(containers.fetch_cache_used));
+    if let Some(sharing) = &context.image_sharing {
+        let traffic = sharing.store.traffic();
+        all.counter("tepui/images/bytes_from_registries", traffic.from_registries);
+        all.counter("tepui/images/bytes_from_agents", traffic.from_agents);
+        all.counter("tepui/images/bytes_to_agents", traffic.to_agents);
+        all.gauge_count("tepui/images/blob_cache_bytes", bytes(sharing.cache_bytes()));
+    }
     all
 }
 

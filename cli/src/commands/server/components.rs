@@ -96,6 +96,7 @@ impl<'a> Components<'a> {
         own.ip.set(self.handle.address());
         own.hostname.set(self.handle.address());
         own.cluster.set_from(&self.flags.gateway.cluster);
+        own.image_sharing.set_from(&self.flags.image_sharing);
         own.work_dir.set(layout.store(Component::Master.name()).display());
         own.zk.set(records.url(Component::Master).unwrap_or_default());
         own.tls.server.client.ssl_dir.set(layout.tls().display());

@@ -38,6 +38,8 @@ model::flags! {
         cgroups_root: Option<String>,
         /// Directories that tasks may bind-mount, see `tepui agent --help`.
         host_path_volume_dirs: Option<String>,
+        /// Size limit of the image layers that are kept for other agents, see `tepui agent --help`.
+        image_blob_cache: Option<String>,
         tasks: TaskFlags,
     }
 
@@ -57,6 +59,8 @@ model::flags! {
         /// With restricted, agents that have GPUs are kept free of apps without gpus, and of jobs; with unrestricted
         /// they run everything. Set it on all servers.
         gpu_scheduling_behavior: String = "restricted",
+        /// Peer-to-peer image distribution: all, digests or none, see `tepui master --help`. Set it on all servers.
+        image_sharing: String = "all",
         ensemble: EnsembleFlags,
         backup: ScheduleFlags,
         gateway: GatewayFlags,

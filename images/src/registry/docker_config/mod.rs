@@ -67,7 +67,7 @@ impl Credential {
     }
 
     /// Identifies the credential; holds the secret, so never print it.
-    fn bytes(&self) -> String {
+    pub(super) fn bytes(&self) -> String {
         match self {
             Self::Password { user, password } => format!("l\0{user}\0{password}"),
             Self::IdentityToken(token) => format!("i\0{token}"),

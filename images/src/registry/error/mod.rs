@@ -101,6 +101,8 @@ pub enum RegistryError {
         registry: String,
         /// Host of the token service.
         realm: String,
+        /// HTTP status of its response.
+        status: u16,
         why: String,
     },
     #[error("the credential helper {program} returned no credentials for registry {registry}: {why}")]
@@ -145,6 +147,16 @@ impl RegistryError {
         }
     }
 
+    /// Whether the registry is down or overloaded. A refusal or a TLS failure is its answer, or that of an impostor.
+    pub(crate) fn is_outage(&self) -> bool {
+        match self {
+            Self::Unreachable { source, .. } => tls_error(source).is_none() && self.cost().is_some(),
+            Self::Status { status, .. } | Self::Token { status, .. } => *status == 429 || *status >= 500,
+            Self::Mirrors { source, .. } => source.is_outage(),
+            other => other.is_transport(),
+        }
+    }
+
     /// How many retries the failure uses up; none if a retry would fail in the same way.
     pub(super) fn cost(&self) -> Option<u32> {
         match self {
@@ -156,7 +168,7 @@ impl RegistryError {
     }
 
     /// Short description for progress messages during retries.
-    pub(super) fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         match self {
             Self::Unreachable { registry, source, .. } => {
                 format!("registry {registry} can't be reached ({})", root_cause(source.as_ref()))

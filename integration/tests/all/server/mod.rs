@@ -3,6 +3,7 @@
 
 mod authentication;
 mod compose_stack;
+mod image_sharing;
 mod joins;
 mod one_server;
 mod shop;

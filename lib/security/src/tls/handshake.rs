@@ -200,6 +200,11 @@ impl ClientTls {
         ClientTls { master_names: [SERVER_URI.to_owned()].into(), ..self }
     }
 
+    /// The present configuration, for another HTTP client. It accepts every host of the CA, not only masters.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        self.hot_reload.now()
+    }
+
     /// A client with the present certificates that offers only HTTP/2 (ALPN).
     #[must_use]
     pub fn for_http2(&self) -> ClientTls {

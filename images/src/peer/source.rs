@@ -1,0 +1,243 @@
+//! The source of a pull in a cluster: the registry resolves the name, and parents or the registry send the blobs.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+
+use super::body::PeerBody;
+use super::transfer::Transfer;
+use super::{ImageId, NameLookup, Offer, Resolution, Tracker, repository_of};
+use crate::digest::{Algorithm, Digest};
+use crate::limits::Limits;
+use crate::manifest::{Descriptor, Document, OCI_INDEX, OCI_MANIFEST};
+use crate::registry::{RegistryError, RegistrySource};
+use crate::signature::{Signature, SignatureVerifier};
+use crate::source::{BlobSource, FetchOptions, Origin, RawDocument, SourceError, read_whole};
+use crate::store::{ImageRecord, StoreState};
+
+/// One image whose digest is known, and that this pull may have.
+#[derive(Clone)]
+pub(crate) struct PeerSource {
+    registry: RegistrySource,
+    transfer: Arc<Transfer>,
+    resolution: Resolution,
+    /// The root document, if the registry has already sent it.
+    root: Option<RawDocument>,
+    is_registry_down: bool,
+    limits: Limits,
+}
+
+/// Resolves the name of one pull.
+pub(crate) struct Resolver<'a> {
+    store: &'a StoreState,
+    tracker: Arc<dyn Tracker>,
+    login_key: Bytes,
+}
+
+impl PeerSource {
+    /// The resolver for a new pull; none if the store has no tracker now.
+    pub(crate) fn resolver(store: &StoreState) -> Option<Resolver<'_>> {
+        let tracker = store.peers.tracker.get()?.clone();
+        Some(Resolver { store, login_key: tracker.login_key()?, tracker })
+    }
+
+    /// Others prove their access only to the manifest. That is not enough if it is public and the blobs are not.
+    fn is_shareable(&self) -> bool {
+        self.is_registry_down || !self.resolution.login.is_empty() || !self.registry.is_private()
+    }
+}
+
+impl<'a> Resolver<'a> {
+    /// Gets the image's digest from the registry. If that is down, the tracker is asked, unless `force` is set.
+    pub(crate) fn resolve(
+        self,
+        registry: RegistrySource,
+        force: bool,
+    ) -> BoxFuture<'a, Result<PeerSource, SourceError>> {
+        async move {
+            let expected = registry.expected_digest().cloned();
+            let is_expected = |digest: &Digest| expected.as_ref().is_none_or(|expected| expected == digest);
+            let outage = match registry.head().await {
+                Ok(Some(digest)) if is_expected(&digest) => {
+                    return Ok(self.confirmed(registry, digest, None).await);
+                }
+                Ok(_) => None,
+                Err(error) => Some(error).filter(|error| error.is_outage() && !force),
+            };
+            if let Some(outage) = &outage
+                && let Some(source) = self.look_up(&registry, outage).await
+            {
+                return Ok(source);
+            }
+            // GET is retried, and its errors have the registry's message.
+            let root = match (registry.root_document().await, &outage) {
+                // A new leader may have got the agents' reports during the retries.
+                (Err(SourceError::Registry(error)), Some(_)) if error.is_outage() => {
+                    return self.look_up(&registry, &error).await.ok_or(SourceError::Registry(error));
+                }
+                (root, _) => root?,
+            };
+            let digest = expected.clone().unwrap_or_else(|| Digest::of(Algorithm::Sha256, &root.bytes));
+            Ok(self.confirmed(registry, digest, Some(root)).await)
+        }
+        .boxed()
+    }
+
+    async fn confirmed(
+        &self,
+        registry: RegistrySource,
+        digest: Digest,
+        root: Option<RawDocument>,
+    ) -> PeerSource {
+        let login = registry.used_login().await.map(|login| self.fingerprint(&login));
+        let resolution = Resolution {
+            tag: tag_of(&registry),
+            login: login.unwrap_or_default(),
+            resolved_at: ImageRecord::now(),
+        };
+        PeerSource { root, ..self.source(registry, digest, resolution) }
+    }
+
+    /// The image to which another agent has resolved the name.
+    async fn look_up(&self, registry: &RegistrySource, outage: &RegistryError) -> Option<PeerSource> {
+        let logins = registry.available_logins().await;
+        let lookup = NameLookup {
+            repository: repository_of(registry.name()),
+            tag: tag_of(registry),
+            digest: registry.expected_digest().cloned(),
+            logins: logins.iter().map(|login| self.fingerprint(login)).collect(),
+        };
+        let known = self.tracker.look_up(lookup).await?;
+        if registry.expected_digest().is_some_and(|expected| *expected != known.digest) {
+            return None;
+        }
+        let age = ImageRecord::now().saturating_sub(known.resolution.resolved_at);
+        tracing::warn!(
+            image = %registry.name(),
+            digest = %known.digest,
+            "{}; using the digest that agent {} resolved {age} s ago",
+            outage.summary(),
+            known.agent,
+        );
+        let source = self.source(registry.clone(), known.digest, known.resolution);
+        Some(PeerSource { is_registry_down: true, ..source })
+    }
+
+    fn source(&self, registry: RegistrySource, digest: Digest, resolution: Resolution) -> PeerSource {
+        let image = ImageId { repository: repository_of(registry.name()), digest };
+        let transfer = Transfer::join(self.store, self.tracker.clone(), image, !resolution.login.is_empty());
+        let limits = self.store.limits.clone();
+        PeerSource { registry, transfer, resolution, root: None, is_registry_down: false, limits }
+    }
+
+    /// Without a key of the cluster, the store's own gives fingerprints that match on no other agent.
+    fn fingerprint(&self, login: &str) -> String {
+        let key =
+            if self.login_key.is_empty() { &self.store.fingerprint_key[..] } else { &self.login_key[..] };
+        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key);
+        hex::encode(ring::hmac::sign(&key, login.as_bytes()))
+    }
+}
+
+/// The tag that the registry resolves. Beside a digest it is only a comment.
+fn tag_of(registry: &RegistrySource) -> String {
+    let name = registry.name();
+    name.tag.clone().filter(|_| name.digest.is_none()).unwrap_or_default()
+}
+
+/// The media type of a document that doesn't state its own, which only OCI allows. At most one type fits, since the
+/// parser refuses documents that could be read as both.
+fn implied_type(bytes: &[u8], limits: &Limits) -> Option<String> {
+    let fits = |media_type: &&str| Document::parse_any(bytes, Some(media_type), limits).is_ok();
+    [OCI_MANIFEST, OCI_INDEX].into_iter().find(fits).map(str::to_owned)
+}
+
+impl BlobSource for PeerSource {
+    type Body = PeerBody;
+
+    const RESUMES: bool = true;
+
+    fn repository(&self) -> Origin {
+        self.registry.repository()
+    }
+
+    fn is_private(&self) -> bool {
+        self.registry.is_private()
+    }
+
+    async fn has_blob(&self, of: &Descriptor) -> bool {
+        !self.is_registry_down && self.registry.has_blob(of).await
+    }
+
+    async fn root_document(&self) -> Result<RawDocument, SourceError> {
+        if let Some(root) = &self.root {
+            return Ok(root.clone());
+        }
+        let digest = &self.transfer.image.digest;
+        if let Some(bytes) = self.transfer.document(digest).await {
+            return Ok(RawDocument { content_type: implied_type(&bytes, &self.limits), bytes });
+        }
+        // By digest, since the tag may have moved meanwhile.
+        Ok(self.registry.document(&digest.to_string(), self.limits.manifest_bytes, Some(digest)).await?)
+    }
+
+    async fn root_digest(&self) -> Option<Digest> {
+        self.expected_digest().cloned()
+    }
+
+    async fn manifest(&self, of: &Descriptor) -> Result<RawDocument, SourceError> {
+        match self.transfer.document(&of.digest).await {
+            Some(bytes) => Ok(RawDocument { bytes, content_type: None }),
+            None => self.registry.manifest(of).await,
+        }
+    }
+
+    async fn config(&self, of: &Descriptor) -> Result<Bytes, SourceError> {
+        match self.transfer.document(&of.digest).await {
+            Some(bytes) => Ok(bytes),
+            None => read_whole(&self.registry, of).await,
+        }
+    }
+
+    async fn blob(&self, of: &Descriptor, start: FetchOptions) -> Result<PeerBody, SourceError> {
+        Ok(PeerBody::new(self.transfer.clone(), self.registry.clone(), of.clone(), start))
+    }
+
+    fn find_signature<'a>(
+        &'a self,
+        verifier: &'a mut SignatureVerifier,
+    ) -> BoxFuture<'a, Result<Option<Signature>, SourceError>> {
+        Box::pin(async move {
+            match self.transfer.signature(verifier).await {
+                Some(signature) => Ok(Some(signature)),
+                None => self.registry.find_signature(verifier).await,
+            }
+        })
+    }
+
+    fn expected_digest(&self) -> Option<&Digest> {
+        Some(&self.transfer.image.digest)
+    }
+
+    fn start(&self) -> FetchOptions {
+        self.registry.start()
+    }
+
+    fn without_senders_of(&self, blob: &Digest) -> Option<Arc<Self>> {
+        if self.transfer.blame_senders(blob) {
+            return Some(Arc::new(self.clone()));
+        }
+        let registry = Arc::unwrap_or_clone(self.registry.without_senders_of(blob)?);
+        Some(Arc::new(Self { registry, ..self.clone() }))
+    }
+
+    fn offer(&self) -> Option<Arc<Offer>> {
+        self.transfer.offer.clone().filter(|_| self.is_shareable())
+    }
+
+    fn resolution(&self) -> Option<Resolution> {
+        self.is_shareable().then(|| self.resolution.clone())
+    }
+}
