@@ -82,6 +82,10 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("image build", "build images with another tool and push them to a registry"),
     ("image show", "`tepui image inspect IMAGE`"),
     ("agents show", "`tepui agents list --json`"),
+    ("compose down", "`tepui delete`"),
+    ("compose logs", "`tepui app logs APP`"),
+    ("compose ps", "`tepui ps`"),
+    ("compose up", "`tepui apply`"),
 ];
 
 /// Replaces clap's suggestions, which only look similar, by tips that lead to the right command.
