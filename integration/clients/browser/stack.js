@@ -1,8 +1,8 @@
 // Uses the console's pages about stacks and apps as an administrator and as a team member, in both themes.
-// Usage: node stack.js FOLDER GATEWAY-URL SECRET HOST
-// FOLDER has playwright-core and axe-core, HOST is the agent's name. With SCREENSHOTS=DIRECTORY it saves each page.
+// Usage: node stack.js FOLDER GATEWAY-URL SECRET
+// FOLDER has playwright-core and axe-core. With SCREENSHOTS=DIRECTORY it saves each page.
 const { report, reportPage, until, withBrowser } = require("./session.js");
-const [folder, gateway, secret, host] = process.argv.slice(2);
+const [folder, gateway, secret] = process.argv.slice(2);
 
 /** @typedef {import("playwright-core").Page} Page */
 
@@ -59,7 +59,7 @@ const followLog = async page => {
 const createDatabase = async page => {
   await page.goto(`${gateway}/ui/new`);
   await fill(page, {
-    id: "/shop/db", mem: "32", agent: host,
+    id: "/shop/db", mem: "32",
     cmd: "touch data/a files/b && echo got $PASSWORD and $(cat key) && exec sleep 1000",
     "persistent.0.name": "data", "persistent.0.size": "10", "named.0.name": "shop/files", "named.0.inside": "files",
     "secrets.0.source": "/shop/password", "secrets.0.target": "PASSWORD",

@@ -40,7 +40,6 @@ fn admins_and_team_members_operate_stacks_in_both_themes() {
     let mut command = pdeathsig_command("node");
     command.arg(script("browser/stack.js")).arg(clients.join("browser"));
     command.arg(format!("http://{}", teams.gateway.address())).arg(SECRET);
-    command.arg(agents["agents"][0]["hostname"].as_str().or_fail("the agent's name"));
     let mut browser = ThirdPartyClient::start(&mut command, &teams.cluster);
     follow_to_end(&mut browser);
     for (page, expected) in [

@@ -69,14 +69,6 @@ pub const SECTIONS: &[Section] = &[
     volumes::PERSISTENT,
     volumes::HOST,
     Section {
-        legend: "Placement",
-        hint: "",
-        rows: &[&[Field::line("agent", "Agent").hint(
-            "The host name of the agent that runs all instances, which named volumes need. Leave empty for any agent.",
-        )]],
-        list: None,
-    },
-    Section {
         legend: "Health check",
         hint: "It uses the first port. An instance counts as started once its check succeeds.",
         rows: &[&[
@@ -127,8 +119,6 @@ pub fn read(app: &Value) -> Values {
     values.set("hosts", text(&app["labels"], &format!("/{HOSTS_LABEL}")));
     volumes::read(app, &mut values);
     secrets::read_app(app, &mut values);
-    let pin = list(app, "/constraints").iter().find(|constraint| is_pin(constraint));
-    values.set("agent", pin.map(|pin| text(pin, "/2")).unwrap_or_default());
     if let Some(check) = list(app, "/healthChecks").first() {
         let protocol = text(check, "/protocol");
         let target = if protocol == "COMMAND" { "/command/value" } else { "/path" };
@@ -141,11 +131,6 @@ pub fn read(app: &Value) -> Values {
     let env = app["env"].as_object().into_iter().flatten();
     values.set("env", env_text(env.map(|(name, value)| (name.as_str(), value))));
     values
-}
-
-/// Whether a constraint names the one agent of an app.
-fn is_pin(constraint: &Value) -> bool {
-    constraint[0] == "hostname" && constraint[1] == "IS"
 }
 
 /// Whether the instances use the host's network, which is the default.
@@ -192,11 +177,6 @@ pub fn write(app: &mut Value, typed: &Typed<'_>) -> Vec<String> {
         }
     }
     errors.extend(volumes::write(app, typed).err());
-    if let Some(agent) = typed.changed("agent") {
-        let others = list(app, "/constraints").iter().filter(|constraint| !is_pin(constraint)).cloned();
-        app["constraints"] =
-            others.chain((!agent.is_empty()).then(|| json!(["hostname", "IS", agent]))).collect();
-    }
     if let Err(why) = write_check(app, typed) {
         errors.push(format!("Health check: {why}"));
     }

@@ -145,7 +145,7 @@ fn each_input_that_cannot_be_used_is_named() {
 
 #[test]
 fn each_kind_of_volume_has_its_own_inputs() {
-    let form = "named.0.name=shop/files&named.0.inside=/files&named.0.mode=RO&agent=node-1\
+    let form = "named.0.name=shop/files&named.0.inside=/files&named.0.mode=RO\
         &persistent.0.name=data&persistent.0.inside=/var/lib/db&persistent.0.size=100";
     let image = json!({"containerPath": "/tools", "image": "tools", "mode": "RO"});
     let app = written(&json!({"id": "/shop/db", "container": {"volumes": [image]}}), form);
@@ -156,7 +156,6 @@ fn each_kind_of_volume_has_its_own_inputs() {
         {"containerPath": "/var/lib/db", "mode": "RW", "hostPath": "data"},
     ]);
     assert_eq!(app["container"]["volumes"], volumes);
-    assert_eq!(app["constraints"], json!([["hostname", "IS", "node-1"]]));
     assert_eq!((sent_back(&app, &[]), read(&app).items("volumes")), (app.clone(), 0));
     let changed =
         sent_back(&app, &[("persistent.0.size", "200"), ("named.0.name", ""), ("named.0.inside", "")]);
