@@ -2,11 +2,13 @@
 services:
   migrate:
     image: busybox
+    mem_limit: 64m
     command: sh -c 'test -e /data/products || echo tea, coffee >/data/products'
     volumes: [data:/data]
 
   catalog:
     image: busybox
+    mem_limit: 64m
     command: httpd -f -h /data
     volumes: [data:/data]
     depends_on:
@@ -17,6 +19,7 @@ services:
 
   web:
     image: busybox
+    mem_limit: 64m
     command: httpd -f -h /www
     environment:
       TITLE: ${TITLE:-Our products}

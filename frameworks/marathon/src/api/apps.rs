@@ -78,8 +78,19 @@ impl Api {
         Ok(with_warnings(deployment(StatusCode::OK, &accepted), warnings))
     }
 
-    /// Warnings about fields that don't exist, and about values that have no effect here.
+    /// The warnings of [`Api::ignored_fields`], and those about the names that the apps claim.
     pub(super) fn ignored(
+        &self,
+        view: &View,
+        names: &'static ObjectNames,
+        body: &Value,
+        apps: &[PathId],
+    ) -> Vec<String> {
+        [self.ignored_fields(view, names, body, apps), super::claims::warnings(view, apps)].concat()
+    }
+
+    /// Warnings about fields that don't exist, and about values that have no effect here.
+    pub(super) fn ignored_fields(
         &self,
         view: &View,
         names: &'static ObjectNames,
@@ -97,7 +108,6 @@ impl Api {
             let with_id = |value| if apps.len() == 1 { value } else { format!("{id}: {value}") };
             ignored.extend(values.into_iter().map(with_id));
         }
-        ignored.extend(super::claims::warnings(view, apps));
         ignored
     }
 }

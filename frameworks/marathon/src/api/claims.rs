@@ -71,14 +71,19 @@ pub(super) fn closed_routes(view: &View, id: &PathId) -> Vec<String> {
 
 /// Warns about labels that disable an ingress route, and about names that another visible app claims, too.
 pub(super) fn warnings(view: &View, apps: &[PathId]) -> Vec<String> {
-    let mut warnings = Vec::new();
+    warnings_by_app(view, apps).into_values().flatten().collect()
+}
+
+/// The same warnings for each of these apps, from one pass over all apps.
+pub(super) fn warnings_by_app<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&'a PathId, Vec<String>> {
+    let mut warnings = BTreeMap::<_, Vec<_>>::new();
     if let [id] = apps {
-        warnings.extend(dns_warning(view, id));
+        warnings.entry(id).or_default().extend(dns_warning(view, id));
     }
     let mut wanted = BTreeMap::<&Claim, Vec<(&PathId, &Spec)>>::new();
     for id in apps {
         let Some((_, goal)) = view.run_spec(id) else { continue };
-        warnings.extend(closed_routes(view, id));
+        warnings.entry(id).or_default().extend(closed_routes(view, id));
         for claim in goal.spec.gateway_claims() {
             wanted.entry(claim).or_default().push((id, &goal.spec));
         }
@@ -97,9 +102,11 @@ pub(super) fn warnings(view: &View, apps: &[PathId]) -> Vec<String> {
                 Kind::Service => "requests go to either app",
                 _ => "only the app with the larger weight, or else the older one, gets the traffic",
             };
-            Some(format!("{id} and {other} both claim {claim}: {effect}"))
+            Some((*id, format!("{id} and {other} both claim {claim}: {effect}")))
         });
-        warnings.extend(conflict);
+        if let Some((id, warning)) = conflict {
+            warnings.entry(id).or_default().push(warning);
+        }
     }
     warnings
 }

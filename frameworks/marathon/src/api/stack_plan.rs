@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::Refusal;
 use super::change::{Update, update_listed_app, update_pod};
+use super::claims::warnings_by_app;
 use super::dry_run::{DryRun, dry_run_response};
 use super::networks::MakeChange;
 use super::refusal::INVALID_OBJECT;
@@ -114,9 +115,13 @@ impl Api {
         request.check_change(&change)?;
         let force = request.parameters.is_set("force", false);
         let dry_run = DryRun::new(&view, request.now, Change { force, ..change })?;
+        let ids: Vec<PathId> = stack.apps.iter().chain(&stack.pods).filter_map(id_of).collect();
+        let about_claims = warnings_by_app(&dry_run.after, &ids);
         let describe = |names: &'static ObjectNames, definition: &Value| {
             let id = id_of(definition)?;
-            let ignored = self.ignored(&dry_run.after, names, definition, std::slice::from_ref(&id));
+            let mut ignored =
+                self.ignored_fields(&dry_run.after, names, definition, std::slice::from_ref(&id));
+            ignored.extend(about_claims.get(&id).into_iter().flatten().cloned());
             let mut item = dry_run.of_app(&view, request.now, &id, ignored);
             item["isNew"] = view.run_spec(&id).is_none().into();
             item["id"] = json!(id);

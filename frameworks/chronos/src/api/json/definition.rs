@@ -92,7 +92,10 @@ impl View {
         // Without counters and progress, which aren't part of a definition.
         let shown = |spec: Arc<Spec>, disabled| {
             let job = JobState { record: Job { disabled, ..Job::default() }, spec, older: Arc::default() };
-            self.job_json(name, &job)
+            let mut shown = self.job_json(name, &job);
+            // Not the shown value, which is also true after the last run.
+            shown["disabled"] = Value::Bool(disabled);
+            shown
         };
         let Definition { mut spec, disabled, .. } = definition;
         let Some(old) = self.jobs.get(name) else {
