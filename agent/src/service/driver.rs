@@ -204,7 +204,7 @@ impl EventLoop {
             Input::Event(event) => return Some(event),
             Input::View(response) => drop(response.send(Arc::new(self.state.view()))),
             Input::FindSandbox(name, response) => {
-                drop(response.send(self.state.find_sandbox(&name).cloned()))
+                drop(response.send(self.state.find_sandbox(&name).cloned()));
             }
             Input::FindRun(name, response) => drop(response.send(self.state.find_run(&name).cloned())),
             Input::Wait(container, response) => self.waiters.add(&self.state, container, response),

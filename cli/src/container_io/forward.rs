@@ -63,7 +63,7 @@ fn request(id: &ContainerId, more_query: &str) -> HttpRequest {
 }
 
 impl Forward {
-    /// Copies data in both directions, until the server closes the connection or the client is gone.
+    /// Copies data in both directions, until both are closed or the client is gone.
     pub async fn relay(self, mut client: TcpStream) -> anyhow::Result<()> {
         let Forward { to_server, mut from_server } = self;
         let (mut from_client, mut to_client) = client.split();
@@ -77,10 +77,16 @@ impl Forward {
             }
             // The end of the request closes this direction. The server's data may still be on its way.
             drop(to_server);
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         let download = async {
             while let Some(part) = from_server.next().await? {
+                if part.data.is_empty() {
+                    // The server has sent all. The response lasts until the client has, too, or the server is gone.
+                    let _ = to_client.shutdown().await;
+                    while let Ok(Some(_)) = from_server.next().await {}
+                    break;
+                }
                 if to_client.write_all(&part.data).await.is_err() {
                     break;
                 }

@@ -1,7 +1,9 @@
 //! `/api/forward?container_id=…&port=…`: port forwarding. Each request carries one TCP connection to a container.
 //!
 //! The request's body is the data for the server, and its end closes that direction. The response has the server's data
-//! as ProcessIO messages, with heartbeats for proxies. Without `port` it only checks that the client may connect.
+//! as ProcessIO messages, with heartbeats for proxies, and an empty message closes that direction. The response doesn't
+//! end before the request: proxies would take that for an abort, and drop data. Without `port` the request only checks
+//! that the client may connect.
 
 use std::future::poll_fn;
 use std::io;
@@ -55,9 +57,9 @@ pub(in crate::api) async fn forward(
         connected.and_then(register).map_err(|error| refusal(port, &error))?.into_split();
     let (client, output) = mpsc::channel(1);
     tokio::spawn(async move {
+        let both = async { tokio::try_join!(download(from_server, &client), upload(body, to_server)) };
         tokio::select! {
-            () = download(from_server, &client) => {}
-            () = upload(body, to_server) => {}
+            _ = both => {}
             () = client.closed() => {}
             _ = permit.revoked() => {}
         }
@@ -79,29 +81,29 @@ fn refusal(port: u16, error: &io::Error) -> ErrorResponse {
     ErrorResponse::new(StatusCode::CONFLICT, &why)
 }
 
-/// Sends the server's data to the client, until either closes its connection.
-async fn download(mut from_server: OwnedReadHalf, client: &mpsc::Sender<Output>) {
+/// The client has disconnected.
+struct ClientGone;
+
+/// Sends the server's data to the client, and then an empty message.
+async fn download(mut from_server: OwnedReadHalf, client: &mpsc::Sender<Output>) -> Result<(), ClientGone> {
     loop {
         let mut data = BytesMut::with_capacity(BUFFER_SIZE);
         let has_data = from_server.read_buf(&mut data).await.is_ok_and(|length| length > 0);
-        if !has_data || client.send(Output { is_error: false, data: data.freeze() }).await.is_err() {
-            return;
+        client.send(Output { is_error: false, data: data.freeze() }).await.map_err(|_| ClientGone)?;
+        if !has_data {
+            return Ok(());
         }
     }
 }
 
-/// Sends the client's data to the server. Returns only if the request breaks off: after its regular end, or when the
-/// server reads no more, the server's data may still be on its way.
-async fn upload(mut body: RequestBody, mut to_server: OwnedWriteHalf) {
+/// Sends the client's data to the server, as long as that reads. Dropping `to_server` closes this direction.
+async fn upload(mut body: RequestBody, mut to_server: OwnedWriteHalf) -> Result<(), ClientGone> {
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-        let Ok(frame) = frame else { return };
-        if let Ok(data) = frame.into_data()
+        if let Ok(data) = frame.map_err(|_| ClientGone)?.into_data()
             && to_server.write_all(&data).await.is_err()
         {
             break;
         }
     }
-    // Dropping this half shuts the direction down.
-    drop(to_server);
-    std::future::pending().await
+    Ok(())
 }

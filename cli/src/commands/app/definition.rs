@@ -155,7 +155,6 @@ impl Changes {
         }
         self.volumes.iter().for_each(|volume| volume.apply(definition, current));
         self.mounts.iter().for_each(|mount| mount.apply(object(definition, current, "container")));
-        self.health.apply(definition, current)?;
         self.secrets.iter().for_each(|one| super::secrets::apply(one, definition, current));
         if let Some(networks) = &self.networks {
             ports::join(definition, networks);
@@ -168,6 +167,7 @@ impl Changes {
             let (label, most) = FAILURES_LABEL;
             object(definition, current, "labels").insert(label.to_owned(), json!(most));
         }
+        self.health.apply(definition, current)?;
         self.host_names.iter().try_for_each(|names| names.apply(definition, current))?;
         Ok((definition.get("networks") != named.as_ref()).then_some(ImpliedNetwork { named }))
     }

@@ -83,6 +83,13 @@ impl HealthChange {
         if *self == HealthChange::default() {
             return Ok(());
         }
+        if self.probe.contains_key("path")
+            && !self.probe.contains_key("port")
+            && lacks_port(definition, current)
+        {
+            let why = "the app has no port in its overlay network; give --health_port as well";
+            return Err(invalid_flag("health_path", self.probe["path"].as_str().unwrap_or_default(), why));
+        }
         let given =
             definition.get("healthChecks").or(current.get("healthChecks")).filter(|_| !self.removes_all);
         let mut checks = given.and_then(Value::as_array).cloned().unwrap_or_default();
@@ -105,6 +112,15 @@ impl HealthChange {
         definition.insert("healthChecks".to_owned(), checks.into());
         Ok(())
     }
+}
+
+/// Whether an app is in an overlay network without a first port. Elsewhere Marathon assigns one.
+fn lacks_port(definition: &Map<String, Value>, current: &Value) -> bool {
+    let field = |name: &str| definition.get(name).unwrap_or(&current[name]);
+    let first = &field("container")["portMappings"][0];
+    let has_port =
+        first["containerPort"].as_u64().is_some_and(|port| port > 0) || first["hostPort"].is_number();
+    field("networks")[0]["mode"] == "container" && !has_port
 }
 
 /// The fields of an object that aren't null.
@@ -168,5 +184,9 @@ mod tests {
         ] {
             assert!(checks(pairs, &Value::Null).is_err(), "{pairs:?}");
         }
+        let mut app = json!({"networks": [{"mode": "container", "name": "shop"}]});
+        assert!(lacks_port(&Map::new(), &app));
+        app["container"] = json!({"portMappings": [{"containerPort": 80}]});
+        assert!(!lacks_port(&Map::new(), &app));
     }
 }

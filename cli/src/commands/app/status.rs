@@ -110,8 +110,9 @@ pub fn change(change: &FieldChange) -> String {
     let field = &change.field;
     // The output may end up in the log of a build server.
     let variable = field.strip_prefix("env.").unwrap_or_default().to_ascii_uppercase();
-    // A job has all its variables in one field.
-    let is_secret = SECRETS.iter().any(|word| variable.contains(word)) || field == "environmentVariables";
+    // The fields of a job's variables don't have their names.
+    let is_secret =
+        SECRETS.iter().any(|word| variable.contains(word)) || field.starts_with("environmentVariables");
     let show = |value: &Value| match value {
         Value::Null => "(none)".to_owned(),
         value if is_secret || has_credentials(value) => "(not shown)".to_owned(),
@@ -227,6 +228,8 @@ mod tests {
         check("mem", json!(32), json!(64), "mem: 32 -> 64");
         check("env.WORD", json!(null), json!("one"), "env.WORD: (none) -> one");
         check("env.db_password", json!("a"), json!("b"), "env.db_password: (not shown) -> (not shown)");
+        let of_job = "environmentVariables[0].value";
+        check(of_job, json!(null), json!("b"), &format!("{of_job}: (none) -> (not shown)"));
         let (old, new) = (json!("http://db/me@home"), json!("http://me:secret@db/"));
         check("env.DB", old, new, "env.DB: http://db/me@home -> (not shown)");
     }

@@ -18,14 +18,17 @@ impl Spec {
     }
 
     /// The TCP ports on which an instance with these host ports should listen, in its own network. Marathon gives each
-    /// app a host port by default, so a port definition counts only if it is fixed or exposed.
+    /// app a port by default, so a port counts only if it is fixed or exposed.
     pub(crate) fn served_ports(&self, host_ports: &[u16]) -> Vec<u16> {
         let definitions = self.port_definitions.iter().flatten().enumerate().map(|(index, one)| {
             let is_served = self.require_ports && one.port > 0 || exposes(&self.labels, &one.labels, index);
             (is_served && one.protocol.contains("tcp")).then_some(0)
         });
-        let mappings =
-            self.port_mappings().iter().map(|one| one.protocol.contains("tcp").then_some(one.container_port));
+        let mappings = self.port_mappings().iter().enumerate().map(|(index, one)| {
+            let is_fixed = one.container_port > 0 || one.host_port.is_some_and(|port| port > 0);
+            let is_served = is_fixed || exposes(&self.labels, &one.labels, index);
+            (is_served && one.protocol.contains("tcp")).then_some(one.container_port)
+        });
         let endpoints = self.pod.iter().flat_map(|pod| pod.endpoints()).map(|one| {
             let is_tcp = one.protocol.is_empty() || one.protocol.iter().any(|protocol| protocol != "udp");
             is_tcp.then_some(one.container_port.unwrap_or(0))
