@@ -80,8 +80,10 @@ async fn deploy(marathon: &Marathon, plan: &Plan, phase: usize) -> anyhow::Resul
             }
         }
     }
-    let changes: Vec<(Change, Vec<PathId>)> =
-        sent.into_iter().map(|(one, ids)| (Change::of(one), ids)).collect();
+    let changes: Vec<(Change, Vec<PathId>)> = sent
+        .into_iter()
+        .map(|(one, ids)| (Change::of(one).with_early_starters(early_starters(plan)), ids))
+        .collect();
     for (change, _) in changes.iter().rev() {
         change.finish(marathon, ChangeOptions::WAIT).await?;
     }
@@ -89,6 +91,19 @@ async fn deploy(marathon: &Marathon, plan: &Plan, phase: usize) -> anyhow::Resul
         change.report(marathon, ChangeOptions::WAIT, ids).await?;
     }
     Ok(())
+}
+
+/// The apps with a dependency that restarts and has no health check. Marathon starts them as soon as that runs, and as
+/// under Compose they may exit until it accepts connections.
+fn early_starters(plan: &Plan) -> Vec<PathId> {
+    let is_unchecked = |app: &Object| app.definition["healthChecks"][0].is_null();
+    let unchecked = plan.steps().filter(|(object, action)| action.is_change() && is_unchecked(object));
+    let unchecked: BTreeSet<&str> = unchecked.map(|(object, _)| object.id.as_str()).collect();
+    let is_early = |app: &&Object| {
+        let dependencies = app.definition["dependencies"].as_array().into_iter().flatten();
+        dependencies.filter_map(Value::as_str).any(|id| unchecked.contains(id))
+    };
+    plan.stack.objects.iter().filter(is_early).map(|app| PathId::new(&app.id)).collect()
 }
 
 /// Sends the changed jobs of a phase, and runs its one-shot jobs in parallel.

@@ -57,6 +57,18 @@ services:
 volumes:
   data:
 "#;
+/// The clients exit until the server, which has no health check, accepts connections.
+const SLOW_DEPENDENCY: &str = r#"name: slow
+services:
+  server: {image: "oci:${IMAGES}/redis", command: sh -c 'sleep 10; exec redis-server --protected-mode no'}
+  client: &client
+    image: oci:${IMAGES}/redis
+    command: sh -c 'redis-cli -h server ping && touch /ready && exec sleep 1000'
+    depends_on: [server]
+  checked:
+    <<: *client
+    healthcheck: {test: test -e /ready, interval: 1s}
+"#;
 const MIGRATION: &str = "create table if not exists runs (id serial); insert into runs default values;\n";
 /// nginx starts only if the names of its upstreams resolve.
 const NGINX_CONF: &str = "user web; events {} http {
@@ -198,4 +210,7 @@ fn a_stack_is_applied_edited_reverted_and_deleted_without_losing_data() {
     shop.wait_for_page("welcome");
     assert_eq!(shop.migration_runs(), "2");
     assert_eq!(user.run("tepui exec /shop/cache -- redis-cli get basket"), "7");
+
+    shop.write("slow.yaml", SLOW_DEPENDENCY);
+    user.run("tepui apply -f slow.yaml");
 }
