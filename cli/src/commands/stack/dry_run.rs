@@ -54,7 +54,8 @@ impl Located<'_> {
         // Unknown fields have been reported as errors.
         let warnings = diff.warnings.iter().filter(|warning| !warning.starts_with("unknown field"));
         findings.warnings.extend(warnings.map(|warning| self.problem(index, "", warning)));
-        findings.notes.extend(diff.obstacle.map(|obstacle| self.problem(index, "", &obstacle)));
+        let obstacle = diff.obstacle.filter(|_| findings.errors.is_empty());
+        findings.notes.extend(obstacle.map(|obstacle| self.problem(index, "", &obstacle)));
         diff.changes.unwrap_or_default()
     }
 }

@@ -79,6 +79,7 @@ pub(super) fn place(
 ) -> Vec<PlacedVolume> {
     let mut placer = Placer { agents, force, promised: BTreeMap::new() };
     let mut missing = Vec::new();
+    let has_errors = !findings.errors.is_empty();
     for (index, set) in stack.placement_sets.clone().iter().enumerate() {
         let members: Vec<&Object> = set.members.iter().map(|member| &stack.objects[*member]).collect();
         let pinned = members.iter().find_map(|member| pinned_host(&snapshot.find(member)?.json));
@@ -95,6 +96,8 @@ pub(super) fn place(
                 }
                 stack.pin(index, host);
             }
+            // An error about a port or a host path names the cause more precisely.
+            Err(PlacementError::NoAgent { .. }) if has_errors => {}
             Err(error) => findings.errors.push(set.location.problem(error.to_string())),
         }
     }
