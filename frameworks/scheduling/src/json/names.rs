@@ -47,7 +47,7 @@ pub enum Shape {
     Flag,
     /// One of these strings.
     Words(&'static [&'static str]),
-    /// A list of values of one type.
+    /// A list of values of one type. Unknown fields in them, as in a `Map`, are not reported.
     List(&'static Shape),
     /// An object with free keys.
     Map(&'static Shape),

@@ -18,7 +18,8 @@ scheduling::object_names! {
         /// The apps directly in the group, whose ids may be relative to it.
         apps: Objects(&APP),
         /// The pods directly in it. Only `tepui apply` creates them; the API ignores this field.
-        pods: Objects(&super::POD),
+        // Not `Objects`, whose names are checked: responses have the pods' statuses here.
+        pods: List(&Object(&super::POD)),
         /// The groups directly in it.
         groups: Objects(&GROUP),
         /// Paths of apps and groups that are deployed before any app of this group.
