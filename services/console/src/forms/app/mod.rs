@@ -282,6 +282,8 @@ fn write_check(app: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
         }
         check["protocol"] = protocol.into();
         match protocol {
+            // The form doesn't show the arguments of a command that runs without a shell.
+            "COMMAND" if typed.changed("target").is_none() && check["command"].is_object() => {}
             "COMMAND" => check["command"] = json!({ "value": target }),
             _ if protocol.ends_with("TCP") => {}
             _ => set(&mut check, "path", word(target)?),

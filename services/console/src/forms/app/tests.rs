@@ -93,6 +93,17 @@ fn an_app_joins_networks_and_stays_in_them() {
 }
 
 #[test]
+fn a_health_check_keeps_its_arguments_until_its_command_changes() {
+    let command = json!({"value": "pg_isready", "arguments": ["pg_isready", "-q"]});
+    let app = json!({"id": "/a", "healthChecks": [{"protocol": "COMMAND", "command": command}]});
+    assert_eq!(sent_back(&app, &[("interval", "5")])["healthChecks"][0]["command"], command);
+    assert_eq!(
+        sent_back(&app, &[("target", "true")])["healthChecks"][0]["command"],
+        json!({"value": "true"})
+    );
+}
+
+#[test]
 fn host_names_are_a_label() {
     let app = json!({"id": "/a", "cmd": "x", "labels": {"team": "shop"}});
     let exposed = sent_back(&app, &[("hosts", "a.example, b.example")]);
