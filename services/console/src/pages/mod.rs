@@ -29,8 +29,10 @@ pub mod terminal;
 
 use axum::response::Response;
 use http::StatusCode;
+use model::random::parse_uuid;
 
 use crate::amounts::count;
+use crate::data::Task;
 use crate::frame::{NavItem, error_page, go_to};
 use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
@@ -162,6 +164,17 @@ pub fn short_id(id: &str) -> String {
     random.strip_prefix("instance-").unwrap_or(random).chars().take(8).collect()
 }
 
+/// The name of a task. For an app or a pod it is that in `tepui ps`: `shop_web.2c2ab1f6`, then a pod's container.
+pub fn task_name(task: &Task) -> String {
+    let of_instance =
+        task.id.rsplit_once('.').and_then(|(start, end)| match start.rsplit_once(".instance-") {
+            Some((pod, uuid)) => parse_uuid(uuid).map(|_| format!("{pod}.{uuid:.8}.{end}")),
+            None => parse_uuid(end).map(|_| format!("{start}.{end:.8}")),
+        });
+    of_instance
+        .unwrap_or_else(|| if task.name.is_empty() { task.id.clone() } else { task.short_name().to_owned() })
+}
+
 /// Id of the app to which a Marathon task belongs: `/shop/web` for `shop_web.2c2ab1f6-…`, or for
 /// `shop_web.instance-2c2ab1f6-….server`, a task of a pod.
 pub fn app_of(task: &str) -> Option<String> {
@@ -182,6 +195,16 @@ mod tests {
         assert_eq!(app_of("shop_web-1.0.2c2ab1f6-5d4e").as_deref(), Some("/shop/web-1.0"));
         assert_eq!(app_of("shop_web.instance-2c2ab1f6-5d4e.server").as_deref(), Some("/shop/web"));
         assert_eq!(app_of("busybox-2c2ab1f6"), None);
+    }
+
+    #[test]
+    fn instances_have_the_names_that_commands_accept() {
+        let uuid = "2c2ab1f6-5d4e-4f6b-9a3c-0d9f1e6b7a58";
+        let name =
+            |id: &str, name: &str| task_name(&Task { id: id.into(), name: name.into(), ..Task::default() });
+        assert_eq!(name(&format!("shop_web.{uuid}"), "web.shop"), "shop_web.2c2ab1f6");
+        assert_eq!(name(&format!("clock.instance-{uuid}.server"), "server"), "clock.2c2ab1f6.server");
+        assert_eq!([name("ct:1:0:night:", "ChronosTask:night"), name("a.b", "")], ["night", "a.b"]);
     }
 
     #[test]

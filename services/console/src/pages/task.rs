@@ -9,7 +9,7 @@ use http::StatusCode;
 use model::text::shell_word;
 
 use super::files::{self, Files, Log};
-use super::{agent_link, app_link, app_of, framework_link, job_link, link, task_link};
+use super::{agent_link, app_link, app_of, framework_link, job_link, link, task_link, task_name};
 use security::access::PATH_LABEL;
 
 use crate::amounts::{megabytes, number};
@@ -38,10 +38,9 @@ pub struct TaskRow {
 
 impl TaskRow {
     pub fn new(task: &Task, now: f64) -> TaskRow {
-        let name = if task.name.is_empty() { task.id.as_str() } else { task.short_name() };
         TaskRow {
             id: task.id.clone(),
-            name: name.to_owned(),
+            name: task_name(task),
             href: task_link(&task.framework_id, &task.id),
             status: Status::of_task(&task.state, task.healthy),
             agent: task.hostname.as_ref().unwrap_or(&task.agent_id).clone(),
@@ -112,7 +111,7 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
         files::list(&request, &task, &directory),
         container(&request, &task),
     );
-    let title = format!("{} on {}", task.short_name(), task.hostname.as_deref().unwrap_or_default());
+    let title = format!("{} on {}", task_name(&task), task.hostname.as_deref().unwrap_or_default());
     let data = link("/overview/task", &[("task_id", &id), ("framework_id", &framework)]);
     let shown = AgentData { directory, file, logs, files, container };
     let frame = Frame::load(&request, NavItem::Other, title, format!("GET {data}")).await;

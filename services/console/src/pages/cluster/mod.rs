@@ -8,7 +8,7 @@ use axum::response::Response;
 use http::StatusCode;
 
 use super::app_state::{self, ticks};
-use super::{agent_link, app_link, job_link, link, task_link};
+use super::{agent_link, app_link, job_link, link, task_link, task_name};
 use crate::amounts::{count, count_share, counted, megabytes, megabytes_of, number, number_of, share, width};
 use crate::data::{Amounts, AppRow, Apps, Cluster, FilledAgent, JobRow, Jobs, Task};
 use crate::frame::{Frame, NavItem, error_page, page};
@@ -283,7 +283,7 @@ fn failures(cluster: &Cluster) -> Vec<Row> {
         let why = task.cause();
         Row {
             status: Status::of_task(&task.state, None),
-            name: task.short_name().to_owned(),
+            name: task_name(task),
             href: task_link(&task.framework_id, &task.id),
             text: if times > 1 { format!("{why} ({times} times)") } else { why.to_owned() },
             next: "Log and files",
