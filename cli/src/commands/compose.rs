@@ -23,7 +23,7 @@ pub fn args() -> [Arg; 4] {
             .long("project_name")
             .short('p')
             .value_name("NAME")
-            .help("Name of the stack. Default: the name in the Compose file, or else the directory's"),
+            .help("Name of the stack, or TEAM/NAME. Default: the name in the Compose file, or else the directory's"),
         repeatable(
             "profile",
             "NAME",

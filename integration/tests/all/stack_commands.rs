@@ -52,7 +52,14 @@ fn a_native_stack_is_applied_pruned_and_deleted() {
     assert_eq!(run(&dev, "apply -f shop", 0).stdout, "shop: up to date\n");
     assert_contains(&run(&dev, "apply -f shop -p blog", 1).stderr, &["belongs to the stack shop; --adopt"]);
 
+    let partial = run(&dev, "diff -f shop/db.yaml --prune", 0).stderr;
+    assert_contains(&partial, &["job report stays, because shop/others.yml defines it"]);
     write("others.yml", "");
+    assert_contains(&run(&dev, "apply -f shop --prune", 1).stderr, &["others.yml: the file is empty"]);
+    write("others.yml", "kind: Deployment");
+    assert_contains(&run(&dev, "delete -f shop/others.yml", 1).stderr, &["kind: expected app"]);
+
+    write("others.yml", "[]");
     assert_contains(&run(&dev, "diff -f shop", 0).stderr, &["job report is no longer in the files"]);
     let pruned = run(&dev, "apply -f shop --prune", 0).stdout;
     assert_eq!(pruned, "- job report\n- job nightly\n- app /shop/web\n- network blue\nshop: applied\n");

@@ -6,6 +6,8 @@
 //! earlier ones. Then it selects the services by profile and validates the result. A step reports an error and goes on,
 //! so that one run finds all of them.
 
+#![forbid(unsafe_code)]
+
 mod check;
 mod dotenv;
 mod extends;

@@ -94,7 +94,7 @@ impl Loader<'_> {
         let files: Vec<Vec<Node>> =
             paths.iter().map(|path| self.source.documents(path, &Location::default())).collect();
         let name = self.name(&files, &variables, directory);
-        variables.insert(PROJECT_NAME.to_owned(), name.clone());
+        variables.insert(PROJECT_NAME.to_owned(), name.replace('/', "-"));
         let mut model = Node::default();
         for (path, documents) in paths.iter().zip(files) {
             self.add_file(&mut model, path, documents, Scope { directory, variables: &variables });
@@ -177,7 +177,8 @@ impl Loader<'_> {
         let given =
             self.source.options.name.as_ref().or(variables.get(PROJECT_NAME)).filter(|name| !name.is_empty());
         if let Some(name) = given {
-            if project_name(name) != *name {
+            // `tepui apply -p shop/blog` puts a stack into the group of a team.
+            if name.split('/').any(|part| part.is_empty() || project_name(part) != part) {
                 let rule = "use lower-case letters, digits, dashes and underscores, and start with a letter or digit";
                 report.error(
                     Location::default().problem(format!("invalid project name {}: {rule}", quote(name))),

@@ -9,7 +9,7 @@ use crate::api::{App, Instance, ResourceSummary, view};
 const MAX_ADDRESSES: usize = 5;
 
 /// Values of variables are hidden if their names contain one of these words.
-const SECRETS: [&str; 6] = ["PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH"];
+const SECRETS: [&str; 9] = ["PASS", "_PW", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH", "SALT", "DSN"];
 
 /// The state of an app whose instances keep failing, which only Marathon's overview tells.
 pub const CRASH_LOOP: &str = "crash-loop";
@@ -109,17 +109,25 @@ pub fn failed_check(app: &App) -> Option<&str> {
 pub fn change(change: &FieldChange) -> String {
     let field = &change.field;
     // The output may end up in the log of a build server.
-    let variable = field.strip_prefix("env.").unwrap_or_default().to_ascii_uppercase();
+    let has_password = |value: &Value| value.to_string().to_ascii_lowercase().contains("password=");
     // The fields of a job's variables don't have their names.
-    let is_secret =
-        SECRETS.iter().any(|word| variable.contains(word)) || field.starts_with("environmentVariables");
+    let is_hidden = field.strip_prefix("env.").is_some_and(is_secret)
+        || field.starts_with("environmentVariables")
+        || has_password(&change.old)
+        || has_password(&change.new);
     let show = |value: &Value| match value {
         Value::Null => "(none)".to_owned(),
-        value if is_secret || has_credentials(value) => "(not shown)".to_owned(),
+        value if is_hidden || has_credentials(value) => "(not shown)".to_owned(),
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
     format!("{field}: {} -> {}", show(&change.old), show(&change.new))
+}
+
+/// Whether the name of a variable suggests that its value is a secret.
+pub fn is_secret(variable: &str) -> bool {
+    let variable = variable.to_ascii_uppercase();
+    SECRETS.iter().any(|word| variable.contains(word))
 }
 
 /// Whether a value contains a URL with credentials, such as `postgres://user:password@host/path`.

@@ -6,10 +6,10 @@ use clap::{ArgMatches, Command};
 use compose::stack::Stack;
 
 use super::files::{self, Source};
-use super::prepare::{self, Options};
+use super::prepare::{self, Defined, Options};
 use super::removal::{Removal, Selection};
 use super::snapshot::{Key, Snapshot};
-use super::{Clients, RunFlags, ServerFlags, agents, secrets, teardown, warn, with_timeout};
+use super::{Clients, RunFlags, ServerFlags, agents, invalid, secrets, teardown, warn, with_timeout};
 use crate::commands::compose::args;
 use crate::context::{CommandResult, Invocation, block_on, failed};
 use crate::flags::FlagSet;
@@ -50,7 +50,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let clients = Clients::connect(&flags).await?;
         let work = async {
             let snapshot = Snapshot::fetch(&clients).await?;
-            let stack = prepare::define(&clients, &snapshot, source, &Options::default(), &[]).await?.stack;
+            let Defined { stack, findings, .. } =
+                prepare::define(&clients, &snapshot, source, &Options::default(), &[]).await?;
+            // Invalid definitions are missing from the stack, and an empty one stands for all of it.
+            if !findings.errors.is_empty() {
+                return Err(invalid(findings.errors));
+            }
             let removal = plan(&clients, &snapshot, &stack, destroys).await?;
             let _ = print::text(&removal.describe());
             teardown::confirm(&removal, is_confirmed)?;

@@ -1,6 +1,8 @@
 //! Has Marathon and Chronos validate the definitions of a stack and compare them with their own, and finds the lines of
 //! their errors.
 
+use std::collections::BTreeSet;
+
 use compose::stack::{Kind, Object, Stack};
 use compose::{Location, Node, Problem};
 use futures_util::future::join_all;
@@ -94,7 +96,12 @@ pub(super) async fn compare(
                 }));
             }
             Err(errors) => {
-                findings.errors.extend(errors.iter().map(|one| located.locate(&one.path, &one.text)));
+                // Marathon's message about persistent volumes names no app.
+                let resident = stack.objects.iter().position(|object| changes_volumes(object, snapshot));
+                findings.errors.extend(errors.iter().map(|Rejected { path, text }| match resident {
+                    Some(index) if text.starts_with("Persistent volumes") => located.problem(index, "", text),
+                    _ => located.locate(path, text),
+                }));
             }
         }
     }
@@ -115,6 +122,18 @@ pub(super) async fn compare(
         }
     }
     Ok(changes)
+}
+
+/// Whether an app has other persistent volumes than in the cluster.
+fn changes_volumes(app: &Object, snapshot: &Snapshot) -> bool {
+    let paths = |json: &Value| -> BTreeSet<String> {
+        let volumes = json["container"]["volumes"].as_array().into_iter().flatten();
+        volumes
+            .filter(|one| one["persistent"].is_object())
+            .map(|one| one["containerPath"].to_string())
+            .collect()
+    };
+    app.kind == Kind::App && snapshot.find(app).is_some_and(|old| paths(&old.json) != paths(&app.definition))
 }
 
 fn new_networks<'a>(stack: &'a Stack, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Object> {

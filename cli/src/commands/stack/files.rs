@@ -1,6 +1,8 @@
 //! Reads the files of a stack, and decides whether they are a Compose project or native definitions.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
@@ -10,6 +12,7 @@ use compose::{Location, Node, Problem, Project};
 
 use super::invalid;
 use super::native::{self, Definitions};
+use super::snapshot::Key;
 use crate::commands::compose::options;
 use crate::context::{CommandError, failed, usage};
 
@@ -47,12 +50,20 @@ pub(super) fn name_without_files(matches: &ArgMatches) -> Result<Option<String>,
 
 pub(super) fn read(matches: &ArgMatches) -> Result<Source, CommandError> {
     let mut options = options(matches)?;
-    if options.stdin.is_none() && options.files.iter().any(|path| path == Path::new(STDIN)) {
-        options.stdin = Some(compose::read(Path::new(STDIN)).map_err(failed)?);
+    // Like standard input, the pipe of `-f <(...)` can be read only once, and has no directory to name the stack.
+    let is_pipe = |path: &PathBuf| path.metadata().is_ok_and(|file| file.file_type().is_fifo());
+    let stdin = options.files.iter().position(|path| path == Path::new(STDIN));
+    if let Some(index) = stdin.or_else(|| options.files.iter().position(is_pipe)) {
+        let path = std::mem::replace(&mut options.files[index], STDIN.into());
+        options.stdin = Some(compose::read(&path).map_err(failed)?);
     }
     let refuse = |problems| failed(invalid(problems));
     let Some(documents) = native_documents(&options).map_err(refuse)? else {
         let project = compose::load(&options).map_err(|problems| refuse(problems.0))?;
+        if project.services.is_empty() {
+            let advice = if project.disabled.is_empty() { "" } else { " without a profile; give --profile" };
+            return Err(failed(anyhow::anyhow!("the files define no service{advice}")));
+        }
         return Ok(Source::Compose(Box::new(project)));
     };
     if !options.profiles.is_empty() || !options.env_files.is_empty() {
@@ -60,7 +71,8 @@ pub(super) fn read(matches: &ArgMatches) -> Result<Source, CommandError> {
             "--profile and --env_file are for Compose files; native definitions are not interpolated",
         ));
     }
-    let definitions = native::read(name_of(&options)?, &documents);
+    let mut definitions = native::read(name_of(&options)?, &documents);
+    definitions.files = options.files;
     // With --prune, an empty file from a failed generator would otherwise remove the whole stack.
     if definitions.stack.objects.is_empty() && definitions.errors.is_empty() {
         return Err(failed(anyhow::anyhow!("the files define no app, pod, job or network")));
@@ -100,11 +112,34 @@ fn native_documents(options: &compose::Options) -> Result<Option<Vec<Node>>, Vec
 }
 
 fn parse(path: &Path, options: &compose::Options) -> Result<Vec<Node>, Vec<Problem>> {
-    let parsed = match options.stdin.as_ref().filter(|_| path == Path::new(STDIN)) {
-        Some(bytes) => compose::parse("standard input", bytes),
-        None => compose::parse(&path.to_string_lossy(), &compose::read(path).map_err(|why| vec![why])?),
+    let (name, bytes) = match options.stdin.as_ref().filter(|_| path == Path::new(STDIN)) {
+        Some(bytes) => ("standard input".into(), bytes.clone()),
+        None => (path.to_string_lossy(), compose::read(path).map_err(|why| vec![why])?),
     };
-    parsed.map_err(|problems| problems.0)
+    // This is what a failed generator leaves, and --prune would remove what it was to define.
+    if bytes.trim_ascii().is_empty() {
+        return Err(vec![Location::file(&name).problem("the file is empty")]);
+    }
+    compose::parse(&name, &bytes).map_err(|problems| problems.0)
+}
+
+/// The objects in the files beside the given ones, each with its file. They are other parts of the stack, unless the
+/// file also defines one of the given objects: then it is another version.
+pub(super) fn defined_beside(given: &[PathBuf], stack: &Stack) -> BTreeMap<Key, PathBuf> {
+    let own: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
+    let files = given.iter().filter(|path| *path != Path::new(STDIN) && path.is_file());
+    let directories: BTreeSet<PathBuf> = files.map(|path| path.with_file_name(".")).collect();
+    let paths = directories.iter().flat_map(|directory| files_in(directory).unwrap_or_default());
+    let mut found = BTreeMap::new();
+    for path in paths.filter(|path| path.is_file()) {
+        let documents = parse(&path, &compose::Options::default()).unwrap_or_default();
+        let keys: BTreeSet<Key> =
+            native::read(String::new(), &documents).stack.objects.iter().map(Key::of).collect();
+        if keys.is_disjoint(&own) {
+            found.extend(keys.into_iter().map(|key| (key, path.components().collect())));
+        }
+    }
+    found
 }
 
 /// The definitions directly in a directory, without hidden files, sorted by name.
@@ -126,8 +161,12 @@ fn files_in(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
 /// The name in `-p`, or else that of the first file's directory.
 fn name_of(options: &compose::Options) -> Result<String, CommandError> {
     let name = match &options.name {
-        Some(given) if compose::project_name(given) != given.trim().to_lowercase() => String::new(),
-        Some(given) => compose::project_name(given),
+        Some(given) => {
+            let given = given.trim().to_lowercase();
+            let is_valid =
+                given.split('/').all(|part| !part.is_empty() && compose::project_name(part) == part);
+            if is_valid { given } else { String::new() }
+        }
         None => {
             let first = options.directory.join(options.files.first().cloned().unwrap_or_default());
             let directory = if first.is_dir() { &first } else { first.parent().unwrap_or(&first) };
@@ -141,4 +180,23 @@ fn name_of(options: &compose::Options) -> Result<String, CommandError> {
         return Err(usage("the stack needs a name of letters, digits, '-' and '_'; give one with -p"));
     }
     Ok(stack_name(&name))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::commands::stack::fixtures::stack;
+
+    #[test]
+    fn other_parts_of_a_stack_are_found_but_not_its_other_versions() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = [("web.yaml", "id: web"), ("db.yaml", "id: db"), ("old.yaml", "[{id: web}, {id: old}]")];
+        for (name, text) in files {
+            std::fs::write(directory.path().join(name), text).unwrap();
+        }
+        let found = defined_beside(&[directory.path().join("web.yaml")], &stack(json!([{"id": "web"}])));
+        assert_eq!(found.keys().map(ToString::to_string).collect::<Vec<_>>(), ["app /db"]);
+    }
 }

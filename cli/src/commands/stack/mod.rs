@@ -21,6 +21,7 @@ mod removal;
 mod rollout;
 mod secrets;
 mod snapshot;
+mod succession;
 mod teardown;
 
 use std::future::Future;

@@ -2,6 +2,7 @@
 //! No I/O.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use chronos::api::schema::JOB;
 use compose::stack::{Kind, LABEL, Object, Stack};
@@ -19,6 +20,8 @@ pub struct Definitions {
     /// The source of each object, for the lines of errors.
     pub nodes: Vec<Node>,
     pub errors: Vec<Problem>,
+    /// The paths in `-f`.
+    pub files: Vec<PathBuf>,
 }
 
 /// The group that encloses a definition.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::Findings;
 use super::placement::PlacedVolume;
-use super::removal::Removal;
+use super::removal::{Removal, Stop};
 use super::secrets::{self, NewSecret};
 use super::snapshot::{Key, Snapshot};
 use crate::api::Deployment;
@@ -44,8 +44,12 @@ pub(super) struct Plan {
     /// Whether a deployment of the stack is running already. It is awaited, or replaced if its definitions change.
     pub is_resumed: bool,
     /// Apps and pods to be pruned that are part of that deployment. They are stopped first, so that they can't block it.
-    pub blockers: Vec<Key>,
+    pub blockers: Vec<Stop>,
+    /// Apps to be pruned whose volume or port another app takes over. They must have ended before it starts.
+    pub predecessors: Vec<Stop>,
     pub removal: Removal,
+    /// Texts that [`Plan::describe`] must not print.
+    pub passwords: Vec<String>,
 }
 
 impl Plan {
@@ -74,7 +78,11 @@ impl Plan {
                 Action::Rerun => lines.push(format!("~ {key}: runs, because it hasn't succeeded yet")),
                 Action::Update(changes) => {
                     lines.push(format!("~ {key}"));
-                    lines.extend(changes.iter().map(|change| format!("    {}", describe_change(change))));
+                    lines.extend(
+                        changes
+                            .iter()
+                            .map(|change| format!("    {}", describe_change(change, &self.passwords))),
+                    );
                 }
             }
         }
@@ -82,7 +90,7 @@ impl Plan {
     }
 }
 
-fn describe_change(change: &FieldChange) -> String {
+fn describe_change(change: &FieldChange, passwords: &[String]) -> String {
     let field = &change.field;
     let entry = |value: &Value| value.as_str().and_then(secrets::without_digest).map(str::to_owned);
     if entry(&change.old).is_some_and(|old| Some(old) == entry(&change.new)) {
@@ -90,10 +98,20 @@ fn describe_change(change: &FieldChange) -> String {
     }
     // The variables of pods and jobs may be passwords, and only those of apps can be told by their field.
     let has_variables = |value: &Value| value.to_string().contains("\"environment");
-    if field.contains("environment") || has_variables(&change.old) || has_variables(&change.new) {
+    let is_hidden = |value: &Value| has_variables(value) || mentions(value, passwords);
+    if field.contains("environment") || is_hidden(&change.old) || is_hidden(&change.new) {
         return format!("{field}: changed");
     }
     status::change(change)
+}
+
+fn mentions(value: &Value, texts: &[String]) -> bool {
+    match value {
+        Value::String(own) => texts.iter().any(|text| own.contains(text)),
+        Value::Array(items) => items.iter().any(|item| mentions(item, texts)),
+        Value::Object(fields) => fields.values().any(|field| mentions(field, texts)),
+        _ => false,
+    }
 }
 
 /// Refuses to change apps, pods and jobs that don't belong to the stack, unless they are adopted.
@@ -335,11 +353,14 @@ mod tests {
     #[test]
     fn contents_and_variables_are_not_printed() {
         let shown = |field: &str, old: &str, new: &str| {
-            describe_change(&FieldChange { field: field.to_owned(), old: json!(old), new: json!(new) })
+            let change = FieldChange { field: field.to_owned(), old: json!(old), new: json!(new) };
+            describe_change(&change, &["hunter2".to_owned()])
         };
         let old = "/shop/stack-a.conf-0123456789abcdef";
         assert_eq!(shown("source", old, "/shop/stack-a.conf-fedcba9876543210"), "source: content changed");
         assert_eq!(shown("environment.PASSWORD", "a", "b"), "environment.PASSWORD: changed");
         assert_eq!(shown("cmd", "a", "b"), "cmd: a -> b");
+        assert_eq!(shown("cmd", "redis -a hunter1", "redis -a hunter2"), "cmd: changed");
+        assert_eq!(shown("env.DB", "", "host=a password=b"), "env.DB: (not shown) -> (not shown)");
     }
 }

@@ -1,6 +1,7 @@
 //! Makes the plan of a stack: reads what it needs from the cluster, and changes nothing.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use compose::stack::{Kind, Stack};
 use compose::translate::{self, stack_name, translate};
@@ -9,18 +10,21 @@ use security::access::Rule;
 
 use super::agents::{self, AgentState};
 use super::dry_run::{self, Located};
-use super::files::Source;
+use super::files::{self, Source};
 use super::plan::{self, Action, Plan};
-use super::removal::{self, Removal, Selection};
+use super::removal::{self, Removal, Selection, Stop};
 use super::snapshot::{Key, Snapshot};
-use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets};
+use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets, succession};
 use crate::api::{Permissions, escape};
+use crate::commands::app::status;
 use crate::commands::scheduler::definition::parse_amount;
 use crate::commands::team::subnet;
 use crate::context::CommandError;
 use crate::flags::Flags;
 
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
+/// Shorter values, such as `1` or `no`, occur in too many others to be hidden.
+const MIN_SECRET_LENGTH: usize = 4;
 
 /// The values of [`PlanFlags`], and `--volumes`.
 #[derive(Debug, Default)]
@@ -62,7 +66,11 @@ pub(super) struct Defined {
     nodes: Vec<Node>,
     /// What the services of inactive profiles would be.
     disabled: BTreeSet<Key>,
-    findings: Findings,
+    /// The paths of native files.
+    files: Vec<PathBuf>,
+    /// The values of the variables that look like passwords.
+    passwords: Vec<String>,
+    pub findings: Findings,
 }
 
 /// Translates a Compose project for this cluster, or takes native definitions as they are.
@@ -77,12 +85,13 @@ pub(super) async fn define(
         Source::Compose(project) => project,
         Source::Native(native) => {
             let findings = Findings { errors: native.errors, ..Findings::default() };
-            return Ok(Defined { stack: native.stack, nodes: native.nodes, findings, ..Defined::default() });
+            let (stack, nodes, files) = (native.stack, native.nodes, native.files);
+            return Ok(Defined { stack, nodes, files, findings, ..Defined::default() });
         }
     };
     let name = stack_name(&project.name);
-    let policy =
-        clients.master.get::<Permissions>(&format!("/access/may?path=/{}", escape(&name))).await?.policy;
+    let Permissions { policy, roles, .. } =
+        clients.master.get(&format!("/access/may?path=/{}", escape(&name))).await?;
     let forbids = |rule| policy.as_ref().is_some_and(|policy| !policy.restrictions().allows(rule));
     let mut allowed =
         agents.iter().flat_map(|state| TIME_ZONE_FILES.map(|path| state.allows_host_path(path)));
@@ -105,12 +114,26 @@ pub(super) async fn define(
     };
     let mut stack = translate(&project, &options).map_err(|problems| invalid(problems.0))?;
     removal::label_external_volumes(&mut stack);
+    let homes: Vec<String> = roles.iter().flatten().map(|(_, path)| path.to_string()).collect();
+    stack.notes.extend(advise_home(&name, &homes).map(|advice| Location::default().problem(advice)));
     let findings = Findings {
         errors: Vec::new(),
         warnings: std::mem::take(&mut stack.warnings),
         notes: std::mem::take(&mut stack.notes),
     };
-    Ok(Defined { stack, nodes: Vec::new(), disabled: disabled(&project, &name), findings })
+    let variables = project.environment.iter();
+    let passwords =
+        variables.filter(|(name, value)| status::is_secret(name) && value.len() >= MIN_SECRET_LENGTH);
+    let passwords = passwords.map(|(_, value)| value.clone()).collect();
+    Ok(Defined { stack, disabled: disabled(&project, &name), passwords, findings, ..Defined::default() })
+}
+
+/// Advice for a user who has roles only at these paths, if the stack is outside of them.
+fn advise_home(name: &str, homes: &[String]) -> Option<String> {
+    let group = std::path::Path::new("/").join(name);
+    let home = homes.first().filter(|_| !homes.iter().any(|home| group.starts_with(home)))?;
+    let inside = format!("{}/{}", home.trim_matches('/'), name.rsplit('/').next()?);
+    Some(format!("you have no role at /{name}; `-p {inside}` puts the stack into {home}"))
 }
 
 fn disabled(project: &Project, name: &str) -> BTreeSet<Key> {
@@ -129,7 +152,7 @@ pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -
         _ => agents::fetch(&clients.master, true).await?,
     };
     let is_compose = matches!(source, Source::Compose(_));
-    let Defined { mut stack, nodes, disabled, mut findings } =
+    let Defined { mut stack, nodes, disabled, files, passwords, mut findings } =
         define(clients, &snapshot, source, options, &agents).await?;
     snapshot.check_jobs(&stack, options.prune)?;
     plan::check_ownership(&stack, &snapshot, options.adopt, &mut findings);
@@ -150,6 +173,15 @@ pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -
     let actions = objects.map(|(object, changes)| plan::action(object, &snapshot, changes)).collect();
 
     let mut leftovers = plan::leftovers(&stack, &snapshot, &disabled);
+    if !leftovers.is_empty() {
+        let beside = files::defined_beside(&files, &stack);
+        for key in leftovers.extract_if(.., |key| beside.contains_key(key)).filter(|_| options.prune) {
+            let why = format!("{key} stays, because {} defines it", beside[&key].display());
+            findings.notes.push(Location::default().problem(why));
+        }
+    }
+    let predecessors = succession::predecessors(&stack, &snapshot, &leftovers, options.prune, &mut findings);
+    succession::note_unmounted(&stack, &snapshot, &mut findings);
     if !options.prune {
         let reported = leftovers.drain(..).filter(|key| !snapshot.objects[key].is_stopped());
         let note =
@@ -159,12 +191,23 @@ pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -
     let job_order = plan::order_jobs(&stack, &snapshot, &leftovers, &mut findings);
     let running = plan::running(&stack, &snapshot);
     let is_blocker = |key: &&Key| running.iter().any(|deployment| deployment.affects(&key.id));
-    let blockers = leftovers.iter().filter(is_blocker).cloned().collect();
+    let blockers = leftovers.iter().filter(is_blocker).map(|key| Stop::of(key, &snapshot)).collect();
     let selection =
         Selection { keys: leftovers, stack: &stack, is_stack_kept: true, destroys: options.volumes };
     let removal = Removal::plan(&selection, &snapshot, &agents);
     let is_resumed = !running.is_empty();
-    let plan = Plan { stack, actions, job_order, volumes, secrets, is_resumed, blockers, removal };
+    let plan = Plan {
+        stack,
+        actions,
+        job_order,
+        volumes,
+        secrets,
+        is_resumed,
+        blockers,
+        predecessors,
+        removal,
+        passwords,
+    };
     plan::check_deployments(&plan, &snapshot, &mut findings);
     note_outages(&plan, &snapshot, &mut findings);
     findings.report(options.strict).map(|()| plan)

@@ -27,7 +27,7 @@ pub(super) struct Selection<'a> {
     pub destroys: bool,
 }
 
-/// A resident app or pod that is scaled to 0, because deleting it would destroy its volumes.
+/// An app or pod to be scaled to 0.
 #[derive(Debug)]
 pub(super) struct Stop {
     pub key: Key,
@@ -35,10 +35,17 @@ pub(super) struct Stop {
     pub count: Value,
 }
 
+impl Stop {
+    pub fn of(key: &Key, snapshot: &Snapshot) -> Stop {
+        Stop { key: key.clone(), count: snapshot.objects[key].count() }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Removal {
     /// In the order of their deletion.
     pub deleted: Vec<Key>,
+    /// Resident apps and pods, whose deletion would destroy their volumes.
     pub stopped: Vec<Stop>,
     /// Descriptions of the persistent volumes that are destroyed with their apps.
     pub persistent: Vec<String>,
@@ -56,9 +63,7 @@ impl Removal {
             match &deployed.volumes {
                 _ if key.kind == Kind::Job => drop(jobs.insert(key.id.as_str(), &deployed.json)),
                 Some(_) if !selection.destroys && deployed.is_stopped() => {}
-                Some(_) if !selection.destroys => {
-                    removal.stopped.push(Stop { key: key.clone(), count: deployed.count() });
-                }
+                Some(_) if !selection.destroys => removal.stopped.push(Stop::of(key, snapshot)),
                 volumes => {
                     let volumes = volumes.iter().flatten();
                     removal
@@ -99,13 +104,21 @@ impl Removal {
                 paths.remove(path);
             }
         }
-        for path in staying.values().flat_map(|json| named_volumes(json)) {
-            paths.remove(&path);
-        }
+        let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect();
+        paths.retain(|path| !mounted.contains(path));
+        let remark = |path: &String| format!("volume {path} stays; `tepui volume delete {path}` removes it");
         if !selection.destroys {
-            let remark = |path| format!("volume {path} stays; `tepui volume delete {path}` removes it");
             return self.remarks.extend(paths.iter().filter(|_| !self.deleted.is_empty()).map(remark));
         }
+        // Nothing tells whether a volume without a definition was the stack's own, or external.
+        let directory = format!("/{}", selection.stack.name);
+        let is_left = |path: &&String| {
+            let is_inside = path.rsplit_once('/').is_some_and(|(parent, _)| parent == directory);
+            is_inside && !paths.contains(*path) && !mounted.contains(*path)
+        };
+        self.remarks.extend(
+            agents.iter().flat_map(|state| state.volumes.iter().flatten()).filter(is_left).map(remark),
+        );
         for state in agents.iter().filter(|_| !paths.is_empty()) {
             let own = paths.iter().filter(|path| state.has_volume(path));
             self.volumes.extend(own.map(|path| PlacedVolume::new(path, state)));
@@ -152,7 +165,7 @@ fn uses_network(workload: &Value, name: &str) -> bool {
 }
 
 /// The paths of the named volumes that an app or a job mounts.
-fn named_volumes(workload: &Value) -> Vec<String> {
+pub(super) fn named_volumes(workload: &Value) -> Vec<String> {
     let text = |field: &str| workload[field].as_str().unwrap_or_default();
     let path = PathId::new(&format!("{}/{}/{}", text("group"), text("name"), text("id")));
     let home = path.top().unwrap_or_else(PathId::root);

@@ -12,11 +12,12 @@ use serde_json::{Value, json};
 
 use super::plan::{self, Action, Plan};
 use super::snapshot::Key;
-use super::{Clients, secrets};
-use crate::api::{Accepted, Deployment, Marathon, app_path, escape, pod_path};
+use super::{Clients, secrets, teardown};
+use crate::api::{Accepted, Deployment, Marathon, escape, pod_path};
 use crate::commands::app::deployment::{Change, ChangeOptions};
 use crate::commands::job::run::run_once;
 use crate::commands::volume;
+use crate::print;
 
 pub(super) async fn run(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
     let Clients { marathon, master, .. } = clients;
@@ -31,13 +32,33 @@ pub(super) async fn run(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
     for new in &plan.secrets {
         secrets::create(master, &new.path, &plan.stack.secrets[new.entry].content).await?;
     }
-    for key in &plan.blockers {
-        let path = format!("{}?force=true", app_path(&PathId::new(&key.id)));
-        marathon.send(Method::PATCH, &path, Some(&json!({"instances": 0}))).await?;
+    for one in plan.blockers.iter().chain(&plan.predecessors) {
+        teardown::stop(marathon, one).await.with_context(|| format!("failed to stop {}", one.key))?;
+    }
+    for one in &plan.predecessors {
+        let id = PathId::new(&one.key.id);
+        print::note(format_args!("{id}: stops first, to free its volumes and ports"));
+        while marathon.find_app(&id).await?.is_some_and(|app| !app.tasks.is_empty()) {
+            tokio::time::sleep(teardown::RETRY_INTERVAL).await;
+        }
     }
     for phase in plan.stack.objects.iter().map(|object| object.phase).collect::<BTreeSet<_>>() {
         deploy(marathon, plan, phase).await?;
         run_jobs(clients, plan, phase).await?;
+    }
+    if plan.removal.is_empty() { Ok(()) } else { require_instances(marathon, plan).await }
+}
+
+/// Fails if an unchanged app is down. It may be the successor of a pruned one, from an `apply` that failed.
+async fn require_instances(marathon: &Marathon, plan: &Plan) -> anyhow::Result<()> {
+    for (object, _) in plan
+        .steps()
+        .filter(|(object, action)| matches!(object.kind, Kind::App | Kind::Pod) && !action.is_change())
+    {
+        let id = PathId::new(&object.id);
+        if marathon.find_app(&id).await?.is_some_and(|app| app.tasks_running == 0 && app.instances > 0) {
+            bail!("nothing is pruned while no instance of {id} runs; see `tepui app explain {id}`");
+        }
     }
     Ok(())
 }

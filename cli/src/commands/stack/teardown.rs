@@ -21,7 +21,7 @@ use crate::print::{self, visible};
 
 /// How long networks and volumes may stay in use after their last task was killed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Asks before volumes are destroyed. They have been listed already.
 pub(super) fn confirm(removal: &Removal, is_confirmed: bool) -> anyhow::Result<()> {
@@ -65,9 +65,12 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
         Change::of(accepted).finish(marathon, ChangeOptions::WAIT).await?;
     }
     for key in removal.deleted.iter().filter(|key| key.kind == Kind::Network) {
-        retry(async || master.remove_network(&key.id).await)
-            .await
-            .with_context(|| format!("failed to delete {key}"))?;
+        if master.remove_network(&key.id).await.is_err() {
+            print::note(format_args!("{key}: waits until the agents have released its addresses"));
+            retry(async || master.remove_network(&key.id).await)
+                .await
+                .with_context(|| format!("failed to delete {key}"))?;
+        }
     }
     for one in &removal.volumes {
         let agent = master.agent(&one.agent_id).await?;
@@ -83,7 +86,7 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
 }
 
 /// Scales an app or a pod to 0, and records its number of instances for the next `apply`.
-async fn stop(marathon: &Marathon, Stop { key, count }: &Stop) -> anyhow::Result<Accepted> {
+pub(super) async fn stop(marathon: &Marathon, Stop { key, count }: &Stop) -> anyhow::Result<Accepted> {
     let id = PathId::new(&key.id);
     let (path, mut body) = match key.kind {
         Kind::Pod => {

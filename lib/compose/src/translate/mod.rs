@@ -44,15 +44,15 @@ pub struct Options {
     pub time_zone_files: bool,
 }
 
-/// The name of a project's stack, which is also its group and its network.
+/// The name of a project's stack, which is also its group. It may be a path, such as `shop/blog`.
 pub fn stack_name(project: &str) -> String {
-    service::id_segment(project)
+    project.split('/').map(service::id_segment).collect::<Vec<_>>().join("/")
 }
 
 /// The id of a service as an app, and its name as a job.
 pub fn ids(stack: &str, service: &str) -> [String; 2] {
     let segment = service::app_segment(service);
-    [format!("/{stack}/{segment}"), format!("{stack}-{segment}")]
+    [format!("/{stack}/{segment}"), format!("{}-{segment}", stack.replace('/', "-"))]
 }
 
 /// Translates a project.

@@ -408,7 +408,7 @@ fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "_.-".contains(c)
 }
 
-/// A path as seen from the project's directory, so that it is the same in every checkout: `./data` or `../shared`.
+/// A path as seen from the project's directory, so that it is the same in every checkout: `./data` or `../data`.
 fn relative_path(path: &Path, directory: &Path) -> String {
     let common = path.components().zip(directory.components()).take_while(|(a, b)| a == b).count();
     let up = directory.components().skip(common).map(|_| Component::ParentDir);

@@ -43,7 +43,7 @@ impl Network {
                 _ => service.warn(mode, "this network_mode has no effect: the service joins the stack's network"),
             }
         }
-        let mut names = vec![context.options.network.clone().unwrap_or_else(|| context.stack.clone())];
+        let mut names = vec![context.options.network.clone().unwrap_or_else(|| context.network())];
         for (key, _) in service.node.map("networks") {
             warn_about_others(service, &["networks", key], "aliases");
             let Some(network) = context.project.networks.get(key) else { continue };
@@ -110,7 +110,8 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
     }
     add_hostname(service, network, *replicas, parameters);
     if network.is_overlay() {
-        parameters.add("dns-search", &format!("{}.{DOMAIN}", service.context.stack));
+        let groups: Vec<&str> = service.context.stack.rsplit('/').collect();
+        parameters.add("dns-search", &format!("{}.{DOMAIN}", groups.join(".")));
         // The cluster's DNS has a name only once the task runs, but servers look up their own at startup.
         if replicas.is_single() {
             aliases.iter().for_each(|alias| parameters.add("network-alias", alias));
@@ -156,8 +157,8 @@ pub(super) fn object(context: &Context<'_>, workloads: &[Workload<'_>]) -> Optio
     let first = members.first().filter(|_| context.options.network.is_none())?;
     Some(Object {
         kind: Kind::Network,
-        id: context.stack.clone(),
-        definition: json!({"name": context.stack, "labels": {LABEL: context.stack}}),
+        id: context.network(),
+        definition: json!({"name": context.network(), "labels": {LABEL: context.stack}}),
         phase: 0,
         one_shot: false,
         location: first.node.at.clone(),

@@ -22,8 +22,13 @@ pub(super) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub fn new(project: &'a Project, options: &'a Options) -> Context<'a> {
-        let stack = id_segment(&project.name);
+        let stack = super::stack_name(&project.name);
         Context { project, options, stack, errors: RefCell::default(), warnings: RefCell::default() }
+    }
+
+    /// The name of the stack's own network.
+    pub fn network(&self) -> String {
+        self.stack.replace('/', "-")
     }
 
     pub fn refuse(&self, node: &Node, message: &str) {
