@@ -154,7 +154,7 @@ impl Changes {
             object(container, &Value::Null, "docker").insert("image".to_owned(), json!(image));
         }
         self.volumes.iter().for_each(|volume| volume.apply(definition, current));
-        self.mounts.iter().for_each(|mount| mount.apply(object(definition, current, "container")));
+        self.mounts.iter().try_for_each(|mount| mount.apply(object(definition, current, "container")))?;
         self.secrets.iter().for_each(|one| super::secrets::apply(one, definition, current));
         if let Some(networks) = &self.networks {
             ports::join(definition, networks);

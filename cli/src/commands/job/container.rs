@@ -15,7 +15,7 @@ pub fn apply(job: &mut Map<String, Value>, networks: Option<&str>, mounts: &[Mou
     }
     let given = job.get("container").and_then(Value::as_object).cloned();
     let mut container = given.unwrap_or_else(|| Map::from_iter([("type".to_owned(), json!("MESOS"))]));
-    mounts.iter().for_each(|mount| mount.apply(&mut container));
+    mounts.iter().try_for_each(|mount| mount.apply(&mut container))?;
     if let Some(networks) = networks {
         join(&mut container, networks)?;
     }

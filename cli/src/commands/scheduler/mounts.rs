@@ -30,16 +30,25 @@ impl Mount {
         Ok(Mount(volume))
     }
 
-    /// Adds the mount to a container, in place of one at the same path.
-    pub fn apply(&self, container: &mut Map<String, Value>) {
+    /// Adds the mount to a container, in place of one at the same path. Fails if it has a persistent volume's name.
+    pub fn apply(&self, container: &mut Map<String, Value>) -> Result<(), BadFlag> {
         if !container.contains_key("docker") && !container.contains_key("image") {
             container.entry("type").or_insert_with(|| json!("MESOS"));
         }
         let mut all = container.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
+        let is_persistent = |name: &&str| {
+            all.iter().any(|one| one["containerPath"] == *name && one["persistent"].is_object())
+        };
+        if let Some(name) = self.0["external"]["name"].as_str().filter(is_persistent) {
+            // The app would find an empty directory in place of its data.
+            let why = "the app has a persistent volume of this name, whose size is missing, as in data:/var/lib/db,1GiB";
+            return Err(invalid_flag("volume", name, why));
+        }
         // Leaving a persistent volume out would destroy it; the scheduler refuses the conflict instead.
         all.retain(|one| one["containerPath"] != self.0["containerPath"] || one["persistent"].is_object());
         all.push(self.0.clone());
         container.insert("volumes".to_owned(), all.into());
+        Ok(())
     }
 }
 
@@ -51,7 +60,7 @@ mod tests {
     fn a_source_is_a_name_or_a_host_path() {
         let mut container = Map::new();
         for text in ["old:/data", "files:/data", "/srv:/etc/web:ro"] {
-            Mount::parse(text).unwrap().apply(&mut container);
+            Mount::parse(text).unwrap().apply(&mut container).unwrap();
         }
         let external = json!({"name": "files", "provider": "dvdi", "options": {"dvdi/driver": "local"}});
         let volumes = json!([
@@ -59,6 +68,9 @@ mod tests {
             {"containerPath": "/etc/web", "mode": "RO", "hostPath": "/srv"},
         ]);
         assert_eq!(Value::Object(container), json!({"type": "MESOS", "volumes": volumes}));
+        let mut resident =
+            Map::from_iter([("volumes".to_owned(), json!([{"containerPath": "data", "persistent": {}}]))]);
+        assert!(Mount::parse("data:/db").unwrap().apply(&mut resident).is_err());
         for wrong in ["data", "data:", ":/data", "./data:/data", "data:/data:z"] {
             assert!(Mount::parse(wrong).is_err(), "{wrong}");
         }

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::scheduler::Scheduler;
 
 fn overview(scheduler: &Scheduler) -> Apps {
-    scheduler.view().overview(scheduler.now, &ListQuery::default(), Some(&PathId::new("/web")))
+    scheduler.view().overview(scheduler.now, &ListQuery::new(|_| None), Some(&PathId::new("/web")))
 }
 
 fn row(scheduler: &Scheduler) -> AppRow {
