@@ -14,7 +14,7 @@ use super::files::{self, Source};
 use super::plan::{self, Action, Plan};
 use super::removal::{self, Removal, Selection, Stop};
 use super::snapshot::{Key, Snapshot};
-use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets, succession};
+use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets, succession, warn};
 use crate::api::{Permissions, escape};
 use crate::commands::app::status;
 use crate::commands::scheduler::definition::parse_amount;
@@ -115,7 +115,8 @@ pub(super) async fn define(
     let mut stack = translate(&project, &options).map_err(|problems| invalid(problems.0))?;
     removal::label_external_volumes(&mut stack);
     let homes: Vec<String> = roles.iter().flatten().map(|(_, path)| path.to_string()).collect();
-    stack.notes.extend(advise_home(&name, &homes).map(|advice| Location::default().problem(advice)));
+    // At once, since the first refused request ends the command.
+    advise_home(&name, &homes).into_iter().for_each(warn);
     let findings = Findings {
         errors: Vec::new(),
         warnings: std::mem::take(&mut stack.warnings),

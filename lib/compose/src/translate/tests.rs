@@ -301,3 +301,20 @@ fn settings_that_cannot_work_get_one_error_with_their_line() {
         assert!(errors.contains(words), "{errors}");
     }
 }
+
+#[test]
+fn a_stack_can_be_below_a_group() {
+    let yaml = b"services: {web: {image: app, volumes: [data:/d]}, init: {image: app, restart: 'no'}}\nvolumes: {data: }";
+    let load = crate::Options {
+        directory: "/".into(),
+        files: vec!["-".into()],
+        stdin: Some(yaml.to_vec()),
+        name: Some("shop/my_blog".to_owned()),
+        ..crate::Options::default()
+    };
+    let stack = translate(&crate::load(&load).unwrap(), &Options::default()).unwrap();
+    let ids: Vec<&str> = stack.objects.iter().map(|object| object.id.as_str()).collect();
+    assert_eq!(ids, ["shop-my-blog-init", "/shop/my-blog/web", "shop-my-blog"]);
+    assert_eq!(stack.placement_sets[0].volumes[0].path, "/shop/my-blog/data");
+    assert_eq!(parameters(&stack.objects[1].definition)[1], "dns-search=my-blog.shop.marathon.mesos");
+}
