@@ -1,6 +1,8 @@
 //! Has Marathon and Chronos validate the definitions of a stack and compare them with their own, and finds the lines of
 //! their errors.
 
+use std::collections::BTreeSet;
+
 use compose::stack::{Kind, Object, Stack};
 use compose::{Location, Node, Problem};
 use futures_util::future::join_all;
@@ -54,7 +56,8 @@ impl Located<'_> {
         // Unknown fields have been reported as errors.
         let warnings = diff.warnings.iter().filter(|warning| !warning.starts_with("unknown field"));
         findings.warnings.extend(warnings.map(|warning| self.problem(index, "", warning)));
-        findings.notes.extend(diff.obstacle.map(|obstacle| self.problem(index, "", &obstacle)));
+        let obstacle = diff.obstacle.filter(|_| findings.errors.is_empty());
+        findings.notes.extend(obstacle.map(|obstacle| self.problem(index, "", &obstacle)));
         diff.changes.unwrap_or_default()
     }
 }
@@ -93,7 +96,12 @@ pub(super) async fn compare(
                 }));
             }
             Err(errors) => {
-                findings.errors.extend(errors.iter().map(|one| located.locate(&one.path, &one.text)));
+                // Marathon's message about persistent volumes names no app.
+                let resident = stack.objects.iter().position(|object| changes_volumes(object, snapshot));
+                findings.errors.extend(errors.iter().map(|Rejected { path, text }| match resident {
+                    Some(index) if text.starts_with("Persistent volumes") => located.problem(index, "", text),
+                    _ => located.locate(path, text),
+                }));
             }
         }
     }
@@ -114,6 +122,18 @@ pub(super) async fn compare(
         }
     }
     Ok(changes)
+}
+
+/// Whether an app has other persistent volumes than in the cluster.
+fn changes_volumes(app: &Object, snapshot: &Snapshot) -> bool {
+    let paths = |json: &Value| -> BTreeSet<String> {
+        let volumes = json["container"]["volumes"].as_array().into_iter().flatten();
+        volumes
+            .filter(|one| one["persistent"].is_object())
+            .map(|one| one["containerPath"].to_string())
+            .collect()
+    };
+    app.kind == Kind::App && snapshot.find(app).is_some_and(|old| paths(&old.json) != paths(&app.definition))
 }
 
 fn new_networks<'a>(stack: &'a Stack, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Object> {
