@@ -413,6 +413,8 @@ fn master_values(flags: &DevFlags, work: &Path, port: u16) -> FlagValues {
     own.cluster.set_from(&flags.cluster);
     // The only agent may have GPUs, and must still run everything.
     own.filter_gpu_resources.set(false);
+    // Marathon takes offers in its first seconds to learn the agents. What it declines waits for the next batch.
+    own.allocation_interval.set("50ms");
     // Clusters on one host must not have the same VIPs.
     let number = port.wrapping_sub(MASTER_PORT) / 2 % 256;
     own.virtual_addresses.set(format!("11.{number}.0.0/16"));
@@ -458,7 +460,7 @@ fn agent_flags(flags: &DevFlags, work: &Path, port: u16, plan: &AgentPlan, host:
     own.work_dir.set(work_dir.to_string_lossy());
     // All agents share one image store, so that each image is pulled only once.
     own.docker_store_dir.set(work.join("agent/images").to_string_lossy());
-    own.registration_backoff_factor.set("100ms");
+    own.registration_backoff_factor.set("10ms");
     // Users who run tasks here already have access to the whole machine.
     own.host_path_volume_dirs.set("/");
     own.fetcher_local_dirs.set("/");
