@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use atomic_file::{AtomicFile, Durability};
@@ -22,6 +23,8 @@ use crate::unpack::{Inherited, Unpacked};
 pub(super) const SEAL: &str = "seal";
 /// The file beside a layer's `fs` that lists which parts depend on the layers below.
 const INHERITED: &str = "inherited";
+/// Maximum number of layers that are sealed in parallel.
+const MAX_SEAL_THREADS: usize = 4;
 
 /// The content of `layer.json`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -124,9 +127,16 @@ impl StoreState {
         seal_all(&self.root, &self.sync_locks)
     }
 
+    pub(super) fn defer_sync(&self) {
+        self.sync_locks.is_deferred.store(true, Ordering::Relaxed);
+    }
+
     /// Seals new layers and syncs them to the disk on a thread in the background. If the process exits first, the next
     /// one that opens the store continues; until then a power failure would lose the layers.
     pub(crate) fn sync_in_background(&self) {
+        if self.sync_locks.is_deferred.load(Ordering::Relaxed) {
+            return;
+        }
         let (root, locks) = (self.root.clone(), self.sync_locks.clone());
         let spawned = std::thread::Builder::new().name("images-sync".into()).spawn(move || {
             if let Err(error) = seal_all(&root, &locks).and_then(|()| sync_layers(&root, &locks)) {
@@ -218,6 +228,8 @@ pub(super) fn remove_unsynced(root: &Root) -> Result<(), StoreError> {
 pub(super) struct SyncLocks {
     sealing: Mutex<()>,
     syncing: Mutex<()>,
+    /// Whether syncing is left to the next process.
+    is_deferred: AtomicBool,
 }
 
 /// Directories of the layers that don't have this file.
@@ -228,7 +240,21 @@ fn layers_without(root: &Root, file: &str) -> Result<Vec<PathBuf>, StoreError> {
 
 fn seal_all(root: &Root, locks: &SyncLocks) -> Result<(), StoreError> {
     let _locked = lock(&locks.sealing);
-    layers_without(root, SEAL)?.iter().try_for_each(|dir| seal(dir))
+    let unsealed = layers_without(root, SEAL)?;
+    unsealed.chunks(MAX_SEAL_THREADS).try_for_each(seal_in_parallel)
+}
+
+fn seal_in_parallel(dirs: &[PathBuf]) -> Result<(), StoreError> {
+    std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for dir in dirs {
+            let spawned = std::thread::Builder::new().spawn_scoped(scope, move || seal(dir));
+            threads.push(spawned.map_err(|error| StoreError::io("seal the layer", dir, error))?);
+        }
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
 }
 
 fn sync_layers(root: &Root, locks: &SyncLocks) -> Result<(), StoreError> {

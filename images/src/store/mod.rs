@@ -229,6 +229,12 @@ impl ImageStore {
         self.state.blocking(move |state| state.verify(repair)).await
     }
 
+    /// Leaves it to the next process that opens the store to sync new layers to the disk. For a process that exits after
+    /// its pull: its exit would wait for the whole file system to be synced, and then leave no record of that.
+    pub fn defer_sync(&self) {
+        self.state.defer_sync();
+    }
+
     /// Waits until every layer has the seal that [`ImageStore::verify`] compares with. Seals are also written in the
     /// background, but a process that pulls and exits should not leave that to the next one.
     pub async fn seal(&self) -> Result<(), StoreError> {

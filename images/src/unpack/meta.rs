@@ -48,12 +48,13 @@ fn is_kept(key: &[u8], value: &[u8]) -> bool {
 
 /// The attributes of a file that a layer may set, sorted by name.
 pub(crate) fn kept_attributes(file: impl AsFd) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Errno> {
-    let mut names = vec![0u8; MAX_XATTR_SIZE];
-    let length = match rustix::fs::flistxattr(&file, &mut names[..]) {
-        Err(Errno::OPNOTSUPP) => 0,
-        other => other?,
-    };
     let mut found = BTreeMap::new();
+    // With an empty buffer the kernel returns the size. Most files have no attributes.
+    if matches!(rustix::fs::flistxattr(&file, &mut [0u8; 0][..]), Ok(0) | Err(Errno::OPNOTSUPP)) {
+        return Ok(found);
+    }
+    let mut names = vec![0u8; MAX_XATTR_SIZE];
+    let length = rustix::fs::flistxattr(&file, &mut names[..])?;
     for name in names[..length].split(|b| *b == 0).filter(|name| !name.is_empty()) {
         let mut value = vec![0u8; MAX_XATTR_SIZE];
         let size = match rustix::fs::fgetxattr(&file, name, &mut value[..]) {

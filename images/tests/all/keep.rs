@@ -183,6 +183,29 @@ fn is_syncing() -> bool {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn a_deferred_sync_is_done_by_the_next_process() {
+    testkit::require_root();
+    let setup = Setup::new();
+    let layers_with = |file: &str| {
+        list(&setup.path("store/layers/sha256")).iter().filter(|layer| layer.join(file).exists()).count()
+    };
+    let store = setup.store().await;
+    drop(pull(&store, &setup.layout("a", &tiny_image("a"))).await.unwrap());
+    eventually("the first layer is settled", || layers_with("settled") == 1 && !is_syncing());
+    store.defer_sync();
+    for name in ["b", "c", "d", "e", "f"] {
+        drop(pull(&store, &setup.layout(name, &tiny_image(name))).await.unwrap());
+    }
+    store.seal().await.unwrap();
+    eventually("no store settles anything", || !is_syncing());
+    assert_eq!((layers_with("seal"), layers_with("settled")), (6, 1));
+    drop(store);
+    let _store = setup.store().await;
+    eventually("all layers are settled", || layers_with("settled") == 6);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn layers_of_an_earlier_boot_count_only_when_settled() {
     testkit::require_root();
     let setup = Setup::new();

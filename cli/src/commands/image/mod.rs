@@ -155,6 +155,7 @@ async fn pull(store: &ImageStore, name: &ImageName, flags: &Flags) -> Result<(),
     let own: PullFlags = flags.typed();
     let as_json = flags.json()?;
     let options = PullOptions { force: own.force.get()?, ..PullOptions::default() };
+    store.defer_sync();
     let image = store.pull(name, options, progress::display(as_json)).await.map_err(failed)?;
     store.seal().await.map_err(failed)?;
     print::result(as_json, &description(&image), &image.manifest_digest.to_string()).map_err(failed)
