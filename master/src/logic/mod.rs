@@ -99,7 +99,8 @@ pub use state::{Settings, State};
 pub(crate) use status::time_info;
 pub use tables::{
     Agent, AgentFacts, AgentProblem, Deactivation, Drain, DrainPhase, Executor, ExecutorKey, Framework,
-    FrameworkSpec, LaunchKey, LostAgent, Offer, Operation, OperationKey, Task, TaskKey, executors_of,
+    FrameworkSpec, LaunchKey, LostAgent, Offer, Operation, OperationKey, Task, TaskCounts, TaskKey,
+    executors_of,
 };
 pub(crate) use tables::{executor_ids, operations_on, tasks_of};
 pub(crate) use vips::address_in;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{FrameworkId, TaskState};
+use model::TaskState;
 use serving::metrics::{MetricKind, Snapshot};
 use wire::query::encode;
 use wire::v1::offer::operation;
@@ -23,14 +23,13 @@ const ACTIVE: [TaskState; 6] = [
 
 /// Adds the metrics of all frameworks in the table.
 pub fn add(snapshot: &mut Snapshot, view: &View) {
-    let mut live: BTreeMap<&FrameworkId, BTreeMap<TaskState, u64>> = BTreeMap::new();
-    for task in view.tasks.values().chain(view.unreachable_tasks.values()) {
-        *live.entry(&task.framework).or_default().entry(task.latest_state).or_default() += 1;
-    }
     let none = FrameworkCounters::default();
     for framework in view.frameworks.values() {
         let counters = view.counters.frameworks.get(&framework.id).map_or(&none, |counters| &**counters);
-        let tasks = live.remove(&framework.id).unwrap_or_default();
+        let count = |state| {
+            view.task_counts.of(&framework.id, state) + view.unreachable_task_counts.of(&framework.id, state)
+        };
+        let tasks = BTreeMap::from(ACTIVE.map(|state| (state, count(state) as u64)));
         let prefix = format!("master/frameworks/{}/{}/", encode(&framework.info.name), framework.id);
         FrameworkWriter { snapshot, prefix, framework }.write(counters, &tasks);
     }

@@ -1,10 +1,9 @@
 //! Metrics of the master under Mesos' keys, from a view and the measurements of the service.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use model::{Milli, Resources, TaskState, Timestamp};
+use model::{Milli, Resource, TaskState, Timestamp};
 use serving::metrics::{MetricKind, Snapshot, add_process};
 
 mod descriptions;
@@ -15,13 +14,15 @@ mod roles;
 pub use descriptions::DESCRIPTIONS;
 
 use crate::config::RegistryBackend;
-use crate::logic::{Agent, CounterName};
+use crate::logic::CounterName;
 use crate::server_info::ServerInfo;
 use crate::service::ServiceMetrics;
 use crate::view::View;
 
 /// Upper bound of the numbers in the types of calls, events and operations.
 const MAX_TYPE: i32 = 31;
+/// The resources that have metrics.
+const RESOURCE_NAMES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
 /// Inputs for metrics that are not in the tables.
 #[derive(Clone, Debug)]
@@ -50,8 +51,9 @@ pub fn snapshot(about: &ServerInfo, inputs: &MetricInputs, view: Option<&View>) 
     }
     agents(&mut snapshot, view);
     tasks(&mut snapshot, view);
-    resources(&mut snapshot, view);
-    allocator(&mut snapshot, inputs, view);
+    let sums = ResourceSums::of(view);
+    resources(&mut snapshot, &sums);
+    allocator(&mut snapshot, inputs, view, &sums);
     registrar(&mut snapshot, inputs, view);
     operations::add(&mut snapshot, view);
     if about.config.publish_per_framework_metrics {
@@ -107,11 +109,9 @@ fn agents(snapshot: &mut Snapshot, view: &View) {
 }
 
 fn tasks(snapshot: &mut Snapshot, view: &View) {
-    let mut counts: BTreeMap<TaskState, usize> = BTreeMap::new();
-    view.tasks.values().for_each(|task| *counts.entry(task.latest_state).or_default() += 1);
     for state in [TaskState::Staging, TaskState::Starting, TaskState::Running, TaskState::Killing] {
         let name = key_part(state.name()).replace("task_", "tasks_");
-        snapshot.gauge_count(format!("master/{name}"), counts.get(&state).copied().unwrap_or(0));
+        snapshot.gauge_count(format!("master/{name}"), view.task_counts.total(state));
     }
     snapshot.gauge_count("master/tasks_unreachable", view.unreachable_tasks.len());
     for ((state, source, reason), count) in &view.counters.transitions {
@@ -135,17 +135,53 @@ fn key_part(name: &str) -> String {
     name.to_ascii_lowercase().replace("agent", "slave")
 }
 
-fn sum<'a>(parts: impl Iterator<Item = &'a Resources>, name: &str, revocable: bool) -> Milli {
-    let amounts = parts.map(|part| part.filter(|resource| resource.kind.revocable == revocable).scalar(name));
-    amounts.fold(Milli::ZERO, |sum, amount| sum + amount)
+/// Sums of each of [`RESOURCE_NAMES`]: of the resources that are not revocable, and of those that are.
+#[derive(Default)]
+struct Scalars([[Milli; 2]; RESOURCE_NAMES.len()]);
+
+impl Scalars {
+    fn add(&mut self, resource: &Resource) {
+        if let Some(index) = RESOURCE_NAMES.iter().position(|name| *name == &*resource.name) {
+            let sum = &mut self.0[index][usize::from(resource.kind.revocable)];
+            *sum = *sum + resource.size();
+        }
+    }
+
+    fn get(&self, index: usize, is_revocable: bool) -> Milli {
+        self.0[index][usize::from(is_revocable)]
+    }
+
+    fn both_kinds(&self, index: usize) -> Milli {
+        self.get(index, false) + self.get(index, true)
+    }
 }
 
-fn resources(snapshot: &mut Snapshot, view: &View) {
-    let agents = || view.agents.values();
-    for name in ["cpus", "gpus", "mem", "disk"] {
-        for (suffix, revocable) in [("", false), ("_revocable", true)] {
-            let total = sum(agents().map(|agent| &agent.total), name, revocable).as_f64();
-            let used = sum(agents().flat_map(|agent| agent.used.values()), name, revocable).as_f64();
+/// The resources of all agents.
+#[derive(Default)]
+struct ResourceSums {
+    total: Scalars,
+    used: Scalars,
+    offered: Scalars,
+}
+
+impl ResourceSums {
+    /// Sums in one pass, since the rows of a large cluster don't fit into the CPU's cache.
+    fn of(view: &View) -> ResourceSums {
+        let mut sums = ResourceSums::default();
+        for agent in view.agents.values() {
+            agent.total.iter().for_each(|resource| sums.total.add(resource));
+            agent.used.values().flatten().for_each(|resource| sums.used.add(resource));
+            agent.offers.values().flatten().for_each(|resource| sums.offered.add(resource));
+        }
+        sums
+    }
+}
+
+fn resources(snapshot: &mut Snapshot, sums: &ResourceSums) {
+    for (index, name) in RESOURCE_NAMES.into_iter().enumerate() {
+        for (suffix, is_revocable) in [("", false), ("_revocable", true)] {
+            let total = sums.total.get(index, is_revocable).as_f64();
+            let used = sums.used.get(index, is_revocable).as_f64();
             snapshot.gauge(format!("master/{name}{suffix}_total"), total);
             snapshot.gauge(format!("master/{name}{suffix}_used"), used);
             let percent = if total > 0.0 { used / total } else { 0.0 };
@@ -154,24 +190,17 @@ fn resources(snapshot: &mut Snapshot, view: &View) {
     }
 }
 
-fn allocator(snapshot: &mut Snapshot, inputs: &MetricInputs, view: &View) {
+fn allocator(snapshot: &mut Snapshot, inputs: &MetricInputs, view: &View, sums: &ResourceSums) {
     // The allocator runs in the event loop and has no queue of its own.
     snapshot.gauge_count("allocator/event_queue_dispatches", 0);
     snapshot.gauge_count("allocator/mesos/event_queue_dispatches", 0);
     let timings = inputs.service_metrics.timings();
     snapshot.timer("allocator/mesos/allocation_run_ms", &timings.allocation);
     snapshot.timer("allocator/mesos/allocation_run_latency_ms", &timings.latency);
-    let taken = |agent: &Agent, name: &str| {
-        let parts = agent.used.values().chain(agent.offers.values());
-        parts.fold(Milli::ZERO, |sum, part| sum + part.scalar(name))
-    };
-    for name in ["cpus", "mem", "disk"] {
-        let mut total = Milli::ZERO;
-        let mut held = Milli::ZERO;
-        for agent in view.agents.values() {
-            total = total + agent.total.scalar(name);
-            held = held + taken(agent, name);
-        }
+    // Mesos: the allocator has no metrics of GPUs.
+    for (index, name) in RESOURCE_NAMES.into_iter().enumerate().filter(|(_, name)| *name != "gpus") {
+        let total = sums.total.both_kinds(index);
+        let held = sums.used.both_kinds(index) + sums.offered.both_kinds(index);
         snapshot.gauge(format!("allocator/mesos/resources/{name}/total"), total.as_f64());
         snapshot.gauge(format!("allocator/mesos/resources/{name}/offered_or_allocated"), held.as_f64());
     }

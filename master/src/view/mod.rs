@@ -19,7 +19,7 @@ pub use visible::Visibility;
 use crate::logic::{
     Agent, AgentNeeds, ClaimTable, Deactivation, Executor, ExecutorKey, Framework, InverseOfferState,
     LostAgent, MasterCounters, NetworkTable, Offer, PortInstances, RoleConfig, Schedule, Secrets,
-    SharingSettings, State, Task, TaskKey, VipTable,
+    SharingSettings, State, Task, TaskCounts, TaskKey, VipTable,
 };
 
 /// Snapshot of a leading master's tables, which [`State`] describes. Rows are shared with the state and other views.
@@ -33,6 +33,10 @@ pub struct View {
     pub completed_frameworks: VecDeque<Arc<Framework>>,
     pub tasks: CowMap<TaskKey, Task>,
     pub unreachable_tasks: CowMap<TaskKey, Task>,
+    /// Counts of all `tasks`, also of those that a client may not see.
+    pub task_counts: TaskCounts,
+    /// The same for `unreachable_tasks`.
+    pub unreachable_task_counts: TaskCounts,
     pub executors: CowMap<ExecutorKey, Executor>,
     pub offers: CowMap<OfferId, Offer>,
     pub operations: CowMap<crate::logic::OperationKey, crate::logic::Operation>,
@@ -66,6 +70,8 @@ impl View {
             completed_frameworks: state.frameworks.completed().clone(),
             tasks: state.tasks.clone(),
             unreachable_tasks: state.tasks.unreachable().clone(),
+            task_counts: state.tasks.reachable_counts().clone(),
+            unreachable_task_counts: state.tasks.unreachable_counts().clone(),
             executors: state.executors.clone(),
             offers: state.offers.clone(),
             operations: state.operations.clone(),
@@ -99,6 +105,9 @@ impl View {
             completed_frameworks,
             tasks,
             unreachable_tasks,
+            // These change only together with the tasks.
+            task_counts: _,
+            unreachable_task_counts: _,
             executors,
             offers,
             operations,

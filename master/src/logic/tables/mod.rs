@@ -14,6 +14,7 @@ mod frameworks;
 mod indexed;
 mod offers;
 mod operations;
+mod task_counts;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -24,4 +25,5 @@ pub use executors::{Executor, ExecutorKey, Executors, executor_ids, executors_of
 pub use frameworks::{Framework, FrameworkConstraints, FrameworkSpec, Frameworks};
 pub use offers::{Offer, OfferLease, Offers};
 pub use operations::{Operation, OperationKey, Operations, operations_on};
+pub use task_counts::TaskCounts;
 pub use tasks::{KillRequest, LaunchKey, Task, TaskKey, Tasks, tasks_of};

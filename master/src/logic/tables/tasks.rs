@@ -9,6 +9,7 @@ use model::{AgentId, CowMap, FrameworkId, Resources, Role, TaskId, TaskState, Ti
 use wire::v1;
 
 use super::indexed::{IndexedMap, Row};
+use super::task_counts::TaskCounts;
 use crate::logic::ids::LaunchId;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -143,6 +144,8 @@ pub fn tasks_of<'a>(
 pub struct Tasks {
     reachable: IndexedMap<Task>,
     unreachable: IndexedMap<Task>,
+    reachable_counts: TaskCounts,
+    unreachable_counts: TaskCounts,
     /// Unreachable tasks by framework, oldest first.
     unreachable_by_age: BTreeMap<FrameworkId, VecDeque<TaskId>>,
     /// Tasks that an agent still runs, although they were declared terminal or their id was reused. They are killed, the
@@ -161,6 +164,14 @@ impl Deref for Tasks {
 impl Tasks {
     pub fn unreachable(&self) -> &CowMap<TaskKey, Task> {
         self.unreachable.rows()
+    }
+
+    pub fn reachable_counts(&self) -> &TaskCounts {
+        &self.reachable_counts
+    }
+
+    pub fn unreachable_counts(&self) -> &TaskCounts {
+        &self.unreachable_counts
     }
 
     /// Finds a reachable or unreachable task.
@@ -199,15 +210,26 @@ impl Tasks {
 
     /// Adds a task at the position that [`CowMap::look_up`] has found for its key.
     pub fn insert_at(&mut self, vacant: VacantEntry, task: Task) {
+        self.reachable_counts.add(&task.framework, task.latest_state);
         self.reachable.fill(vacant, task.key(), task);
     }
 
     pub fn update<T>(&mut self, key: &TaskKey, change: impl FnOnce(&mut Task) -> T) -> Option<T> {
-        self.reachable.update(key, change)
+        self.reachable.update(key, |task| {
+            let before = task.latest_state;
+            let result = change(task);
+            if task.latest_state != before {
+                self.reachable_counts.add(&key.framework, task.latest_state);
+                self.reachable_counts.remove(&key.framework, before);
+            }
+            result
+        })
     }
 
     pub fn remove(&mut self, key: &TaskKey) -> Option<Task> {
-        self.reachable.remove(key)
+        let task = self.reachable.remove(key)?;
+        self.reachable_counts.remove(&key.framework, task.latest_state);
+        Some(task)
     }
 
     /// Adds an unreachable task. If its framework then has more than `limit`, removes the oldest and returns its key.
@@ -215,7 +237,12 @@ impl Tasks {
         let by_age = self.unreachable_by_age.entry(task.framework.clone()).or_default();
         by_age.push_back(task.id.clone());
         let oldest = (by_age.len() > limit).then(|| TaskKey::new(&task.framework, by_age[0].clone()));
-        self.unreachable.insert(task.key(), task);
+        let key = task.key();
+        self.unreachable_counts.add(&key.framework, task.latest_state);
+        if let Some(replaced) = self.unreachable.rows().get(&key) {
+            self.unreachable_counts.remove(&key.framework, replaced.latest_state);
+        }
+        self.unreachable.insert(key, task);
         oldest.filter(|key| self.remove_unreachable(key).is_some())
     }
 
@@ -226,6 +253,7 @@ impl Tasks {
 
     pub fn remove_unreachable(&mut self, key: &TaskKey) -> Option<Task> {
         let task = self.unreachable.remove(key)?;
+        self.unreachable_counts.remove(&key.framework, task.latest_state);
         if let Some(by_age) = self.unreachable_by_age.get_mut(&key.framework) {
             by_age.retain(|id| *id != key.id);
             if by_age.is_empty() {
@@ -266,10 +294,17 @@ impl Tasks {
         resources
     }
 
-    /// Checks that the indexes agree with the rows, and that no task is both reachable and unreachable.
+    /// Checks that indexes and counts agree with the rows, and that no task is both reachable and unreachable.
     pub fn check(&self) -> Result<(), String> {
         self.reachable.check("tasks")?;
         self.unreachable.check("unreachable tasks")?;
+        for (table, counts) in
+            [(&self.reachable, &self.reachable_counts), (&self.unreachable, &self.unreachable_counts)]
+        {
+            if !counts.is_count_of(table.rows().values().map(|task| (&task.framework, task.latest_state))) {
+                return Err("the counts of tasks disagree with the rows".to_owned());
+            }
+        }
         match self.unreachable().keys().find(|key| self.contains(*key)) {
             Some(key) => Err(format!("task {key:?} is both reachable and not")),
             None => Ok(()),

@@ -1,6 +1,6 @@
 //! Tests that the indexes of the tables follow their rows.
 
-use model::{AgentId, Resources, Timestamp};
+use model::{AgentId, Resources, TaskState, Timestamp};
 
 use super::*;
 use crate::logic::StreamId;
@@ -26,6 +26,26 @@ fn the_index_by_agent_follows_tasks() {
     assert!(tasks.keys_on(&"a".into()).is_empty());
     assert_eq!(on(&tasks, "b"), ["t1", "t3"]);
     assert_eq!(snapshot.len(), 3);
+}
+
+#[test]
+fn the_counts_by_state_follow_tasks() {
+    let mut tasks = Tasks::default();
+    for row in [task("t1", "a"), task("t2", "a"), task("t3", "b")] {
+        tasks.insert_at(tasks.look_up(&row.key()).unwrap_err(), row);
+    }
+    let snapshot = tasks.reachable_counts().clone();
+    tasks.update(&task("t1", "a").key(), |task| task.latest_state = TaskState::Running);
+    tasks.remove(&task("t2", "a").key());
+    // The second replaces the first, which is evicted later.
+    for id in ["u1", "u1", "u2", "u3"] {
+        tasks.insert_unreachable(Task { latest_state: TaskState::Unreachable, ..task(id, "c") }, 2);
+    }
+    let states = [TaskState::Staging, TaskState::Running, TaskState::Unreachable];
+    assert_eq!(states.map(|state| tasks.reachable_counts().of(&"f".into(), state)), [1, 1, 0]);
+    assert_eq!(states.map(|state| tasks.unreachable_counts().total(state)), [0, 0, 2]);
+    assert_eq!(states.map(|state| snapshot.total(state)), [3, 0, 0]);
+    assert_eq!(tasks.check(), Ok(()));
 }
 
 #[test]
