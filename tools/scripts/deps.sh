@@ -75,6 +75,9 @@ iproute2|/sbin/ip|networks of test hosts
 nftables|/usr/sbin/nft|their firewalls
 runc|/usr/sbin/runc|compared with
 crun|/usr/bin/crun|compared with
+containerd|/usr/bin/containerd|compared with
+podman|/usr/bin/podman|compared with
+mmdebstrap|/usr/bin/mmdebstrap|a whole Debian as an image
 unbound|/usr/sbin/unbound|compared with
 nginx|/usr/sbin/nginx|compared with
 haproxy|/usr/sbin/haproxy|compared with
@@ -118,9 +121,11 @@ if [ "${#missing[@]}" -gt 0 ]; then
         as_root "${install[@]}" "${offered[@]}" >/dev/null
     }
     # Debian starts these with their packages; ours run only while they are needed.
-    for service in docker-registry haproxy nginx unbound; do
-        if [[ " ${missing[*]} " == *" $service "* ]] && command -v systemctl >/dev/null; then
-            as_root systemctl disable --now "$service" >/dev/null 2>&1 || true
+    for unit in docker-registry haproxy nginx unbound containerd podman podman.socket podman-restart \
+        podman-auto-update podman-auto-update.timer; do
+        # The units of podman all come with one package.
+        if [[ " ${missing[*]} " == *" ${unit/#podman*/podman} "* ]] && command -v systemctl >/dev/null; then
+            as_root systemctl disable --now "$unit" >/dev/null 2>&1 || true
         fi
     done
 fi
@@ -161,6 +166,12 @@ if [ "$1" = test ]; then
     # From PyPI and npm, pinned; where they can't be reached their tests are skipped, and say so.
     "$(dirname "$0")/../../integration/clients/install.sh" "$(target_dir)/clients" ||
         echo "the clients that others wrote could not be installed" >&2
+fi
+nomad=$(target_dir)/clients/nomad
+if [ "$1" = bench ] && [ ! -x "$nomad/bin/nomad" ] && ! command -v nomad >/dev/null; then
+    step "installing Nomad from conda-forge, to compare with"
+    micromamba create --quiet --yes --prefix "$nomad" --override-channels --channel conda-forge nomad=1.11.3 ||
+        echo "Nomad is skipped in the benchmarks; put nomad or micromamba on your PATH" >&2
 fi
 if [ "$1" = test ] || [ "$1" = bench ]; then
     "$(dirname "$0")/../../integration/clients/libmesos/install.sh" "$(target_dir)/clients/libmesos" ||

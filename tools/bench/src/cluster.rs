@@ -31,6 +31,13 @@ pub fn run_command(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
+/// Runs a command like [`run_command`], and returns how long it took.
+pub fn timed(command: &mut Command) -> Result<Duration> {
+    let start = Instant::now();
+    run_command(command)?;
+    Ok(start.elapsed())
+}
+
 /// A process that is killed when this is dropped.
 pub struct Process(pub Child);
 
@@ -144,6 +151,20 @@ impl Registry {
         wait_for_port(port)?;
         Ok(Registry { port, _process: process })
     }
+
+    /// Pushes an image (`oci:DIRECTORY:TAG`) to a repository, and returns its name there.
+    pub fn push(&self, source: &str, repository: &str) -> Result<String> {
+        let image = format!("127.0.0.1:{}/{repository}:latest", self.port);
+        let target = format!("docker://{image}");
+        run_command(Command::new("skopeo").args([
+            "copy",
+            "--quiet",
+            "--dest-tls-verify=false",
+            source,
+            &target,
+        ]))?;
+        Ok(image)
+    }
 }
 
 /// A master and an agent with work directories of their own.
@@ -222,6 +243,13 @@ pub fn private_mb(pid: u32) -> Result<f64> {
         .filter_map(|l| l.split_whitespace().nth(1)?.parse::<f64>().ok())
         .sum();
     Ok(sum / 1024.0)
+}
+
+/// Proportional set size (PSS) of a process in MB.
+pub fn proportional_mb(pid: u32) -> Result<f64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix("Pss:")).context("no Pss in smaps_rollup")?;
+    Ok(line.trim_end_matches("kB").trim().parse::<f64>()? / 1024.0)
 }
 
 /// The last lines of a cluster's logs, for an error message.

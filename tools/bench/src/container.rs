@@ -19,7 +19,7 @@ use runtime::{
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
 use serde_json::{Value, json};
 
-use crate::cluster::{run_command, sibling};
+use crate::cluster::{run_command, sibling, timed};
 use crate::figures::{Figures, millis, percentile};
 
 const ROUNDS: usize = 100;
@@ -121,12 +121,6 @@ pub fn root_file_system(root: &Path) -> Result<()> {
         .context("copying /bin/busybox (package busybox-static)")?;
     fs::hard_link(root.join("bin/busybox"), root.join("bin/true"))?;
     Ok(())
-}
-
-fn timed(command: &mut Command) -> Result<Duration> {
-    let start = Instant::now();
-    run_command(command)?;
-    Ok(start.elapsed())
 }
 
 /// Runs the first container of a newly started program.

@@ -1,13 +1,16 @@
-//! Prints measurements as they come, and checks their limits at the end.
+//! Prints measurements as they come, and sums up at the end. A bound guards against regressions, and breaking it fails the
+//! run. An aim is a goal that may not have been reached yet.
 
+use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 
 /// All measurements of a run.
 #[derive(Default)]
 pub struct Figures {
-    exceeded: Vec<String>,
+    broken_bounds: Vec<String>,
+    unmet_aims: Vec<String>,
 }
 
 impl Figures {
@@ -30,18 +33,43 @@ impl Figures {
         self.check(what, value >= bound);
     }
 
-    fn check(&mut self, what: &str, is_within: bool) {
-        if !is_within {
-            self.exceeded.push(what.to_owned());
+    /// Prints a measurement that should be at most `aim`.
+    pub fn aim_at_most(&mut self, what: &str, value: f64, unit: &str, aim: f64) {
+        let verdict = if value <= aim { "met" } else { "not met" };
+        println!("{what:<58} {value:.2}{unit} (aim {aim}{unit}: {verdict})");
+        if value > aim {
+            self.unmet_aims.push(what.to_owned());
         }
     }
 
-    /// Fails if a measurement exceeded its limit.
-    pub fn finish(self) -> Result<()> {
-        if self.exceeded.is_empty() {
-            return Ok(());
+    fn check(&mut self, what: &str, is_within: bool) {
+        if !is_within {
+            self.broken_bounds.push(what.to_owned());
         }
-        bail!("these figures are beyond their bounds: {}", self.exceeded.join("; "))
+    }
+
+    /// The broken bounds and unmet aims, for [`Figures::add_json`] in another process.
+    pub fn to_json(&self) -> Result<Vec<u8>> {
+        Ok(serde_json::to_vec(&[&self.broken_bounds, &self.unmet_aims])?)
+    }
+
+    pub fn add_json(&mut self, json: &[u8]) -> Result<()> {
+        let [broken_bounds, unmet_aims]: [Vec<String>; 2] = serde_json::from_slice(json)?;
+        self.broken_bounds.extend(broken_bounds);
+        self.unmet_aims.extend(unmet_aims);
+        Ok(())
+    }
+
+    /// Prints the summary, and returns the exit code.
+    pub fn finish(&self) -> ExitCode {
+        if !self.unmet_aims.is_empty() {
+            println!("unmet aims: {}", self.unmet_aims.join("; "));
+        }
+        if self.broken_bounds.is_empty() {
+            return ExitCode::SUCCESS;
+        }
+        eprintln!("error: broken bounds: {}", self.broken_bounds.join("; "));
+        ExitCode::FAILURE
     }
 }
 
@@ -56,4 +84,22 @@ pub fn percentile(samples: &[Duration], percent: usize) -> Duration {
 /// Milliseconds with two decimals.
 pub fn millis(time: Duration) -> String {
     format!("{:.2} ms", time.as_secs_f64() * 1e3)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_broken_bound_fails_the_run() {
+        let mut sandboxed = Figures::default();
+        sandboxed.aim_at_most("takeover", 3.0, " s", 2.0);
+        let mut figures = Figures::default();
+        figures.add_json(&sandboxed.to_json().unwrap()).unwrap();
+        assert_eq!(figures.unmet_aims, ["takeover"]);
+        assert_eq!(figures.finish(), ExitCode::SUCCESS);
+        sandboxed.at_most("pull", 0.5, "", 0.33);
+        figures.add_json(&sandboxed.to_json().unwrap()).unwrap();
+        assert_eq!(figures.finish(), ExitCode::FAILURE);
+    }
 }

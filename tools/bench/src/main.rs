@@ -1,8 +1,8 @@
 //! The benchmarks behind `make bench`. Each result stands beside that of a comparable program from the same run, as a
 //! ratio.
 //!
-//! `bench [NAME ...]` runs the named benchmarks, or all. If a result exceeds its limit, the exit code is 1. The binaries
-//! under test must be in the same directory as this one (a release build).
+//! `bench [NAME ...]` runs the named benchmarks, or all. The exit code is 1 if a result breaks its bound, and 2 if a
+//! benchmark can't run. The binaries under test must be in the same directory as this one (a release build).
 
 #![forbid(unsafe_code)]
 
@@ -13,6 +13,7 @@ mod container;
 mod failover;
 mod figures;
 mod gateway;
+mod instances;
 mod jobs;
 mod launch;
 mod log_pages;
@@ -20,9 +21,11 @@ mod marathon;
 mod mesos;
 mod names;
 mod networks;
+mod peers;
 mod pull;
 mod reads;
 mod rollout;
+mod run;
 mod scale;
 mod server;
 mod stack;
@@ -30,7 +33,9 @@ mod stalls;
 mod throughput;
 mod update;
 
-use anyhow::{Result, ensure};
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result, ensure};
 use figures::Figures;
 
 /// The memory allocator of `tepui`, since some benchmarks run its code in this process.
@@ -41,6 +46,8 @@ type Benchmark = fn(&mut Figures) -> Result<()>;
 
 const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("container", container::run),
+    ("run", run::run),
+    ("instances", instances::run),
     ("launch", launch::run),
     ("server", server::run),
     ("networks", networks::run),
@@ -63,7 +70,14 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("kills", failover::kills::run),
 ];
 
-fn main() -> Result<()> {
+fn main() -> ExitCode {
+    run_selected().unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::from(2)
+    })
+}
+
+fn run_selected() -> Result<ExitCode> {
     let wanted: Vec<String> = std::env::args().skip(1).collect();
     let all: Vec<&str> = BENCHMARKS.iter().map(|(name, _)| *name).collect();
     for name in &wanted {
@@ -72,8 +86,8 @@ fn main() -> Result<()> {
     let mut figures = Figures::default();
     for (name, run) in BENCHMARKS {
         if wanted.is_empty() || wanted.iter().any(|wanted| wanted == name) {
-            run(&mut figures)?;
+            run(&mut figures).with_context(|| format!("bench {name}"))?;
         }
     }
-    figures.finish()
+    Ok(figures.finish())
 }

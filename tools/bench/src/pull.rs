@@ -1,5 +1,5 @@
-//! Benchmark: pulls 300 MB in three layers from a real registry on the loopback interface, compared with `skopeo copy`
-//! and `umoci unpack`.
+//! Benchmark: pulls images from a real registry on the loopback interface into empty stores, compared with containerd,
+//! podman, and `skopeo copy` with `umoci unpack`. One image has 300 MB in large files, the other many small files.
 
 use std::fs;
 use std::io::Write;
@@ -8,9 +8,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use integration::images::debian;
 
-use crate::cluster::{Registry, run_command, sibling};
+use crate::cluster::{Registry, run_command, timed};
 use crate::figures::{Figures, millis, percentile};
+use crate::peers::dev::tepui;
+use crate::peers::engines::{Containerd, Podman};
+use crate::peers::in_sandbox;
 
 const LAYERS: usize = 3;
 const FILES: usize = 400;
@@ -18,36 +22,54 @@ const FILE_BYTES: usize = 256 * 1024;
 const ROUNDS: usize = 3;
 
 pub fn run(figures: &mut Figures) -> Result<()> {
-    let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
-    let registry = Registry::start(dir.path())?;
-    let image = format!("127.0.0.1:{}/bench:latest", registry.port);
-    build_image(dir.path(), &image)?;
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-    for round in 0..ROUNDS {
-        ours.push(pull(&dir.path().join(format!("store{round}")), &image)?);
-        theirs.push(skopeo_and_umoci(&dir.path().join(format!("peer{round}")), &image)?);
-    }
-    let (ours, theirs) = (percentile(&ours, 50), percentile(&theirs, 50));
-    figures.note("pull of 300 MB, three layers: tepui image pull", &millis(ours));
-    figures.note("pull of 300 MB, three layers: skopeo copy + umoci unpack", &millis(theirs));
-    figures.at_most("pull: ratio to skopeo + umoci", ours.as_secs_f64() / theirs.as_secs_f64(), "", 0.33);
-    Ok(())
+    // Installs and caches the image, for which the sandbox lacks a package mirror.
+    debian();
+    in_sandbox(figures, "pull", |figures, dir| {
+        let registry = Registry::start(dir)?;
+        let small = registry.push(&debian_with_python(dir)?, "python")?;
+        compare(figures, "Debian with Python", &small, &dir.join("small"))?;
+        let large = registry.push(&large_image(dir)?, "large")?;
+        let ours = compare(figures, "300 MB", &large, &dir.join("large"))?;
+        let rounds = (0..ROUNDS).map(|round| skopeo_and_umoci(&dir.join(format!("umoci{round}")), &large));
+        let theirs = percentile(&rounds.collect::<Result<Vec<_>>>()?, 50);
+        figures.note("pull of 300 MB: skopeo copy + umoci unpack", &millis(theirs));
+        figures.at_most("pull of 300 MB: ratio to skopeo + umoci", ours.div_duration_f64(theirs), "", 0.33);
+        Ok(())
+    })
 }
 
-fn pull(store: &Path, image: &str) -> Result<Duration> {
-    let start = Instant::now();
-    run_command(
-        Command::new(sibling("tepui")?)
-            .args(["image", "pull"])
-            .arg(format!("--store={}", store.display()))
-            .arg(image),
-    )?;
-    Ok(start.elapsed())
+/// Pulls an image with tepui, containerd and podman in turn. Returns tepui's time.
+fn compare(figures: &mut Figures, what: &str, image: &str, dir: &Path) -> Result<Duration> {
+    fs::create_dir(dir)?;
+    let mut samples: [Vec<Duration>; 3] = Default::default();
+    for round in 0..ROUNDS {
+        // The stores stay until the end, because ext4 is slow to create files just after it has deleted many.
+        let store = |engine: &str| dir.join(format!("{engine}{round}"));
+        let containerd = Containerd::start(&store("containerd"))?;
+        let podman = Podman::create(&store("podman"))?;
+        let mut ours = tepui()?;
+        ours.args(["image", "pull", image]).arg(format!("--store={}", store("tepui").display()));
+        for (times, mut pull) in samples.iter_mut().zip([ours, containerd.pull(image), podman.pull(image)]) {
+            // No pull pays for writing back the files of the one before.
+            rustix::fs::sync();
+            times.push(timed(&mut pull)?);
+        }
+    }
+    let [ours, containerd, podman] = samples.map(|all| percentile(&all, 50));
+    for (engine, time) in [("tepui", ours), ("containerd", containerd), ("podman", podman)] {
+        figures.note(&format!("pull of {what}: {engine}"), &millis(time));
+    }
+    let to_containerd = ours.div_duration_f64(containerd);
+    figures.aim_at_most(&format!("pull of {what}: ratio to containerd"), to_containerd, "", 0.3);
+    let to_faster = ours.div_duration_f64(containerd.min(podman));
+    figures.at_most(&format!("pull of {what}: ratio to the faster peer"), to_faster, "", 0.7);
+    Ok(ours)
 }
 
 fn skopeo_and_umoci(dir: &Path, image: &str) -> Result<Duration> {
     fs::create_dir_all(dir)?;
     let layout = dir.join("oci");
+    rustix::fs::sync();
     let start = Instant::now();
     run_command(
         Command::new("skopeo")
@@ -64,9 +86,18 @@ fn skopeo_and_umoci(dir: &Path, image: &str) -> Result<Duration> {
     Ok(time)
 }
 
+/// A small Debian, and a second layer with this host's Python and its standard library.
+fn debian_with_python(dir: &Path) -> Result<String> {
+    let script = r#"cp -r "$1" python
+        tar -cf python.tar /usr/bin/python3* /usr/lib/python3.*
+        umoci raw add-layer --image python:latest python.tar"#;
+    run_command(Command::new("sh").args(["-ec", script, "sh"]).arg(debian()).current_dir(dir))?;
+    Ok(format!("oci:{}:latest", dir.join("python").display()))
+}
+
 /// Half of each file is random, half repetitive, so that it compresses to about half its size, as programs and
 /// libraries do.
-fn build_image(dir: &Path, image: &str) -> Result<()> {
+fn large_image(dir: &Path) -> Result<String> {
     let layout = dir.join("image");
     let tagged = format!("{}:latest", layout.display());
     run_command(Command::new("umoci").args(["init", "--layout"]).arg(&layout))?;
@@ -83,11 +114,7 @@ fn build_image(dir: &Path, image: &str) -> Result<()> {
         run_command(Command::new("umoci").args(["insert", "--image", &tagged]).arg(&tree).arg("/"))?;
         fs::remove_dir_all(&tree)?;
     }
-    run_command(
-        Command::new("skopeo")
-            .args(["copy", "--quiet", "--dest-tls-verify=false", &format!("oci:{tagged}")])
-            .arg(format!("docker://{image}")),
-    )
+    Ok(format!("oci:{tagged}"))
 }
 
 fn content(random: &mut model::random::SeededRng) -> Vec<u8> {

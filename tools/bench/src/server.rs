@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use integration::network::Network;
 
-use crate::cluster::{Process, run_command, sibling, wait_until};
+use crate::cluster::{Process, proportional_mb, run_command, sibling, wait_until};
 use crate::figures::Figures;
 
 const MAX_PSS_MB: f64 = 60.0;
@@ -30,10 +30,4 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     std::thread::park_timeout(SETTLE_TIME);
     figures.at_most("memory (PSS) of an idle server", proportional_mb(server.0.id())?, " MB", MAX_PSS_MB);
     Ok(())
-}
-
-fn proportional_mb(pid: u32) -> Result<f64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("Pss:")).context("no Pss in smaps_rollup")?;
-    Ok(line.trim_end_matches("kB").trim().parse::<f64>()? / 1024.0)
 }

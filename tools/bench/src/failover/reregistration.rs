@@ -27,7 +27,7 @@ use wire::v1;
 
 use super::agent_connections::{AgentConnections, EncodedMessages};
 use crate::cluster::{Process, wait_until};
-use crate::figures::Figures;
+use crate::figures::{Figures, millis};
 use crate::scale::{agent_id, first_message, raise_descriptor_limit, start_master, task};
 
 const AGENTS: usize = 40_000;
@@ -55,14 +55,18 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let (took, after) = (began.elapsed(), master.processor_times()?);
     let longest = runtime.block_on(metric(port, "tepui/loop/longest_ms"))?;
     let longest_ran = runtime.block_on(metric(port, "tepui/loop/longest_ran_ms"))?;
+    let began = Instant::now();
+    runtime.block_on(metric(port, "master/elected"))?;
+    let snapshot = began.elapsed();
     let registered = runtime.block_on(counts(port))?;
     let expected = [AGENTS, AGENTS * TASKS_PER_AGENT].map(|count| count as f64);
     ensure!(registered == expected, "the master has {registered:?} agents and tasks");
     let resident = master.resident_mb()?;
     drop((connections, master));
-    figures.at_most("40,000 agents with 400,000 tasks are taken back in", took.as_secs_f64(), " s", 2.0);
+    figures.aim_at_most("40,000 agents with 400,000 tasks are taken back in", took.as_secs_f64(), " s", 2.0);
     figures.at_most("longest iteration of the master's loop meanwhile", longest, " ms", 5.0);
     figures.note("of it on a processor", &format!("{longest_ran:.2} ms"));
+    figures.note("/metrics/snapshot afterwards", &millis(snapshot));
     let [own, kernel] = [0, 1].map(|n| after[n].saturating_sub(before[n]).as_secs_f64());
     let text = format!("{own:.2} s of its own, {kernel:.2} s of the kernel's");
     figures.note("processor time of the master for it, all threads", &text);

@@ -1,0 +1,40 @@
+//! Other container engines and orchestrators, and the sandbox in which they and tepui are compared.
+
+pub mod dev;
+pub mod engines;
+pub mod nomad;
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use crate::figures::Figures;
+
+/// Environment variable with the work directory. It is set only inside the sandbox.
+const SANDBOX_DIR: &str = "BENCH_SANDBOX_DIR";
+const VERDICTS_FILE: &str = "verdicts.json";
+
+/// Runs `measure` with an empty directory in the sandbox of `confine.sh`, by starting `bench NAME` again there.
+pub fn in_sandbox(
+    figures: &mut Figures,
+    name: &str,
+    measure: fn(&mut Figures, &Path) -> Result<()>,
+) -> Result<()> {
+    if let Some(dir) = std::env::var_os(SANDBOX_DIR) {
+        let dir = Path::new(&dir);
+        let mut own = Figures::default();
+        measure(&mut own, dir)?;
+        return Ok(fs::write(dir.join(VERDICTS_FILE), own.to_json()?)?);
+    }
+    let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
+    let status = Command::new("bash")
+        .args(["-c", include_str!("confine.sh"), "confine.sh"])
+        .arg(std::env::current_exe()?)
+        .arg(name)
+        .env(SANDBOX_DIR, dir.path())
+        .status()?;
+    ensure!(status.success(), "its sandbox failed with {status}");
+    figures.add_json(&fs::read(dir.path().join(VERDICTS_FILE))?)
+}
