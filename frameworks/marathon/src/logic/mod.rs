@@ -174,7 +174,7 @@ impl State {
             }
             Event::Check(CheckEvent::Quotas(quotas)) => self.quotas = quotas,
             Event::Check(CheckEvent::Pull(order, response)) => {
-                self.on_pull_response(now, &order, response, out)
+                self.on_pull_response(now, &order, response, out);
             }
             Event::Request(id, request) => {
                 let result = self.on_request(now, request, out);
