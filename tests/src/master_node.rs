@@ -133,6 +133,7 @@ pub fn settings(instance: u64, epoch: u64) -> Settings {
         registry_max_agent_age: Duration::from_secs(14 * 24 * 3600),
         registry_max_agent_count: 102_400,
         virtual_addresses: Some(Subnet::around([11, 0, 0, 0].into(), 8)),
+        image_sharing: master::logic::ImageSharing::All,
     }
 }
 

@@ -55,7 +55,7 @@ impl World {
     fn advance(&mut self, number: u64) {
         match self.agents[&number] {
             Agent::Pulling(Some((parent, resets))) if self.resets[&parent] != resets => {
-                self.ask(number, &[parent])
+                self.ask(number, &[parent]);
             }
             Agent::Pulling(_) if self.awaited(number).is_none() => {
                 let stage = if number.is_multiple_of(4) { Stage::Partial } else { Stage::Complete };
