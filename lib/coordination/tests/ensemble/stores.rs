@@ -187,7 +187,14 @@ async fn a_deposed_leader_writes_nothing_more(place: &Place) {
             }
             (older, Ok(()))
         });
-        let found = newer.lead(0).await.unwrap();
+        // On a busy host the writer can win each race until a takeover gives up. It stops after its last write.
+        let found = loop {
+            let was_writing = !writer.is_finished();
+            match newer.lead(0).await {
+                Err(FencedStoreError::Fenced { .. }) if was_writing => {}
+                led => break led.unwrap(),
+            }
+        };
         newer.write(vec![put("a", "newer")]).await.unwrap();
         let (mut older, last) = with_timeout("the older leader ends", writer).await.unwrap();
         assert!(last.is_ok() || is_fenced(&last), "{last:?}");
