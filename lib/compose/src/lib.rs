@@ -26,9 +26,9 @@ mod short_mounts;
 mod short_ports;
 mod source;
 pub mod stack;
-pub mod translate;
 #[cfg(test)]
 mod tests;
+pub mod translate;
 mod units;
 mod validate;
 mod yaml;
