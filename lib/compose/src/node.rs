@@ -7,6 +7,8 @@ use crate::{Location, units};
 
 /// What a value counts against the size limit, in addition to its text.
 pub(crate) const NODE_SIZE: usize = 64;
+/// What a mapping counts in addition: even one entry allocates a whole node of the tree.
+pub(crate) const MAP_SIZE: usize = 1024;
 
 /// The entries of a mapping.
 pub type Map = BTreeMap<String, Node>;
@@ -249,7 +251,9 @@ impl Node {
         let content = match &self.value {
             Value::Text(text) => text.len(),
             Value::List(items) => items.iter().map(Node::size).sum(),
-            Value::Map(map) => map.iter().map(|(key, node)| key.len() + node.size()).sum(),
+            Value::Map(map) => {
+                MAP_SIZE + map.iter().map(|(key, node)| key.len() + node.size()).sum::<usize>()
+            }
             _ => 0,
         };
         NODE_SIZE + content

@@ -144,7 +144,7 @@ impl Report {
         self.size = self.size.saturating_add(bytes);
         if self.size > MAX_EXPANDED_SIZE && !self.is_stopped() {
             self.stop(at.problem(format!(
-                "too large: with aliases, variables, extends and include expanded, the limit is {} MB or a million values",
+                "too large: with aliases, variables, extends and include expanded, the limit is {} MB, which is about 50,000 mappings or a million scalars",
                 MAX_EXPANDED_SIZE >> 20
             )));
         }

@@ -7,7 +7,7 @@ use serde_saphyr::granit_parser::{
     ErrorKind, Event, Parser, ScalarStyle, ScanError, StrInput, Tag as YamlTag,
 };
 
-use crate::node::{NODE_SIZE, Tag};
+use crate::node::{MAP_SIZE, NODE_SIZE, Tag};
 use crate::problem::{MAX_DEPTH, Report, quote};
 use crate::{Location, Map, Node, Problems, Value, files};
 
@@ -116,7 +116,8 @@ impl<'a> Reader<'a> {
         let value = match &event {
             Event::Scalar { value, style, tag, .. } => scalar(value, *style, tag.as_deref()),
             Event::SequenceStart { .. } => self.sequence(depth)?,
-            _ => self.mapping(depth)?,
+            _ if self.report.spend(at, MAP_SIZE) => self.mapping(depth)?,
+            _ => return None,
         };
         let mut node = Node::new(at, value);
         match event.tag().filter(|tag| tag.is_custom()).map(YamlTag::suffix) {

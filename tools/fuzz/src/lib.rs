@@ -83,6 +83,6 @@ pub const TARGETS: &[Target] = &[
     target("virtual_address", KB, (256 * KB, 200), targets::names::virtual_address),
     target("job", 8 * KB, (100 * MB, 4000), targets::jobs::job),
     target("signature", 4 * KB, (MB, 1000), targets::images::signature),
-    // Aliases may expand to a million values, and a mapping with one entry takes a kilobyte.
-    target("yaml", 4 * KB, (900 * MB, 4000), targets::compose::yaml),
+    // Aliases may expand to the loader's limit.
+    target("yaml", 4 * KB, (300 * MB, 4000), targets::compose::yaml),
 ];
