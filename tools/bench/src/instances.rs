@@ -11,11 +11,13 @@ use anyhow::{Context, Result, ensure};
 use crate::cluster::{busybox_layout, proportional_mb, run_command};
 use crate::figures::Figures;
 use crate::peers::dev::{Dev, tepui};
-use crate::peers::in_sandbox;
 use crate::peers::nomad::Nomad;
+use crate::peers::{in_sandbox, memory_cap_gib};
 
 /// Don't raise it: 300 tasks of Nomad have exhausted a host with 24 GB.
 const INSTANCES: usize = 100;
+/// Nomad needs more than 8 GiB while it starts them: three processes for each.
+const NOMAD_MEMORY_GIB: u64 = 11;
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time for a system to finish its start or a deployment. Nomad watches new instances for 10 s.
@@ -49,6 +51,10 @@ fn compare(figures: &mut Figures, dir: &Path) -> Result<()> {
         figures.note("100 instances: Nomad", "skipped; install nomad, or micromamba for deps.sh");
         return Ok(());
     };
+    if memory_cap_gib()? < NOMAD_MEMORY_GIB {
+        figures.note("100 instances: Nomad", "skipped; it needs a host with 15 GiB of free memory");
+        return Ok(());
+    }
     let nomad = Nomad::start(program, &dir.join("nomad"))?;
     let theirs = measure(&mut nomad.submit(INSTANCES)?)?;
     theirs.print(figures, "Nomad");

@@ -7,10 +7,10 @@
 # cgroup as the root of each hierarchy. The host's mounts don't change.
 set -euo pipefail
 
-# 100 tasks of Nomad need up to 5.4 GB.
-max_kb=$((8 << 20))
+max_kb=$((12 << 20))
 cap_kb=$(awk '$1 == "MemAvailable:" { print int($2 * 3 / 4) }' /proc/meminfo)
 [ "$cap_kb" -le "$max_kb" ] || cap_kb=$max_kb
+export BENCH_MEMORY_CAP_KB=$cap_kb
 
 # Runs as PID 1, which must outlive the command to reap orphans.
 sandbox_init() {

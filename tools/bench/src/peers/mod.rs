@@ -16,6 +16,11 @@ use crate::figures::Figures;
 const SANDBOX_DIR: &str = "BENCH_SANDBOX_DIR";
 const VERDICTS_FILE: &str = "verdicts.json";
 
+/// The memory cap of the sandbox that this process runs in, in GiB.
+pub fn memory_cap_gib() -> Result<u64> {
+    Ok(std::env::var("BENCH_MEMORY_CAP_KB")?.parse::<u64>()? >> 20)
+}
+
 /// Runs `measure` with an empty directory in the sandbox of `confine.sh`, by starting `bench NAME` again there.
 pub fn in_sandbox(
     figures: &mut Figures,
