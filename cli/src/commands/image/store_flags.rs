@@ -19,7 +19,7 @@ model::flags! {
         /// --work_dir of the agent or of `tepui dev`. Default: tepui-dev in this directory if it is there,
         /// /var/lib/tepui, or that of an agent that runs on this machine.
         work_dir: Option<PathBuf>,
-        /// Master to ask for this machine's agent, if neither --store nor --work_dir is given.
+        /// Master to ask for this machine's agent, if neither --store nor --work_dir is given; also for a pull with --agents.
         master: String = "127.0.0.1:5050",
     }
 }
