@@ -27,6 +27,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let mut random = SeededRng::new(1);
     let content: Vec<u8> = (0..IMAGE_BYTES / 8).flat_map(|_| random.next_u64().to_le_bytes()).collect();
     let pushed = registry.push("rollout", &Image::of(Layer::new().file("data", content)));
+    let blob_bytes = std::fs::metadata(registry.blob(&pushed.layers[0]))?.len();
     let proxy = Proxy::to(registry.address());
     proxy.slow_down(BYTES_PER_SECOND);
     let throttled = format!("{}/rollout", proxy.address());
@@ -37,7 +38,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let bytes_before = proxy.passed();
     let gets_before = manifest_gets();
     let last = pull(AGENTS, "all", &throttled)?;
-    let sent = (proxy.passed() - bytes_before) as f64 / IMAGE_BYTES as f64;
+    let sent = (proxy.passed() - bytes_before) as f64 / blob_bytes as f64;
     figures.note("rollout of 50 MB at 100 Mbit/s: one agent alone", &millis(alone));
     figures.note("rollout of 50 MB at 100 Mbit/s: the last of eight agents", &millis(last));
     figures.at_most("rollout: ratio to one agent alone", last.as_secs_f64() / alone.as_secs_f64(), "", 1.5);
