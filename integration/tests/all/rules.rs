@@ -91,6 +91,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "wire",
             "model",
             "coordination",
+            "security",
             "agent",
             "master",
             "marathon",

@@ -73,7 +73,7 @@ pub use identity::{Identity, PeerAuthentication};
 pub use ids::{CallId, LaunchId, LinkId, StreamId, WriteId};
 pub use images::tracker::ImageSharing;
 pub(crate) use images::tracker::check_tracker_message;
-pub use images::{HeldImages, ImageHash, PullError, PullKey, PullOutcome};
+pub use images::{PullError, PullKey, PullOutcome};
 pub use invariants::CheckedTables;
 pub use maintenance::{
     InverseOffer, InverseOfferState, MOVES_TASKS_LABEL, Machine, MaintenanceAction, MaintenanceChange,
@@ -99,8 +99,8 @@ pub use state::{Settings, State};
 pub(crate) use status::time_info;
 pub use tables::{
     Agent, AgentFacts, AgentProblem, Deactivation, Drain, DrainPhase, Executor, ExecutorKey, Framework,
-    FrameworkSpec, LaunchKey, LostAgent, Offer, Operation, OperationKey, Task, TaskCounts, TaskKey,
-    executors_of,
+    FrameworkSpec, HeldImages, ImageHash, LaunchKey, LostAgent, Offer, Operation, OperationKey, Task,
+    TaskCounts, TaskKey, executors_of,
 };
 pub(crate) use tables::{executor_ids, operations_on, tasks_of};
 pub(crate) use vips::address_in;

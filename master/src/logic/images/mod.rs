@@ -2,18 +2,17 @@
 //!
 //! Nothing here is in the registry. After a failover, clients repeat their requests and agents report again.
 
-mod held;
 mod pulls;
 #[cfg(test)]
 mod tests;
 pub(super) mod tracker;
 
-pub use held::{HeldImages, ImageHash};
 pub(super) use pulls::Pulls;
 pub use pulls::{PullError, PullKey, PullOutcome};
 
 use super::ids::LinkId;
 use super::state::State;
+use super::tables::HeldImages;
 
 /// Replaces the list of an agent's images.
 pub(super) fn on_held(state: &mut State, link: LinkId, images: HeldImages) {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use model::{AgentId, FrameworkId, OfferId, Resources, Timestamp};
 use wire::v1;
 
+use super::HeldImages;
 use crate::logic::ids::LinkId;
-use crate::logic::images::HeldImages;
 
 /// Description of an agent from its registration, as offers and views show it.
 #[derive(Clone, Debug, PartialEq)]

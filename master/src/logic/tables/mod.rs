@@ -11,6 +11,7 @@ mod agent;
 mod agents;
 mod executors;
 mod frameworks;
+mod held_images;
 mod indexed;
 mod offers;
 mod operations;
@@ -23,6 +24,7 @@ pub use agent::{Agent, AgentFacts, AgentProblem, Deactivation, Drain, DrainPhase
 pub use agents::Agents;
 pub use executors::{Executor, ExecutorKey, Executors, executor_ids, executors_of};
 pub use frameworks::{Framework, FrameworkConstraints, FrameworkSpec, Frameworks};
+pub use held_images::{HeldImages, ImageHash};
 pub use offers::{Offer, OfferLease, Offers};
 pub use operations::{Operation, OperationKey, Operations, operations_on};
 pub use task_counts::TaskCounts;
