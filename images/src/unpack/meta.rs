@@ -49,8 +49,8 @@ fn is_kept(key: &[u8], value: &[u8]) -> bool {
 /// The attributes of a file that a layer may set, sorted by name.
 pub(crate) fn kept_attributes(file: impl AsFd) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Errno> {
     let mut found = BTreeMap::new();
-    // With an empty buffer the kernel returns the size. Most files have no attributes.
-    if matches!(rustix::fs::flistxattr(&file, &mut [0u8; 0][..]), Ok(0) | Err(Errno::OPNOTSUPP)) {
+    // Most files have no attributes, and need no large buffer. Any name is too long for this one.
+    if matches!(rustix::fs::flistxattr(&file, &mut [0u8; 1][..]), Ok(0) | Err(Errno::OPNOTSUPP)) {
         return Ok(found);
     }
     let mut names = vec![0u8; MAX_XATTR_SIZE];
