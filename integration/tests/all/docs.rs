@@ -372,7 +372,7 @@ fn flags_in_the_documents_exist() {
         let variables = page.text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let variables = variables.filter_map(|word| word.strip_prefix("TEPUI_")).map(str::to_lowercase);
         // Labels of apps, tasks and frameworks have the same prefix.
-        let labels = ["deployment_", "moves_tasks", "port_variables", "service_ports"];
+        let labels = ["deployment_", "moves_tasks", "port_variables", "pull_first", "service_ports"];
         let variables = variables.filter(|name| !labels.iter().any(|label| name.starts_with(label)));
         for flag in named.flat_map(|(_, code)| flags_in(code)).chain(variables) {
             if !cache.any_command_has(&flag) {
