@@ -171,8 +171,9 @@ impl Attempt {
             job.offer_download(None);
             job.budget.fetch_add(self.spent.swap(0, Ordering::Relaxed), Ordering::Relaxed);
         }
-        // A later pull can continue only after a network failure.
-        if S::RESUMES && outcome.as_ref().err().is_none_or(LayerError::invalidates_partial) {
+        // A later pull can continue only after a network failure. Small blobs are saved only for other agents.
+        let is_small = job.layer.blob.size < job.store.limits.resume_from;
+        if S::RESUMES && (is_small || outcome.as_ref().err().is_none_or(LayerError::invalidates_partial)) {
             let job = job.clone();
             let saved_as = self.saved_as.clone();
             let verified = file.filter(|_| outcome.is_ok());
