@@ -145,8 +145,18 @@ pub trait Containerizer: Send + Sync {
     /// Sends a signal to a container's main command.
     fn signal<'a>(&'a self, container: &'a ContainerId, signal: i32) -> Pending<'a, Result<(), JoinError>>;
 
+    /// Raises the memory limit of a running container beyond its resources.
+    fn raise_memory_limit<'a>(
+        &'a self,
+        container: &'a ContainerId,
+        bytes: u64,
+    ) -> Pending<'a, Result<(), JoinError>>;
+
     /// Resource usage of a container, if available.
     fn statistics<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Option<runtime::Statistics>>;
+
+    /// The CDI names of the GPUs that each container holds.
+    fn gpus(&self) -> Pending<'_, BTreeMap<ContainerId, Vec<String>>>;
 
     fn metrics(&self) -> ContainerMetrics;
 

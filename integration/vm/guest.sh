@@ -8,6 +8,7 @@ mark 'the start'
 if [ "$(cat /scenario)" = cgroups ]; then
     /usr/bin/dpkg --force-depends --force-unsafe-io --install /packages/tepui_1_*.deb
     /cluster.sh
+    /gpus.sh
 elif [ "$(cat /scenario)" = server ]; then
     if [ -e /installed ]; then /server.sh after; else /server.sh before; fi
 elif [ -e /devices ]; then

@@ -4,8 +4,9 @@
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>   sandbox; runs/latest -> <container>
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/containers/<container>   that of a task within one
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/tasks/<task>   link to the latter
-//! containers/<container>                                           sandbox of a container that an API call launched
+//! containers/<container>                                           sandbox of a standalone container; link to a nested one's
 //! volumes/roles/<role>/<id>                                        persistent volume, see `volume_dirs`
+//! volumes/named/<path>                                             named volume, see `named_volumes`
 //! meta/boot_id
 //! meta/resources/reservations.info                                 reservations, volumes and operations
 //! meta/slaves/latest -> <agent>
@@ -15,11 +16,13 @@
 //! meta/slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/{executor.info,executor.sentinel}
 //! meta/slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/tasks/<task>/{task.info,task.updates}
 //! provisioner/containers/<container>                               root filesystems
+//! provisioner/containers/<container>/volumes/<n>                   images that it has as volumes
+//! gpus/containers/<container>                                      the GPUs that it holds
 //! fetcher/containers/<container>                                   files on their way into a sandbox
 //! ```
 //!
-//! A command task's run has no `executor.info`. Mesos keeps only standalone containers below `containers`, and nested
-//! ones in their parent's sandbox; but the parent's user could plant symlinks there.
+//! A command task's run has no `executor.info`. Nested containers have their sandbox in their parent's, see
+//! `nested_sandboxes`.
 //!
 //! Characters of ids that a file name can't contain are percent-encoded, see `names`.
 
@@ -28,13 +31,15 @@ use std::path::{Path, PathBuf};
 use model::file_names::{decode, encode};
 use model::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 
-use crate::logic::{RunId, SandboxName};
+use crate::logic::RunId;
 use crate::service::host::OWNER_LINK;
 
 /// Directory for nested sandboxes in an executor's sandbox, and for API containers in the work directory.
 pub(crate) const CONTAINERS: &str = "containers";
 /// Directory in an executor's sandbox with links to its tasks' sandboxes.
 pub(crate) const TASKS: &str = "tasks";
+/// Number of directories from `slaves` down to the sandbox of a run.
+const RUN_DEPTH: usize = 7;
 
 /// Paths in the work directory.
 #[derive(Clone, Debug)]
@@ -78,11 +83,27 @@ impl Paths {
         self.provisioner().join(encode(container.as_str()))
     }
 
-    /// The writable layer of a container's root filesystem, if that is an overlay.
-    pub(crate) fn writable_layer(&self, container: &ContainerId) -> Option<PathBuf> {
-        let directory = self.rootfs(container);
+    /// The images that a container has as volumes, each in a directory.
+    pub(crate) fn image_volumes(&self, container: &ContainerId) -> PathBuf {
+        self.rootfs(container).join("volumes")
+    }
+
+    /// The directories of a container's image volumes, and last that of its root filesystem. Blocks.
+    pub(crate) fn snapshots(&self, container: &ContainerId) -> impl Iterator<Item = PathBuf> + use<> {
+        let volumes = std::fs::read_dir(self.image_volumes(container)).into_iter().flatten().flatten();
+        volumes.map(|entry| entry.path()).chain([self.rootfs(container)])
+    }
+
+    /// The writable layers of a container's overlays.
+    pub(crate) fn writable_layers(&self, container: &ContainerId) -> impl Iterator<Item = PathBuf> + use<> {
         // Overlayfs creates this directory when it is mounted; without an overlay, `upper` contains the image itself.
-        directory.join("work/work").is_dir().then(|| directory.join("upper"))
+        let overlays = self.snapshots(container).filter(|directory| directory.join("work/work").is_dir());
+        overlays.map(|directory| directory.join("upper"))
+    }
+
+    /// Records of the GPUs that containers hold.
+    pub(crate) fn gpu_records(&self) -> PathBuf {
+        self.work_dir.join("gpus").join("containers")
     }
 
     pub fn fetcher(&self) -> PathBuf {
@@ -99,6 +120,7 @@ impl Paths {
         self.fetches().join(encode(container.as_str()))
     }
 
+    /// The sandbox of a run. For a nested API container, this is only the link to it.
     pub fn sandbox(&self, run: &RunId) -> PathBuf {
         if run.is_of_client() {
             return self.client_sandboxes().join(encode(run.container.as_str()));
@@ -106,12 +128,12 @@ impl Paths {
         self.sandboxes().join(below_slaves(run))
     }
 
-    /// The sandbox with this name.
-    pub fn sandbox_of(&self, sandbox: &SandboxName) -> PathBuf {
-        match &sandbox.task {
-            Some(container) => self.sandbox_of_group_task(&sandbox.run, container),
-            None => self.sandbox(&sandbox.run),
-        }
+    /// The sandbox of a run or of an API container that contains a path, and is not inside another sandbox.
+    pub(crate) fn outermost_sandbox(&self, path: &Path) -> Option<PathBuf> {
+        [(self.sandboxes(), RUN_DEPTH), (self.client_sandboxes(), 1)].into_iter().find_map(|(all, depth)| {
+            let names: PathBuf = path.strip_prefix(&all).ok()?.iter().take(depth).collect();
+            Some(all.join(names))
+        })
     }
 
     /// Sandbox of a default executor's task, inside the executor's. `container` is the task's own.

@@ -148,6 +148,11 @@ impl Containerizer for FakeContainerizer {
         self.call(format!("delete sandbox of {container}"));
     }
 
+    fn raise_memory_limit(&self, _: &ContainerId, bytes: u64) -> Pending<'_, Result<(), JoinError>> {
+        self.call(format!("memory {bytes}"));
+        Box::pin(async { Ok(()) })
+    }
+
     fn signal(&self, _: &ContainerId, signal: i32) -> Pending<'_, Result<(), JoinError>> {
         self.call(format!("signal {signal}"));
         Box::pin(async { Ok(()) })
@@ -191,6 +196,10 @@ impl Containerizer for FakeContainerizer {
         });
         let process = Box::new(FakeProcess { signals, ended });
         Box::pin(async { Ok(Joined { pid: 43, ends: vec![input, output, errors], process }) })
+    }
+
+    fn gpus(&self) -> Pending<'_, BTreeMap<ContainerId, Vec<String>>> {
+        Box::pin(async { BTreeMap::new() })
     }
 
     fn metrics(&self) -> ContainerMetrics {

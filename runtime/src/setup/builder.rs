@@ -21,6 +21,7 @@ use nix::sched::CloneFlags;
 
 use super::devices::DeviceNode;
 use super::directories::{self, Top};
+use super::drivers::DriverInstaller;
 use super::parents::{self, Parent, SharedMounts};
 use super::privileges::NotifySocket;
 use super::process::{self, Action, ContainerProcess, Role, Stdio};
@@ -28,7 +29,7 @@ use super::rootfs::{CGROUPS, RootfsMounter, ScratchDirs};
 use super::stdio::{self, StdioPipes};
 use super::userns::{self, UserNamespace};
 use super::volumes::{self, VolumeMounter};
-use super::{devices, filesystems, host_files, mount_points, network_files, protect, sandbox, user};
+use super::{devices, filesystems, host_files, mount_points, network_files, protect, sandbox, sysctls, user};
 use crate::cgroups::Cgroups;
 use crate::init;
 use crate::isolators::{filesystem, lies_in, namespaces, rlimits};
@@ -78,7 +79,7 @@ impl Builder<'_> {
         ends: StdioPipes,
     ) -> Result<Infallible, Failure> {
         let spec = &self.request.spec;
-        process::leave_keeper(self.keeper_pid, self.cgroups)?;
+        process::leave_keeper(self.keeper_pid, self.cgroups, spec)?;
         let no_network = "can't set up the container's network (it needs CAP_NET_ADMIN)";
         let has_own_network = matches!(spec.isolation.network, Network::None | Network::Attached(_));
         let host = has_own_network
@@ -94,6 +95,7 @@ impl Builder<'_> {
         if let Some(host) = host {
             network::connect(spec, self.hooks, &host).or_failure(Stage::Build, no_network)?;
         }
+        sysctls::apply(spec)?;
         let process = ContainerProcess {
             action: action(spec, &identity)?,
             stdio: if let Stdin::Terminal(size) = spec.stdin { Stdio::Terminal(size) } else { files },
@@ -135,11 +137,17 @@ impl Builder<'_> {
             mount_points::check(root)?;
             make_missing_dirs(spec, root, spec.user_namespace.and_then(|ids| ids.on_host(0)));
         }
+        let drivers = DriverInstaller { mounts, spec, users, root };
+        drivers.install_in_image()?;
         let output = ends.directory.take();
         filesystems::mount(mounts, spec, root, &limits, output.as_ref(), shared.memory.as_ref())?;
+        drivers.install_in_dev()?;
         match &spec.isolation.network {
-            Network::Attached(network) => network_files::bind(mounts, spec, network, root, &scratch.files)?,
+            Network::Attached(_) => network_files::bind(mounts, spec, root, &scratch.files)?,
             Network::Container(_) => network_files::bind_shared(mounts, spec, &shared.files, root)?,
+            Network::Host | Network::None if !spec.names.is_empty() => {
+                network_files::bind(mounts, spec, root, &scratch.files)?;
+            }
             Network::Host if spec.rootfs.is_image() => host_files::bind(mounts, root)?,
             Network::Host | Network::None => {}
         }
@@ -205,15 +213,16 @@ fn identity(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<ExecUser, Fail
     let host = spec.rootfs.is_image().then(|| File::open("/")).transpose();
     let host = host.or_failure(Stage::User, "can't open the host's /")?;
     let wanted = spec.user.as_deref();
-    let found = user::resolve(root, host.as_ref().map(AsFd::as_fd), wanted)?;
-    user::permit(found, wanted, &spec.forbidden_users)
+    let host = host.as_ref().map(AsFd::as_fd);
+    let found = user::permit(user::resolve(root, host, wanted)?, wanted, &spec.forbidden_users)?;
+    user::add_groups(found, user::resolve_groups(root, host, &spec.extra_groups)?, &spec.forbidden_users)
 }
 
 /// Creates missing mount points of a root filesystem, and checks them.
 fn create_mount_points(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<(), Failure> {
     mount_points::check(root)?;
     make_missing_dirs(spec, root, None);
-    if spec.isolation.network != Network::None {
+    if spec.isolation.network != Network::None || !spec.names.is_empty() {
         host_files::prepare(root)?;
     }
     spec.sandbox.as_ref().map_or(Ok(()), |sandbox| sandbox::directory(root, &sandbox.target).map(drop))
@@ -239,20 +248,24 @@ fn show_sandbox(
     users: Option<&UserNamespace>,
 ) -> Result<(), Failure> {
     match &spec.sandbox {
-        Some(sandbox) if spec.rootfs.is_image() => sandbox::bind(mounts, root, sandbox, users),
-        Some(sandbox) => sandbox::hide_other_sandboxes(mounts, root, sandbox, spec.hidden.as_deref()),
+        Some(sandbox) if spec.rootfs.is_image() => {
+            sandbox::bind(mounts, root, sandbox, spec.sandbox_inode, users)
+        }
+        Some(sandbox) => {
+            sandbox::hide_other_sandboxes(mounts, root, sandbox, spec.sandbox_inode, spec.hidden.as_deref())
+        }
         None => sandbox::hide(mounts, root, spec.hidden.as_deref()),
     }
 }
 
-/// The host's devices, if the container may see them, without those that a volume covers.
+/// The container's devices, and the host's if it may see them, without those that a volume covers.
 fn hosts_devices(spec: &ContainerSpec) -> Result<Vec<DeviceNode>, Failure> {
-    if !spec.exposes_host {
-        return Ok(Vec::new());
-    }
-    let mut devices = devices::list(Path::new("/dev"))?;
-    let covered: Vec<PathBuf> = spec.volumes.iter().map(|volume| spec.volume_path(volume)).collect();
+    let own = &spec.device_edits.nodes;
+    let mut devices = if spec.exposes_host { devices::list(Path::new("/dev"))? } else { Vec::new() };
+    let covered = spec.volumes.iter().map(|volume| spec.volume_path(volume));
+    let covered: Vec<PathBuf> = covered.chain(own.iter().map(|device| device.path.clone())).collect();
     devices.retain(|device| !covered.iter().any(|path| lies_in(&device.path, path)));
+    devices.extend(own.iter().map(DeviceNode::from));
     Ok(devices)
 }
 

@@ -15,7 +15,7 @@ use rustix::io::Errno;
 
 use super::devices::DeviceNode;
 use super::directories::{self, Top};
-use super::rootfs::CGROUPS;
+use super::rootfs::{CGROUPS, RootfsMounter};
 use super::userns::UserNamespace;
 use super::{ownership, stdio};
 use crate::isolators::filesystem::{DEVICES, LINKS, is_in_dev};
@@ -98,7 +98,7 @@ impl VolumeMounter<'_> {
         }
         if let Some(sandbox) = &self.spec.sandbox {
             // After `prepare`, which creates the missing sources of volumes there.
-            open_dir(&sandbox.source)
+            super::sandbox::open(&sandbox.source, self.spec.sandbox_inode)
                 .and_then(|sandbox| ownership::remap_root(&sandbox, self.spec))
                 .or_failure(Stage::Rootfs, "can't give the sandbox to the container's root")?;
         }
@@ -125,6 +125,17 @@ impl VolumeMounter<'_> {
             (VolumeSource::Memory(directory), None) => self.memory(*directory).map_err(failed)?,
             (VolumeSource::Secret(secret), None) => {
                 self.secret(number, secret.content(), volume.read_only).map_err(failed)?
+            }
+            (VolumeSource::Image(files), None) => {
+                let mounter = RootfsMounter {
+                    mounts: self.mounts,
+                    mount: &self.directory.join(format!("image{number}")),
+                    users: self.users,
+                    create_mount_points: &|_| Ok(()),
+                };
+                let mount = mounter.mount_detached(files)?;
+                self.mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
+                mount
             }
         };
         if let VolumeSource::Host(path) | VolumeSource::Sandbox(path) = &volume.source {
@@ -162,7 +173,7 @@ impl VolumeMounter<'_> {
             Failure::host(Stage::Rootfs, what, &error)
         };
         let source = self.spec.sandbox.as_ref().map_or(Path::new(""), |sandbox| sandbox.source.as_path());
-        let sandbox = open_dir(source).map_err(failed)?;
+        let sandbox = super::sandbox::open(source, self.spec.sandbox_inode).map_err(failed)?;
         let found = match find(&sandbox, path, O_PATH) {
             Err(Errno::NOENT) => {
                 let made = directories::make(Top::directory(sandbox.as_fd()), path, None);
@@ -238,7 +249,7 @@ fn missing(target: &Path) -> Failure {
 }
 
 /// The file or directory to mount on, created when missing.
-fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<OwnedFd, Failure> {
+pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<OwnedFd, Failure> {
     if is_dir {
         return directories::mount_point(top, VOLUME, target, None);
     }

@@ -1,5 +1,5 @@
 //! Specification of a container: one command, its root filesystem, its limits, its isolation.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,15 +9,19 @@ use serde::{Deserialize, Serialize};
 use crate::checks::{Check, HealthCheck};
 
 mod capability;
+mod devices;
 mod isolation;
 mod limits;
+mod names;
 mod network;
 mod rotation;
 mod volume;
 
 pub use capability::Capability;
+pub use devices::{Device, DeviceAccess, DeviceEdits, DriverLink, DriverMount};
 pub use isolation::{Controller, IdRange, Isolation};
 pub use limits::{HugetlbLimit, IoMax, Limits};
+pub use names::{HostEntry, NameResolution};
 pub use network::{AttachedNetwork, Network};
 pub use rotation::{RotateBy, Rotation};
 pub use volume::{MemoryDir, Secret, Volume, VolumeSource};
@@ -104,12 +108,19 @@ pub struct ContainerSpec {
     /// `name`, `uid`, `name:group` or `uid:gid`. Names are looked up in the container's own
     /// `/etc/passwd` when it has an image, otherwise in the host's. `None`: root.
     pub user: Option<String>,
+    /// Additional supplementary groups: ids, or names that are looked up like the user's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extra_groups: Vec<String>,
     /// Uids that the command must not start with, whatever the image calls them. 0 also forbids the group 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forbidden_users: Vec<u32>,
     pub rootfs: Rootfs,
     /// A host directory that the command sees and may write.
     pub sandbox: Option<SandboxMount>,
+    /// Identifies a sandbox whose path another container can redirect. The launch fails if that path, or the directory of
+    /// `stdout` or `stderr`, leads to another directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sandbox_inode: Option<Inode>,
     /// Gives the existing content of the sandbox to the command's user as well.
     #[serde(default)]
     pub owns_sandbox_content: bool,
@@ -124,6 +135,9 @@ pub struct ContainerSpec {
     /// Additional mounts. Outer ones are mounted before those that are in them.
     #[serde(default)]
     pub volumes: Vec<Volume>,
+    /// Devices of the host, in addition to the default ones.
+    #[serde(default, skip_serializing_if = "DeviceEdits::is_empty")]
+    pub device_edits: DeviceEdits,
     /// Directories of an image that are created when missing.
     #[serde(default, rename = "folders")]
     pub directories: Vec<PathBuf>,
@@ -139,6 +153,15 @@ pub struct ContainerSpec {
     pub rotation: Option<Rotation>,
     /// Host name inside its UTS namespace; ignored without one, and in that of another container.
     pub hostname: Option<String>,
+    /// Changes to the files for name resolution; not possible in the network of another container.
+    #[serde(default, skip_serializing_if = "NameResolution::is_empty")]
+    pub names: NameResolution,
+    /// Sysctls of the container's own namespaces, by their dotted names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sysctls: BTreeMap<String, String>,
+    /// `oom_score_adj` of its processes, 0 to 1000.
+    #[serde(default)]
+    pub oom_score_adj: u16,
     /// CPU, memory, number of processes.
     pub limits: Limits,
     pub isolation: Isolation,
@@ -179,6 +202,9 @@ pub struct ContainerSpec {
     pub read_only_rootfs: bool,
     /// The command is an init itself: it runs as PID 1, without the small init in front of it.
     pub own_init: bool,
+    /// The signal that stops the container instead of SIGTERM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<i32>,
     /// Time between SIGTERM and SIGKILL when a kill request has none.
     pub kill_grace: Duration,
     /// The command is killed when it runs longer than this.
@@ -221,19 +247,25 @@ impl ContainerSpec {
             env: Vec::new(),
             cwd: PathBuf::from("/"),
             user: None,
+            extra_groups: Vec::new(),
             forbidden_users: Vec::new(),
             rootfs: Rootfs::Host,
             sandbox: None,
+            sandbox_inode: None,
             owns_sandbox_content: false,
             owned_volumes: Vec::new(),
             hidden: None,
             volumes: Vec::new(),
+            device_edits: DeviceEdits::default(),
             directories: Vec::new(),
             stdin: Stdin::Null,
             stdout: None,
             stderr: None,
             rotation: None,
             hostname: None,
+            names: NameResolution::default(),
+            sysctls: BTreeMap::new(),
+            oom_score_adj: 0,
             limits: Limits::default(),
             isolation: Isolation::default(),
             shares_ipc_with: None,
@@ -248,6 +280,7 @@ impl ContainerSpec {
             shm_bytes: 64 << 20,
             read_only_rootfs: false,
             own_init: false,
+            stop_signal: None,
             kill_grace: Duration::from_secs(3),
             max_completion: None,
             health_check: None,
@@ -309,6 +342,26 @@ pub struct SandboxMount {
     /// Its path in the container (Mesos: `/mnt/mesos/sandbox`). Without an image the directory appears at its host path,
     /// as the only entry of its parent directory, and this is ignored.
     pub target: PathBuf,
+}
+
+/// The identity of a file. It is unique only while somebody keeps the file open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inode {
+    /// `st_dev`.
+    pub device: u64,
+    /// `st_ino`.
+    pub number: u64,
+}
+
+impl Inode {
+    /// The inode of an open file.
+    ///
+    /// # Errors
+    /// That of fstat(2).
+    pub fn of(file: impl std::os::fd::AsFd) -> std::io::Result<Inode> {
+        let stat = rustix::fs::fstat(file)?;
+        Ok(Inode { device: stat.st_dev, number: stat.st_ino })
+    }
 }
 
 /// The standard input of a container's command.

@@ -6,11 +6,13 @@
 mod checks;
 mod command;
 mod container;
+mod devices;
 mod dirs;
 mod environment;
 mod fence;
 mod fetch;
 mod follow;
+mod gpu_records;
 mod host_paths;
 mod image;
 mod join;
@@ -56,8 +58,10 @@ use crate::logic::{ContainerState, Event, Launch, RunId};
 use crate::sync::lock;
 
 use container::{Container, call_runtime};
+use devices::DeviceManager;
 use fetch::FileFetcher;
 use follow::follow;
+use gpu_records::GpuRecords;
 use outcome::{SharedMetrics, blocking, failed, state_of};
 pub(crate) use process::join_request;
 use provisioner::Provisioner;
@@ -96,6 +100,10 @@ impl RuntimeContainerizer {
             network: network::manager(runtime.clone(), &config, &paths, &policy)?,
             provisioner: Arc::new(Provisioner::new(images, &config, paths.clone(), metrics.clone())),
             fetcher: FileFetcher::new(&config, paths.clone(), metrics.clone()),
+            devices: Arc::new(DeviceManager {
+                config: config.devices.clone(),
+                records: GpuRecords::new(paths.gpu_records()),
+            }),
             config,
             paths,
             runtime,
@@ -273,10 +281,11 @@ impl Containerizer for RuntimeContainerizer {
     }
 
     fn delete_sandbox(&self, container: &ContainerId) {
-        let sandbox = self.steps.paths.sandbox(&RunId::of_client(container.clone()));
+        let paths = self.steps.paths.clone();
+        let run = RunId::of_client(container.clone());
         self.removals.spawn(container, async move {
-            let path = sandbox.clone();
-            if let Ok(Err(error)) = blocking(move || images::remove_tree(&path)).await {
+            let sandbox = paths.sandbox(&run);
+            if let Ok(Err(error)) = blocking(move || super::nested_sandboxes::remove(&paths, &run)).await {
                 tracing::warn!("can't remove {}: {error}", sandbox.display());
             }
         });
@@ -312,6 +321,14 @@ impl Containerizer for RuntimeContainerizer {
         Box::pin(async move { join::signal(&*self.find(container)?, signal).await })
     }
 
+    fn raise_memory_limit<'a>(
+        &'a self,
+        container: &'a ContainerId,
+        bytes: u64,
+    ) -> Pending<'a, Result<(), JoinError>> {
+        Box::pin(async move { join::raise_memory_limit(&*self.find(container)?, bytes).await })
+    }
+
     fn statistics<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Option<Statistics>> {
         Box::pin(async move {
             let read = call_runtime(&self.steps.runtime, container, Runtime::statistics).await?;
@@ -328,6 +345,15 @@ impl Containerizer for RuntimeContainerizer {
             }
             // A container without cgroups has no statistics.
             (read != Statistics::default()).then_some(read)
+        })
+    }
+
+    fn gpus(&self) -> Pending<'_, BTreeMap<ContainerId, Vec<String>>> {
+        let devices = self.steps.devices.clone();
+        Box::pin(async move {
+            let read = blocking(move || devices.records.lock().read()).await;
+            let holders = read.ok().and_then(Result::ok).unwrap_or_default().into_iter();
+            holders.map(|(id, held)| (id, held.into_iter().map(|gpu| gpu.name).collect())).collect()
         })
     }
 

@@ -11,16 +11,18 @@ use ::network::{NamespaceGuard, NetworkManager, is_overlay_container};
 use model::{ContainerId, error_chain};
 use runtime::Runtime;
 
+use super::devices::{self, DeviceManager};
 use super::fetch::FileFetcher;
-use super::image::wanted_image;
+use super::image::WantedImages;
 use super::keeper::KeeperConnection;
 use super::outcome::{SharedMetrics, blocking, failed, invalid, killed};
-use super::provisioner::Provisioner;
+use super::provisioner::{Provisioned, Provisioner};
 use super::start::{Prepared, Start};
 use super::{dirs, fence, launch, network, policy, process, sandbox, spec, volumes};
 use crate::config::Config;
 use crate::logic::{LaunchFailure, Program};
 use crate::service::executors::ExecutorTokens;
+use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
 use crate::sync::lock;
 
@@ -55,6 +57,7 @@ pub(super) struct Steps {
     pub(super) runtime: Arc<Runtime>,
     pub(super) provisioner: Arc<Provisioner>,
     pub(super) fetcher: FileFetcher,
+    pub(super) devices: Arc<DeviceManager>,
     pub(super) network: NetworkManager,
     /// Issues the tokens of custom executors, if there is a key for them.
     pub(super) tokens: Option<ExecutorTokens>,
@@ -96,7 +99,8 @@ impl Steps {
             policy::check_isolators(restrictions, &self.config.isolation, &self.runtime.host().missing)
                 .map_err(failed)?;
         }
-        wanted_image(&start.task).map_err(invalid)?;
+        WantedImages::of(&start.task).map_err(invalid)?;
+        devices::check(&self.config.devices, start).map_err(invalid)?;
         volumes::check(start).map_err(invalid)?;
         self.network
             .check(&network::request(&self.config, start))
@@ -123,11 +127,11 @@ impl Steps {
         self.network.register(&request, start.killed()).await.map_err(network::failure)?;
 
         begin(Step::Image)?;
-        let image = match wanted_image(&start.task).map_err(invalid)? {
-            Some(wanted) => {
-                Some(self.provisioner.provision(start, wanted, fence::of(&self.network, start).await?).await?)
-            }
-            None => None,
+        let wanted = WantedImages::of(&start.task).map_err(invalid)?;
+        let Provisioned { root: image, volumes: image_volumes } = if wanted.is_empty() {
+            Provisioned::default()
+        } else {
+            self.provisioner.provision(start, wanted, fence::of(&self.network, start).await?).await?
         };
 
         begin(Step::Volumes)?;
@@ -139,6 +143,13 @@ impl Steps {
             };
             mounts = self.blocking(start, resolve).await?;
         }
+        let named = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;
+        if !named.is_empty() {
+            let layers = image.as_ref().map(|(_, rootfs)| volumes::layers_of(rootfs)).unwrap_or_default();
+            let add = move |steps: &Steps, start: &Start| named.add_to(mounts, &steps.paths, start, &layers);
+            mounts = self.blocking(start, add).await?;
+        }
+        mounts.volumes.extend(image_volumes);
 
         begin(Step::Fetch)?;
         if !start.uris().is_empty() {
@@ -152,9 +163,12 @@ impl Steps {
         network::report_addresses(start.container(), attachment.infos, &start.reports);
 
         begin(Step::Launch)?;
+        // As late as possible, since GPUs are scarce.
+        let edits = self.devices.assign(start).await?;
         let tokens = self.tokens.as_ref().filter(|_| matches!(start.launch.program, Program::Executor(_)));
         let prepared = Prepared {
-            sandbox: &sandbox,
+            sandbox: &sandbox.path,
+            nested: sandbox.nested.as_deref(),
             image: image.as_ref(),
             network: attachment.network,
             address: attachment.address,
@@ -163,7 +177,8 @@ impl Steps {
             token: tokens.map(|tokens| tokens.issue(&start.launch.run)),
             sandboxes: self.paths.sandboxes(),
         };
-        let keeper = launch::launch(self.runtime.clone(), &self.config, start, &prepared, mounts).await?;
+        let keeper =
+            launch::launch(self.runtime.clone(), &self.config, start, &prepared, mounts, edits).await?;
         Ok(Started { keeper, namespace: attachment.guard })
     }
 
@@ -205,8 +220,10 @@ impl Steps {
     /// Removes all that a step created, even after an incomplete run. Succeeds if there is nothing to remove.
     fn undo_step(&self, step: Step, container: &ContainerId) -> Result<(), String> {
         match step {
-            // The sandbox stays readable until the logic deletes it. Mounts go with the container's processes.
-            Step::Sandbox | Step::Volumes => Ok(()),
+            // The sandbox stays readable until the logic deletes it.
+            Step::Sandbox => Ok(()),
+            // Mounts go with the container's processes.
+            Step::Volumes => NamedVolumes::new(&self.paths).release(container).map_err(|error| error.chain()),
             Step::Isolation => self.network.unregister(container).map_err(|error| error_chain(&error)),
             Step::Image => self.provisioner.remove_rootfs(container),
             Step::Fetch => {
@@ -218,9 +235,14 @@ impl Steps {
             Step::Network => self.network.detach(container).map_err(|error| error_chain(&error)),
             Step::Launch => {
                 // A container with an invalid id was never launched.
-                let Ok(id) = runtime::ContainerId::new(container.as_str()) else { return Ok(()) };
-                let destroyed = self.runtime.destroy(&id).map_err(|error| error_chain(&error));
-                destroyed.inspect_err(|_| lock(&self.metrics).destroy_errors += 1)
+                if let Ok(id) = runtime::ContainerId::new(container.as_str()) {
+                    let destroyed = self.runtime.destroy(&id).map_err(|error| error_chain(&error));
+                    destroyed.inspect_err(|_| lock(&self.metrics).destroy_errors += 1)?;
+                }
+                self.devices
+                    .records
+                    .release(container)
+                    .map_err(|error| format!("can't release its GPUs: {error}"))
             }
         }
     }
@@ -230,6 +252,8 @@ impl Steps {
         let mut leftovers = BTreeSet::from_iter(self.network.containers());
         leftovers.extend(dirs::containers_in(&self.paths.provisioner()));
         leftovers.extend(dirs::containers_in(&self.paths.fetches()));
+        leftovers.extend(dirs::containers_in(&NamedVolumes::new(&self.paths).users()));
+        leftovers.extend(dirs::containers_in(&self.paths.gpu_records()));
         leftovers.extend(self.runtime.containers().iter().map(|id| ContainerId::new(id.as_str())));
         for container in leftovers.iter().filter(|container| !is_known(container)) {
             self.undo_blocking(Step::Launch, container);

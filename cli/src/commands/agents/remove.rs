@@ -17,7 +17,7 @@ use super::{agent_argument, agent_of, call, check, choose, search};
 use crate::api::Volumes;
 use crate::api::{self, Connection, Marathon, Master, with_master};
 use crate::commands::cluster_api::ClusterApi;
-use crate::commands::reservation;
+use crate::commands::{reservation, volume};
 use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
@@ -26,7 +26,7 @@ model::flags! {
     pub struct RemoveFlags {
         master: api::MasterFlag,
         marathon: api::MarathonFlag,
-        /// Remove the agent even if it has tasks or persistent volumes. The tasks are killed, and apps continue elsewhere
+        /// Remove the agent even if it has tasks or volumes. The tasks are killed, and apps continue elsewhere
         /// with empty volumes.
         force: bool,
         json: api::JsonFlag,
@@ -51,7 +51,7 @@ struct Target {
 
 #[derive(Debug, Serialize)]
 struct Volume {
-    /// The persistence id.
+    /// The persistence id, or the path of a named volume.
     volume: String,
     app: Option<String>,
 }
@@ -128,7 +128,8 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
     Ok(Target { agent: Some(agent), host: host.cloned() })
 }
 
-/// The master knows the volumes of registered agents, and Marathon those of its apps, even on a lost agent.
+/// The master knows the volumes of registered agents, and Marathon those of its apps, even on a lost agent. Only
+/// the agent itself knows its named volumes.
 async fn fetch_volumes(
     master: &Master,
     marathon: &Marathon,
@@ -153,6 +154,12 @@ async fn fetch_volumes(
             volumes.push(Volume { volume, app: None });
         }
     }
+    if agent.registration.is_some() {
+        match async { volume::paths_on(&master.agent(&agent.id).await?).await }.await {
+            Ok(paths) => volumes.extend(paths.into_iter().map(|volume| Volume { volume, app: None })),
+            Err(error) => print::note(visible(&format!("the agent's named volumes are unknown: {error:#}"))),
+        }
+    }
     Ok(volumes)
 }
 
@@ -161,7 +168,7 @@ fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
     let name = visible(&agent.hostname);
     ensure!(
         volumes.is_empty(),
-        "{name} has persistent volumes; copy their data, then give --force to abandon them:{}",
+        "{name} has volumes; copy their data, then give --force to abandon them:{}",
         list(volumes)
     );
     ensure!(

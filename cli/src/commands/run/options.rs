@@ -9,7 +9,7 @@ use model::resources::{Amount, Milli, Resource, Resources};
 use model::secrets::SecretUse;
 use model::{Role, resources};
 use sdk::http::HttpClient;
-use sdk::launch::{Command, CommandTask, HostVolume, TaskDescription};
+use sdk::launch::{Command, CommandTask, TaskDescription};
 use security::access::PATH_LABEL;
 use wire::media::{self, ContentType};
 use wire::v1;
@@ -54,6 +54,8 @@ model::flags! {
         cpus: Option<String>,
         /// Memory to request in MB, or as 512M or 2G; replaces mem in --resources.
         mem | memory: Option<String>,
+        /// Number of GPUs to request; replaces gpus in --resources.
+        gpus: Option<String>,
         /// Hard limits for cpus and mem, not below the request, such as cpus:2;mem:64. 'infinite' means no limit.
         /// Default: the requested memory; for `tepui run IMAGE` without other sizes 1024 MB.
         limits: Option<String>,
@@ -198,6 +200,8 @@ impl RunOptions {
             return Err(usage("--publish needs a network of its own for the task: leave --network out"));
         }
         let secrets = read_secrets(matches, &mut task, image.as_deref())?;
+        let volumes = super::volumes::read(&mut task, &volumes)?;
+        super::volumes::read_images(&mut task, &all_values(matches, "image_volume"), own.pull.get()?)?;
         if as_docker {
             container::use_docker_type(&mut task);
         }
@@ -217,7 +221,7 @@ impl RunOptions {
                     user: own.user.get()?,
                     resources,
                     limits: limits(own.limits.text().unwrap_or(usual_limits))?,
-                    volumes: volumes.iter().map(|text| volume(text)).collect::<Result<_, _>>()?,
+                    volumes,
                     kill_grace: own.kill_grace.get()?,
                     max_completion: own.max_completion_time.get()?,
                 },
@@ -333,6 +337,12 @@ fn requested_resources(own: &RunFlags) -> Result<Resources, CommandError> {
         wanted = wanted.filter(|r| &*r.name != name);
         wanted.add_one(&Resource::scalar(name, amount));
     }
+    if let Some(text) = own.gpus.text() {
+        let why = "expected a number such as 1; the agent chooses the devices";
+        let count: u16 = text.trim().parse().map_err(|_| own.gpus.invalid(why))?;
+        wanted = wanted.filter(|r| &*r.name != "gpus");
+        wanted.add_one(&Resource::scalar("gpus", Milli::from_millis(i64::from(count) * 1000)));
+    }
     if wanted.iter().any(|r| !r.kind.reservations.is_empty() || matches!(r.amount, Amount::Set(_))) {
         let why =
             "expected amounts only, such as cpus:1;mem:64;ports:[80-80]; for reserved resources use --role";
@@ -396,30 +406,6 @@ fn uri(value: String) -> Uri {
     Uri { value, ..Uri::default() }
 }
 
-fn volume(text: &str) -> Result<HostVolume, CommandError> {
-    let parts: Vec<&str> = text.split(':').collect();
-    let (host, container, writable) = match parts[..] {
-        [host, container] | [host, container, "rw"] => (host, container, true),
-        [host, container, "ro"] => (host, container, false),
-        _ => return Err(invalid_flag("volume", text, "expected /host/path:/container/path or …:ro").into()),
-    };
-    // Docker: such paths are relative to the caller's directory, and other words are names of volumes.
-    let is_relative = [".", ".."].contains(&host) || host.starts_with("./") || host.starts_with("../");
-    let host = if is_relative { absolute(text, host)? } else { host.to_owned() };
-    if !host.starts_with('/') || container.is_empty() {
-        let why = "the path on the host must be absolute, or begin with ./ or ../";
-        return Err(invalid_flag("volume", text, why).into());
-    }
-    Ok(HostVolume { host, container: container.to_owned(), writable })
-}
-
-/// The absolute form of a path that is relative to the caller's directory.
-fn absolute(text: &str, path: &str) -> Result<String, CommandError> {
-    let wrong = |why: &str| CommandError::from(invalid_flag("volume", text, why));
-    let whole = std::fs::canonicalize(path).map_err(|error| wrong(&format!("{path}: {error}")))?;
-    whole.into_os_string().into_string().map_err(|_| wrong("the path is not valid UTF-8"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -441,18 +427,6 @@ mod tests {
         assert_eq!((read("cpus:2; mem:1G"), read("")), (Some(all), Some(Vec::new())));
         assert_eq!(read("mem:infinite").unwrap()[0].1, f64::INFINITY);
         assert_eq!([read("mem:0"), read("cpus:1G"), read("mem")], [None, None, None]);
-    }
-
-    #[test]
-    fn volumes_may_be_below_the_callers_directory() {
-        let host = |text: &str| volume(text).ok().map(|volume| volume.host);
-        let here = std::env::current_dir().unwrap().canonicalize().unwrap();
-        assert_eq!(host("/srv/../a:/b"), Some("/srv/../a".to_owned()));
-        assert_eq!(host(".:/b"), here.to_str().map(str::to_owned));
-        assert_eq!(host("./src/../src:/b:ro"), here.join("src").to_str().map(str::to_owned));
-        for wrong in ["data:/b", "./nothing-is-here:/b", "/a:", "/a"] {
-            assert_eq!(host(wrong), None, "{wrong}");
-        }
     }
 
     #[test]

@@ -16,6 +16,7 @@ use super::place::mismatch;
 use super::plan::{Availability, InstanceView, capacity_bounds};
 use super::spec::{Count, Spec};
 use super::state::{App, Goal, State, Timer};
+use super::volume_hosts::is_allowed;
 
 /// Only offers of this age show that an agent has room.
 const MAX_OFFER_AGE: Duration = Duration::from_secs(10);
@@ -41,7 +42,10 @@ impl Moves {
 /// Whether an instance must stop before its replacement starts.
 pub(super) fn stops_first(spec: &Spec, count: u32) -> bool {
     let (_, ceiling) = capacity_bounds(count, &spec.upgrade_strategy);
-    ceiling <= count || spec.has_chosen_addresses() || spec.is_single_instance()
+    ceiling <= count
+        || spec.has_chosen_addresses()
+        || spec.is_single_instance()
+        || spec.has_exclusive_volume()
 }
 
 impl State {
@@ -148,7 +152,12 @@ impl State {
     /// Whether a recent offer fits another instance of an app.
     fn has_room(&self, now: Timestamp, id: &PathId, app: &App, goal: &Goal) -> bool {
         let spread = Spread::new(&self.instances, &self.reservations, id, app, goal);
+        let hosts = self.required_hosts(id, goal);
         let mut recent = self.last_offers.values().filter(|last| now.since(last.at) <= MAX_OFFER_AGE);
-        recent.any(|last| mismatch(now, &self.settings, &goal.spec, &spread, &last.offer).is_none())
+        recent.any(|last| {
+            last.kept_for_gpus(&self.settings, &goal.spec).is_none()
+                && is_allowed(hosts.as_ref(), &last.offer.agent.host)
+                && mismatch(now, &self.settings, &goal.spec, &spread, &last.offer).is_none()
+        })
     }
 }

@@ -28,6 +28,7 @@ use super::restore::DiskRoots;
 use super::roles::Quotas;
 use super::spec::{Count, SharedSpec, Spec};
 use super::survivors::Survivors;
+use super::volume_hosts::VolumeHosts;
 
 /// A version of an app's definition without its instance count. Scaling keeps the config, a change or a restart creates
 /// a new one, and a rollback returns to an earlier one.
@@ -63,6 +64,8 @@ pub struct Settings {
     pub maintenance_lead: Duration,
     /// Prefix of the environment variables with a task's host and ports.
     pub env_vars_prefix: Option<String>,
+    /// Agents with GPUs run only apps that request some.
+    pub restricts_gpu_agents: bool,
 }
 
 impl Default for Settings {
@@ -80,6 +83,7 @@ impl Default for Settings {
             reservation_timeout: Duration::from_secs(20),
             maintenance_lead: Duration::ZERO,
             env_vars_prefix: None,
+            restricts_gpu_agents: true,
         }
     }
 }
@@ -387,8 +391,8 @@ pub(super) enum Timer {
     OfferDemand,
 }
 
-/// The scheduler's state. `framework`, `groups`, `apps`, `instances` and `reservations` hold the stored records; all
-/// other fields are derived. The tables are cheap to clone, see [`State::view`].
+/// The scheduler's state. `framework`, `groups`, `apps`, `instances`, `reservations` and `volume_hosts` hold the stored
+/// records; all other fields are derived. The tables are cheap to clone, see [`State::view`].
 #[derive(Debug)]
 pub struct State {
     pub(super) settings: Arc<Settings>,
@@ -399,6 +403,7 @@ pub struct State {
     pub(super) apps: CowMap<PathId, AppState>,
     pub(super) instances: CowMap<InstanceId, InstanceState>,
     pub(super) reservations: Reservations,
+    pub(super) volume_hosts: CowMap<PathId, VolumeHosts>,
     pub(super) epoch: u64,
 
     pub(super) deployments: CowMap<DeploymentId, Deployment>,
@@ -454,6 +459,7 @@ pub struct View {
     pub apps: CowMap<PathId, AppState>,
     pub instances: CowMap<InstanceId, InstanceState>,
     pub reservations: Reservations,
+    pub(super) volume_hosts: CowMap<PathId, VolumeHosts>,
     pub quotas: Arc<Quotas>,
     pub deployments: CowMap<DeploymentId, Deployment>,
     pub last_offers: CowMap<AgentId, LastOffer>,

@@ -1,6 +1,6 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
-use sdk::launch::{docker_port, labels, volume};
+use sdk::launch::{docker_port, image_volume, labels, volume};
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 use wire::v1::container_info::{DockerInfo, Type};
@@ -10,8 +10,12 @@ use super::environment::Port;
 use crate::logic::Launch;
 use crate::logic::spec::{BRIDGE_NAME, ContainerType, Docker, IP_ADDRESS, Network, NetworkMode, VolumeMode};
 
-/// The container without image and options; `None` for an app without one.
-pub(super) fn container(launch: &Launch, ports: &[Port<'_>]) -> Option<v1::ContainerInfo> {
+/// The container without image and the SDK's options; `None` for an app without one.
+pub(super) fn container(
+    launch: &Launch,
+    ports: &[Port<'_>],
+    parameters: Vec<v1::Parameter>,
+) -> Option<v1::ContainerInfo> {
     let spec = &launch.spec;
     let container = spec.container.as_ref()?;
     let docker = container.docker.as_ref().filter(|_| container.r#type == ContainerType::Docker);
@@ -19,12 +23,19 @@ pub(super) fn container(launch: &Launch, ports: &[Port<'_>]) -> Option<v1::Conta
     let volumes = container.volumes.iter();
     // Persistent volumes are among the task's resources, and secrets are added later.
     let volumes = volumes.filter(|one| one.persistent.is_none() && one.secret.is_none());
-    let volumes =
-        volumes.map(|one| volume(&one.container_path, one.host_path.clone(), one.mode == VolumeMode::Rw));
+    let pull = container.docker.as_ref().is_some_and(|docker| docker.force_pull_image);
+    let volumes = volumes.map(|one| {
+        let writable = one.mode == VolumeMode::Rw;
+        match (&one.external, &one.image) {
+            (Some(external), _) => external.to_wire(&one.container_path, writable),
+            (None, Some(image)) => image_volume(&one.container_path, image, pull, writable),
+            (None, None) => volume(&one.container_path, one.host_path.clone(), writable),
+        }
+    });
     Some(v1::ContainerInfo {
         r#type: kind.into(),
         volumes: volumes.collect(),
-        docker: docker.map(|docker| docker_info(docker, &spec.networks, ports)),
+        docker: docker.map(|docker| DockerInfo { parameters, ..docker_info(docker, &spec.networks, ports) }),
         network_infos: networks(launch, container.r#type, ports),
         ..v1::ContainerInfo::default()
     })

@@ -1,4 +1,4 @@
-//! Parses the mounts of `docker run`: `--volume` and `--tmpfs`.
+//! Parses the mounts of `docker run`: `--volume`, `--tmpfs` and `--mount`.
 
 use std::fmt;
 
@@ -6,6 +6,8 @@ use wire::v1::Volume;
 use wire::v1::volume::Mode;
 
 use super::bytes;
+use super::values::flag;
+use crate::named_volumes::NamedVolume;
 
 /// Default permissions: all users may create files, but only remove their own (sticky bit).
 const TMPFS_MODE: u32 = 0o1777;
@@ -33,21 +35,30 @@ impl fmt::Display for Tmpfs {
     }
 }
 
-/// Parses `/on/the/host:/in/the/container`, with `:ro` at its end for a read-only mount.
+/// Parses `/on/the/host:/in/the/container` or `name:/in/the/container`, with `:ro` at its end for a read-only mount.
 pub(super) fn volume(text: &str) -> Option<Volume> {
     let (host, rest) = text.split_once(':')?;
     let (container, words) = rest.split_once(':').unwrap_or((rest, "rw"));
     let mut mode = Mode::Rw;
+    let mut copies = true;
     for word in words.split(',') {
         match word.trim() {
             "ro" => mode = Mode::Ro,
+            "nocopy" => copies = false,
             // Relabelling for SELinux (`z`, `Z`) has no effect, since containers have no SELinux labels.
             "rw" | "z" | "Z" => {}
             _ => return None,
         }
     }
-    // In Docker, a source that is not a path is the name of a Docker volume.
-    (host.starts_with('/') && !container.is_empty()).then(|| Volume {
+    if container.is_empty() {
+        return None;
+    }
+    if !host.starts_with('/') {
+        let mut named = NamedVolume::new(host).ok()?;
+        named.copies = copies;
+        return Some(named.to_wire(container, mode));
+    }
+    Some(Volume {
         mode: mode.into(),
         container_path: container.to_owned(),
         host_path: Some(host.to_owned()),
@@ -75,6 +86,40 @@ pub(super) fn tmpfs(text: &str) -> Option<Tmpfs> {
     path.starts_with('/').then_some(tmpfs)
 }
 
+/// Converts a value of `--mount` to the equivalent `volume` or `tmpfs` option.
+pub(super) fn short_form(text: &str) -> Option<(&'static str, String)> {
+    let mut kind = "volume";
+    let mut source = None;
+    let mut target = None;
+    let mut options = Vec::new();
+    // The short forms can't express a colon in a path.
+    if text.contains(':') {
+        return None;
+    }
+    for field in text.split(',').map(str::trim) {
+        match field.split_once('=').unwrap_or((field, "")) {
+            ("type", value) => kind = value,
+            ("source" | "src", value) => source = Some(value),
+            ("target" | "destination" | "dst", value) => target = Some(value),
+            ("readonly" | "ro", value) => options.push(if flag(value)? { "ro" } else { "rw" }.to_owned()),
+            ("tmpfs-size", value) => options.push(format!("size={value}")),
+            ("tmpfs-mode", value) => options.push(format!("mode={value}")),
+            ("volume-driver", "local")
+            | ("bind-propagation", "private" | "rprivate")
+            | ("consistency", _) => {}
+            _ => return None,
+        }
+    }
+    let options = if options.is_empty() { "rw".to_owned() } else { options.join(",") };
+    match (kind, source) {
+        ("tmpfs", None) => Some(("tmpfs", format!("{}:{options}", target?))),
+        ("bind" | "volume", Some(source)) if source.starts_with('/') == (kind == "bind") => {
+            Some(("volume", format!("{source}:{}:{options}", target?)))
+        }
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,7 +137,7 @@ mod tests {
             ("/srv:data:rw", some("/srv", "data", Mode::Rw)),
             ("/srv", None),
             ("/srv:", None),
-            ("data:/data", None),
+            ("data:/data:ro,nocopy", some("", "/data", Mode::Ro)),
             ("./srv:/data", None),
             ("/srv:/data:rx", None),
             ("/srv:/data:ro:x", None),

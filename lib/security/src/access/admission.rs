@@ -6,7 +6,8 @@
 use std::net::IpAddr;
 
 use model::Resources;
-use model::docker::RunOptions;
+use model::docker::{DeviceOption, Parameters, RunOptions};
+use model::named_volumes::check_driver;
 use model::networks::{BUILT_IN_NETWORK, wanted};
 use wire::v1;
 use wire::v1::capability_info::Capability;
@@ -34,6 +35,23 @@ const DEFAULT_CAPABILITIES: [Capability; 12] = [
     Capability::Setpcap,
     Capability::Setuid,
     Capability::SysChroot,
+];
+/// Sysctls that neither affect other containers nor let one use memory beyond its limit.
+const SAFE_SYSCTLS: [&str; 14] = [
+    "kernel.domainname",
+    "kernel.shm_rmid_forced",
+    "kernel.shmall",
+    "kernel.shmmax",
+    "net.core.somaxconn",
+    "net.ipv4.ip_local_port_range",
+    "net.ipv4.ip_local_reserved_ports",
+    "net.ipv4.ip_unprivileged_port_start",
+    "net.ipv4.ping_group_range",
+    "net.ipv4.tcp_fin_timeout",
+    "net.ipv4.tcp_keepalive_intvl",
+    "net.ipv4.tcp_keepalive_probes",
+    "net.ipv4.tcp_keepalive_time",
+    "net.ipv4.tcp_syncookies",
 ];
 /// Linux: the highest RLIMIT_NICE that allows no negative nice value.
 const MAX_NICE_LIMIT: u64 = 20;
@@ -156,7 +174,7 @@ impl Restrictions<'_> {
         parent: Parent,
     ) -> Result<(), Violation> {
         if let Some(container) = container {
-            container.docker.iter().try_for_each(|docker| self.check_docker(docker))?;
+            container.docker.iter().try_for_each(|docker| self.check_docker(docker, parent))?;
             container.volumes.iter().try_for_each(|volume| self.check_volume(volume))?;
             container.linux_info.iter().try_for_each(|linux| self.check_linux(linux, parent))?;
             let mut limits = container.rlimit_info.iter().flat_map(|info| &info.rlimits);
@@ -202,19 +220,62 @@ impl Restrictions<'_> {
         }
     }
 
-    fn check_docker(&self, docker: &v1::container_info::DockerInfo) -> Result<(), Violation> {
-        if docker.privileged() {
-            self.require_with_host_users(Rule::Privileged, "the container is privileged")?;
-        }
-        let mut options = RunOptions::default();
+    fn check_docker(&self, docker: &v1::container_info::DockerInfo, parent: Parent) -> Result<(), Violation> {
+        let mut options = Parameters::default();
         for parameter in &docker.parameters {
-            if options.add(&parameter.key, &parameter.value).is_err() {
+            if let Err(why) = options.add(&parameter.key, &parameter.value) {
                 let key = quoted(&parameter.key);
-                let what = format_args!("the container has the unknown or invalid Docker parameter {key}");
+                let why: String =
+                    why.to_string().chars().filter(|c| !c.is_control()).take(MAX_QUOTED).collect();
+                let what =
+                    format_args!("the container has the unknown or invalid Docker parameter {key} ({why})");
                 self.require(Rule::Privileged, what)?;
             }
         }
+        let mut converted = v1::ContainerInfo::default();
+        options.apply(&mut converted);
+        if docker.privileged() || converted.docker.is_some_and(|docker| docker.privileged()) {
+            self.require_with_host_users(Rule::Privileged, "the container is privileged")?;
+        }
+        converted.linux_info.iter().try_for_each(|linux| self.check_linux(linux, parent))?;
         // Without `..`, so that a new option doesn't compile until it is classified here.
+        let Parameters {
+            run,
+            unconfined,
+            sysctls,
+            devices,
+            // Checked above, as fields of the container.
+            fields: _,
+            // The master converts these to fields before it checks a launch, and agents refuse them.
+            network: _,
+            ip: _,
+            // These affect only the container, or restrict it.
+            entrypoint: _,
+            groups: _,
+            dropped_capabilities: _,
+            drops_all_capabilities: _,
+            no_new_privileges: _,
+            read_only: _,
+            stop_signal: _,
+            stop_timeout: _,
+            oom_score_adj: _,
+            names: _,
+            limits: _,
+            gpus: _,
+        } = options;
+        if unconfined {
+            self.require(Rule::Privileged, "the container replaces its seccomp filter")?;
+        }
+        for name in sysctls.keys().filter(|name| !SAFE_SYSCTLS.contains(&name.as_str())) {
+            self.require(Rule::Privileged, format_args!("the container sets the sysctl {}", quoted(name)))?;
+        }
+        for device in devices.iter().map(DeviceOption::source) {
+            self.require(Rule::Privileged, format_args!("the container uses the device {}", quoted(device)))?;
+        }
+        self.check_run_options(run)
+    }
+
+    fn check_run_options(&self, options: RunOptions) -> Result<(), Violation> {
         let RunOptions {
             ulimits,
             capabilities,
@@ -246,7 +307,22 @@ impl Restrictions<'_> {
             SourceType::Secret => Ok(()),
             SourceType::SandboxPath => source.sandbox_path.iter().try_for_each(|it| below_sandbox(&it.path)),
             SourceType::HostPath => mounts(source.host_path.as_ref().map_or("", |host| &host.path)),
-            kind @ (SourceType::DockerVolume | SourceType::CsiVolume | SourceType::Unknown) => self.require(
+            SourceType::DockerVolume => source.docker_volume.iter().try_for_each(|docker| {
+                match check_driver(docker.driver()) {
+                    // Docker: an absolute path in place of a name is a bind mount.
+                    Ok(()) if docker.name.starts_with('/') => mounts(&docker.name),
+                    // The agent keeps named volumes to their paths, and has no option that names a file.
+                    Ok(()) => Ok(()),
+                    Err(_) => {
+                        let what = format!(
+                            "the container mounts a volume of the driver {}",
+                            quoted(docker.driver())
+                        );
+                        self.require(Rule::HostPaths, what)
+                    }
+                }
+            }),
+            kind @ (SourceType::CsiVolume | SourceType::Unknown) => self.require(
                 Rule::HostPaths,
                 format_args!("the container mounts a volume of the type {}", kind.as_str_name()),
             ),

@@ -1,6 +1,7 @@
 //! The volumes step: resolves a task's volumes. Files of the host are allowed only where the operator permits them. The
 //! runtime mounts the volumes.
 
+mod named;
 mod parse;
 mod persistent;
 
@@ -24,7 +25,9 @@ use super::spec::unsupported;
 use super::start::Start;
 use crate::config::{Config, HostVolumes};
 use crate::logic::{Launch, LaunchFailure, Program};
+use crate::service::nested_sandboxes;
 use crate::service::paths::{CONTAINERS, Paths, TASKS};
+pub(super) use named::{WantedNamedVolumes, layers_of};
 use parse::WantedVolume;
 pub(super) use persistent::Mounts;
 use persistent::PersistentVolumes;
@@ -34,9 +37,10 @@ const SHARED_MODE: u32 = 0o777;
 
 pub(super) fn check(start: &Start) -> Result<(), String> {
     let volumes = parse::volumes(&start.task)?;
+    WantedNamedVolumes::of(start)?;
     match start.launch.program {
         _ if start.launch.program.is_nested() => Ok(()),
-        Program::Shared(_) if !volumes.is_empty() => {
+        Program::Shared(_) if !volumes.is_empty() || !parse::messages(&start.task)?.is_empty() => {
             Err(unsupported("volumes in the container of a default executor"))
         }
         // Same message as in Mesos.
@@ -74,7 +78,12 @@ pub(super) fn resolve(
         let WantedVolume { mut volume, is_in_parent } = wanted;
         match (&mut volume.source, &parent) {
             (VolumeSource::Sandbox(path), Some(parent)) if is_in_parent => {
-                let directory = shared_dir(&paths.sandbox_of(parent), path).map_err(failed)?;
+                let directory = {
+                    let sandbox = nested_sandboxes::locate(paths, parent).open();
+                    let sandbox = sandbox
+                        .map_err(|error| failed(format!("Can't open the parent's sandbox: {error}")))?;
+                    shared_dir(&nested_sandboxes::path_of(&sandbox), path).map_err(failed)?
+                };
                 mounts.managed.push(directory.clone());
                 volume.source = VolumeSource::Host(directory);
             }

@@ -87,7 +87,12 @@ fn only_volumes_and_files_of_the_sandbox_are_allowed() {
         (json!({"host_path": "a/../../b"}), &[HostPaths]),
         (sandbox("/etc"), &[HostPaths]),
         (json!({"source": {"type": "HOST_PATH", "host_path": {"path": "etc"}}}), &[HostPaths]),
-        (json!({"source": {"type": "DOCKER_VOLUME", "docker_volume": {"name": "v"}}}), &[HostPaths]),
+        (json!({"source": {"type": "DOCKER_VOLUME", "docker_volume": {"name": "v"}}}), &[]),
+        (json!({"source": {"type": "DOCKER_VOLUME", "docker_volume": {"name": "/etc"}}}), &[HostPaths]),
+        (
+            json!({"source": {"type": "DOCKER_VOLUME", "docker_volume": {"driver": "nfs", "name": "v"}}}),
+            &[HostPaths],
+        ),
         (json!({"source": {"type": "CSI_VOLUME"}}), &[HostPaths]),
         (json!({"source": {}}), &[HostPaths]),
     ] {
@@ -125,7 +130,15 @@ fn privileges_need_their_rule() {
         ("ulimit", "rtprio=1", &[Privileged]),
         ("ulimit", "nice=-1", &[Privileged]),
         ("device", "/dev/sda", &[Privileged]),
-        ("pid", "host", &[Privileged]),
+        ("pid", "host", &[Privileged, HostUsers]),
+        ("ipc", "host", &[Privileged, HostUsers]),
+        ("privileged", "true", &[Privileged, HostUsers]),
+        ("security-opt", "seccomp=unconfined", &[Privileged]),
+        ("mount", "type=bind,source=/etc,target=/etc", &[HostPaths]),
+        ("sysctl", "net.core.somaxconn=1024", &[]),
+        ("sysctl", "kernel.msgmax=65536", &[Privileged]),
+        ("group-add", "998", &[]),
+        ("link", "db", &[Privileged]),
     ] {
         let parameters = json!({"parameters": [{"key": key, "value": value}]});
         assert_needs(&docker(&parameters), rules);

@@ -1,0 +1,51 @@
+//! The reasons why an agent doesn't fit an instance. The SDK's [`Mismatch`] can't get new variants.
+
+use sdk::explanation::Mismatch;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unfit {
+    Mismatch(Mismatch),
+    /// The agent has GPUs, and the app needs none.
+    KeptForGpus,
+    /// The app's named volumes are on other hosts.
+    LacksVolumes,
+}
+
+/// Each method is that of [`Mismatch`].
+impl Unfit {
+    pub fn name(self) -> &'static str {
+        match self {
+            Unfit::Mismatch(mismatch) => mismatch.name(),
+            Unfit::KeptForGpus => "DeclinedScarceResources",
+            Unfit::LacksVolumes => "UnfulfilledConstraint",
+        }
+    }
+
+    pub fn general_text(self) -> &'static str {
+        match self {
+            Unfit::Mismatch(mismatch) => mismatch.general_text(),
+            Unfit::KeptForGpus => "only apps with gpus",
+            Unfit::LacksVolumes => "not its named volumes",
+        }
+    }
+
+    pub fn text(self) -> &'static str {
+        match self {
+            Unfit::Mismatch(mismatch) => mismatch.text(),
+            Unfit::KeptForGpus => "it has GPUs, and is kept for apps that request some",
+            Unfit::LacksVolumes => "it doesn't have the app's named volumes",
+        }
+    }
+
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Unfit::Mismatch(mismatch) => mismatch.remedy(),
+            Unfit::KeptForGpus => {
+                "Add agents without GPUs, or start Marathon with --gpu_scheduling_behavior=unrestricted."
+            }
+            Unfit::LacksVolumes => {
+                "The constraint hostname:IS:HOST moves the app, but not its data: a volume that HOST lacks starts empty."
+            }
+        }
+    }
+}

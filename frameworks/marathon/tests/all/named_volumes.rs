@@ -1,0 +1,114 @@
+//! Tests the external volumes of apps: their rules, their JSON, their tasks, rolling updates and placement.
+
+use std::time::Duration;
+
+use marathon::api::json::Embed;
+use marathon::api::schema::read_app;
+use marathon::logic::{Launch, PathId};
+use marathon::messages::task_info;
+use model::named_volumes::named_source;
+use model::{AgentId, TaskState, Timestamp};
+use serde_json::{Value, json};
+
+use crate::rules::named;
+use crate::scheduler::{Scheduler, cluster, kills};
+
+fn app(external: &Value) -> Value {
+    let volume = json!({"containerPath": "/data", "mode": "RW", "external": external});
+    json!({"id": "/shop/db", "container": {"docker": {"image": "db"}, "volumes": [volume]}})
+}
+
+#[test]
+fn a_stored_app_shows_and_launches_its_volume() {
+    let external =
+        json!({"name": "data", "provider": "dvdi", "options": {"dvdi/driver": "local"}, "shared": false});
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/shop/db", app(&external));
+    let container = task_info(&scheduler.run_all().remove(0)).container.unwrap();
+    assert_eq!(named_source(&container.volumes[0]).unwrap().name, "data");
+    let view = scheduler.restore().view();
+    let shown = view.app_json(Timestamp::ZERO, &PathId::new("/shop/db"), Embed::default()).unwrap();
+    assert_eq!(shown["container"]["volumes"][0]["external"], external);
+    read_app(&shown, &PathId::root(), &cluster()).unwrap();
+}
+
+#[test]
+fn an_instance_stops_before_its_replacement_unless_the_volume_is_shared() {
+    for shared in [false, true] {
+        let mut body = app(&json!({"name": "data", "shared": shared}));
+        let mut scheduler = Scheduler::new();
+        scheduler.put("/shop/db", body.clone());
+        scheduler.finish_deployment();
+        body["cmd"] = json!("run 2");
+        assert_eq!(kills(&scheduler.put("/shop/db", body)).is_empty(), shared);
+    }
+}
+
+/// The second agent has more room, so it is the first choice.
+const SMALL_AND_LARGE: [&str; 2] =
+    ["cpus:4;mem:4000;ports:[31000-32000]", "cpus:64;mem:4000;ports:[31000-32000]"];
+
+fn agents(launches: &[Launch]) -> Vec<&str> {
+    launches.iter().map(|launch| launch.instance.agent.id.as_str()).collect()
+}
+
+/// A scheduler whose app `/shop/db` has run on the agent `a0`, and needs a new instance.
+fn after_first_run() -> Scheduler {
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/shop/db", app(&json!({"name": "data"})));
+    let first = scheduler.offer(&SMALL_AND_LARGE[..1]).remove(0);
+    scheduler.report(&first.id, TaskState::Running);
+    let moves = scheduler.view().moves(scheduler.now, &AgentId::new("a0")).instances;
+    assert!(moves[0].state == "stuck" && moves[0].reason.starts_with("its named volumes are on this agent"));
+    scheduler.report(&first.id, TaskState::Gone);
+    scheduler.fail_over(Duration::ZERO)
+}
+
+#[test]
+fn an_app_waits_for_the_host_of_its_volumes_until_a_constraint_excludes_that() {
+    let mut scheduler = after_first_run();
+    assert!(scheduler.offer(&["mem:1", SMALL_AND_LARGE[1]]).is_empty());
+    let explained = scheduler.view().explanation(scheduler.now, &PathId::new("/shop/db"), true);
+    assert!(format!("{explained:?}").contains("Its named volumes are on a0.example.org."), "{explained:?}");
+    scheduler.put("/shop/db", json!({"constraints": [["hostname", "LIKE", "a.*"]]}));
+    assert!(scheduler.offer(&["mem:1", SMALL_AND_LARGE[1]]).is_empty());
+    scheduler.put("/shop/db", json!({"constraints": [["hostname", "IS", "a1.example.org"]]}));
+    let moved = scheduler.offer(&SMALL_AND_LARGE);
+    assert_eq!(agents(&moved), ["a1"]);
+    scheduler.report(&moved[0].id, TaskState::Gone);
+    scheduler.put("/shop/db", json!({"constraints": []}));
+    assert!(scheduler.offer(&SMALL_AND_LARGE[..1]).is_empty());
+}
+
+#[test]
+fn apps_find_the_volume_of_a_deleted_app_and_share_its_host() {
+    for (id, name, constraints, expected) in [
+        ("/shop/db", "data", json!([]), ["a0", "a0"]),
+        ("/shop/eu/web", "shop/data", json!([]), ["a0", "a0"]),
+        ("/blog/db", "data", json!([]), ["a1", "a1"]),
+        ("/shop/db", "data", json!([["hostname", "UNIQUE"]]), ["a0", "a1"]),
+    ] {
+        let mut scheduler = after_first_run();
+        scheduler.delete("/shop/db");
+        let mut body = app(&json!({"name": name}));
+        body["id"] = json!(id);
+        body["instances"] = json!(2);
+        body["constraints"] = constraints;
+        scheduler.put(id, body);
+        assert_eq!(agents(&scheduler.offer(&SMALL_AND_LARGE)), expected, "{id}");
+    }
+}
+
+#[test]
+fn other_drivers_options_and_paths_are_refused() {
+    for (external, why) in [
+        (json!({"name": "a", "options": {"dvdi/driver": "rexray"}}), "driver 'rexray'"),
+        (json!({"name": "a", "provider": "csi"}), "driver 'csi'"),
+        (json!({"name": "a", "options": {"dvdi/device": "/etc"}}), "option 'device'"),
+        (json!({"name": "/etc"}), "not a valid volume name"),
+        (json!({"name": "blog/a"}), "the volume /blog/a is for /blog and all below it, not for /shop/db"),
+    ] {
+        let refusal = read_app(&app(&external), &PathId::root(), &cluster()).unwrap_err();
+        assert!(matches!(named(&refusal)[..], [(_, error)] if error.contains(why)), "{}", refusal.body);
+    }
+}
