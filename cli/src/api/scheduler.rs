@@ -5,13 +5,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use anyhow::{Context as _, anyhow};
 use coordination::{HostPort, MasterLocator};
 use http::header::WARNING;
-use http::{HeaderName, Method};
+use http::{HeaderName, Method, StatusCode};
 use model::overview::PODS_AS_APPS;
 use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::connection::MASTER_PREFIX;
+use super::identify::wrong_server;
 use super::json::{IdOnly, Response, json_request, parse, responses};
 use super::{LEADER_TIMEOUT, Master, Masters};
 use crate::print::{self, visible};
@@ -33,6 +34,19 @@ responses! {
     /// `details` is a text or a list of [`ErrorDetail`].
     struct ErrorBody { message: String, deployments: Vec<IdOnly>, details: Value }
     struct ErrorDetail { path: String, errors: Vec<String> }
+}
+
+/// A reason why a scheduler refuses a definition.
+#[derive(Debug)]
+pub struct Rejected {
+    /// The path of the field in the request; empty or `/` if the reason isn't about one.
+    pub path: String,
+    pub text: String,
+}
+
+/// Whether a status means that the request's content is refused, and not that the server is unavailable.
+pub(super) fn is_rejection(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 400 | 403 | 409 | 422)
 }
 
 /// The leading master of a scheduler, and the scheduler's framework id there.
@@ -99,6 +113,13 @@ impl SchedulerClient {
         for address in self.addresses().await? {
             match self.http.send_request(&address, &request).await {
                 Ok(answer) => {
+                    let is_first = self.last_address().is_none();
+                    if is_first
+                        && answer.status == StatusCode::NOT_FOUND
+                        && let Some(why) = wrong_server(&self.http, &address, self.name).await
+                    {
+                        return Err(anyhow!(why));
+                    }
                     if self.last_address().replace(address).is_none() {
                         self.warning.iter().for_each(print::note);
                     }

@@ -10,6 +10,7 @@ mod chronos;
 mod claim;
 mod cluster_api;
 mod completion;
+mod compose;
 mod composition;
 mod contexts;
 mod dev;
@@ -30,6 +31,7 @@ mod marathon;
 mod master;
 mod network;
 mod policy;
+mod port_forward;
 mod prompt;
 mod quota;
 mod registry;
@@ -37,10 +39,12 @@ mod reservation;
 mod role;
 mod run;
 mod scheduler;
+mod schema;
 mod secret;
 mod server;
 mod servers;
 mod service;
+mod stack;
 mod status;
 mod supervise;
 mod task;
@@ -74,9 +78,14 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "chronos", describe: chronos::describe, run: chronos::run },
     Entry { name: "dev", describe: dev::describe, run: dev::run },
     Entry { name: "run", describe: run::describe, run: run::run },
+    Entry { name: "apply", describe: stack::apply::describe, run: stack::apply::run },
+    Entry { name: "diff", describe: stack::diff::describe, run: stack::diff::run },
+    Entry { name: "delete", describe: stack::delete::describe, run: stack::delete::run },
     Entry { name: "app", describe: app::describe, run: app::run },
     Entry { name: "job", describe: job::describe, run: job::run },
     Entry { name: "task", describe: task::describe, run: task::run },
+    Entry { name: "port-forward", describe: port_forward::describe, run: port_forward::run },
+    Entry { name: "compose", describe: compose::describe, run: compose::run },
     Entry { name: "status", describe: status::describe, run: status::run },
     Entry { name: "agents", describe: agents::describe, run: agents::run },
     Entry { name: "servers", describe: servers::describe, run: servers::run },
@@ -99,6 +108,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "registry", describe: registry::describe, run: registry::run },
     Entry { name: "login", describe: login::describe, run: login::run },
     Entry { name: "context", describe: contexts::describe, run: contexts::run },
+    Entry { name: "schema", describe: schema::describe, run: schema::run },
     Entry { name: "completion", describe: completion::describe, run: completion::run },
     Entry { name: "complete", describe: completion::describe_complete, run: completion::run_complete },
     Entry { name: "hold-tasks", describe: hold_tasks::describe, run: hold_tasks::run },

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
+use super::group_file::defines_group;
 use super::pods::defines_pod;
 use super::ports::ImpliedNetwork;
 use crate::api::{self, Connection, IdOnly, MarathonFlag, group_path, view};
@@ -36,7 +37,7 @@ pub(super) fn describe(command: Command) -> Command {
     definition::describe(command.arg(file_argument(file)))
         .about("Create an app, and wait until its instances run")
         .after_help(
-            "Without FILE an app has one instance with 0.1 CPUs and 128 MB unless flags say otherwise. Ctrl-C stops only \
+            "Without FILE an app has one instance with 0.1 CPUs and 128 MiB unless flags say otherwise. Ctrl-C stops only \
              the waiting.\n\nExample: tepui app create --id=web --image=busybox --command='exec httpd -f -p $PORT' \
              --expose=web.example",
         )
@@ -100,7 +101,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
         refuse_unknown(&given, &POD)?;
         return Ok(New::Pod(given));
     }
-    if ["apps", "groups"].iter().any(|list| given.get(list).is_some_and(Value::is_array)) {
+    if defines_group(&given) {
         if id.is_some() || !changes.is_empty() {
             return Err(usage("FILE defines a group of apps, to which flags such as --id don't apply"));
         }

@@ -1,11 +1,12 @@
 //! `tepui job …`: manages the jobs of a Chronos, one file for each command.
 
+mod container;
 mod create;
 mod delete;
 mod history;
 mod list;
 mod logs;
-mod run;
+pub(super) mod run;
 mod show;
 
 use chronos::logic::JobName;

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::Refusal;
 use super::admission::check_policy;
-use super::json::{addresses, vip_ports};
+use super::json::{addresses, dns_names, vip_ports};
 use super::server::{Api, ApiRequest, ok};
 use crate::logic::{PathId, View};
 
@@ -27,12 +27,14 @@ impl Api {
             true => VirtualAddresses::default(),
             false => self.context.master.get("/virtual_addresses", MASTER_TIMEOUT).await.unwrap_or_default(),
         };
-        Ok(ok(&addresses(&goal.spec, framework, gateway, &known)))
+        let mut answer = addresses(&goal.spec, framework, gateway, &known);
+        answer["names"] = json!(dns_names(&id, &goal.spec, framework));
+        Ok(ok(&answer))
     }
 }
 
 impl ApiRequest {
-    /// `GET /overview/apps`: `q`, `state`, `id`, `offset`, `limit`.
+    /// `GET /overview/apps`: `q`, `state`, `stack`, `id`, `offset`, `limit`.
     pub(super) fn overview(&self) -> Response {
         let query = ListQuery::new(|name| self.parameters.get(name));
         let id = self.parameters.get("id").map(str::trim).filter(|id| !id.is_empty()).map(PathId::new);

@@ -32,15 +32,17 @@ pub use count::Count;
 pub(crate) use exposure::exposes;
 pub(crate) use networks::{BRIDGE_NAME, IP_ADDRESS};
 pub use numbers::Share;
-pub(crate) use options::{INSTANCES_LABEL, MAX_DRAIN_DELAY, MAX_READY_DELAY};
+pub use options::INSTANCES_LABEL;
+pub(crate) use options::{MAX_DRAIN_DELAY, MAX_READY_DELAY};
 pub use options::{OnFailure, Options};
 pub use pod::{
     Endpoint, Exec, Image, ImageKind, Lifecycle, Pod, PodCommand, PodContainer, PodResources, PodVolume,
     VolumeMount,
 };
+pub use scheduling::ResourceLimits;
 pub use secrets::{EnvValue, Environment, SecretName, SecretSource, plain_variables};
 pub use shared::SharedSpec;
-pub use strategy::{KillSelection, Limit, ResourceLimits, UnreachableStrategy, UpgradeStrategy};
+pub use strategy::{KillSelection, UnreachableStrategy, UpgradeStrategy};
 pub use volumes::{DiskType, PersistentVolume, PersistentVolumes};
 
 use super::ids::PathId;

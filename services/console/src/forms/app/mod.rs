@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::fields::{Field, Kind, Section};
 use super::values::{self, Reader, Typed, Values, env_text, list, number, object, port, set, text, word};
+use super::{secrets, volumes};
 
 const PROTOCOLS: Kind = Kind::Choice(&[
     ("", "None"),
@@ -64,7 +65,9 @@ pub const SECTIONS: &[Section] = &[
         )]],
         list: None,
     },
-    values::VOLUMES,
+    volumes::NAMED,
+    volumes::PERSISTENT,
+    volumes::HOST,
     Section {
         legend: "Health check",
         hint: "It uses the first port. An instance counts as started once its check succeeds.",
@@ -77,6 +80,7 @@ pub const SECTIONS: &[Section] = &[
         list: None,
     },
     values::ENVIRONMENT,
+    secrets::SECTION,
 ];
 
 /// The labels with the first port's host names and with the app's load balancer group.
@@ -113,7 +117,8 @@ pub fn read(app: &Value) -> Values {
         values.set(format!("ports.{at}.host"), if is_fixed { filled(host) } else { String::new() });
     }
     values.set("hosts", text(&app["labels"], &format!("/{HOSTS_LABEL}")));
-    values::read_volumes(app, &mut values);
+    volumes::read(app, &mut values);
+    secrets::read_app(app, &mut values);
     if let Some(check) = list(app, "/healthChecks").first() {
         let protocol = text(check, "/protocol");
         let target = if protocol == "COMMAND" { "/command/value" } else { "/path" };
@@ -171,7 +176,7 @@ pub fn write(app: &mut Value, typed: &Typed<'_>) -> Vec<String> {
             labels[GROUP_LABEL] = "external".into();
         }
     }
-    values::write_volumes(app, typed);
+    errors.extend(volumes::write(app, typed).err());
     if let Err(why) = write_check(app, typed) {
         errors.push(format!("Health check: {why}"));
     }
@@ -181,6 +186,9 @@ pub fn write(app: &mut Value, typed: &Typed<'_>) -> Vec<String> {
             Ok(env) => app["env"] = Value::Object(env.into_iter().collect()),
             Err(why) => errors.push(format!("Variables: {why}")),
         }
+    }
+    if let Err(why) = secrets::write_app(app, typed) {
+        errors.push(format!("Secrets: {why}"));
     }
     // Only containers of type MESOS need no image.
     if let Some(container) = app.get_mut("container").filter(|container| container.is_object())
@@ -274,6 +282,8 @@ fn write_check(app: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
         }
         check["protocol"] = protocol.into();
         match protocol {
+            // The form doesn't show the arguments of a command that runs without a shell.
+            "COMMAND" if typed.changed("target").is_none() && check["command"].is_object() => {}
             "COMMAND" => check["command"] = json!({ "value": target }),
             _ if protocol.ends_with("TCP") => {}
             _ => set(&mut check, "path", word(target)?),
