@@ -48,7 +48,7 @@ if [ "$profile" = check ]; then
     options+=(--test-threads $(($(nproc) * 2)))
 elif [ "$(id -u)" -eq 0 ]; then
     # Most of these tests wait for other processes.
-    options+=(--run-ignored all --test-threads $(($(nproc) * 4)))
+    options+=(--run-ignored all --test-threads $(($(nproc) * 3)))
     while read -r feature; do
         names=$(tests_needing "$feature" | paste -sd '|')
         if [ -n "${CI:-}" ] && [[ ,${TEST_MAY_SKIP:-}, != *",$feature,"* ]]; then

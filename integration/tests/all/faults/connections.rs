@@ -98,6 +98,13 @@ fn a_connection_that_is_cut_after_any_number_of_bytes() {
     }
     proxy.cut_after(u64::MAX);
     assert_eq!(cluster.agent_id(), agent);
+    // The last cut may still rescind an offer.
+    let mut probes = 0;
+    eventually("a launch gets through", || {
+        probes += 1;
+        let end = super::run_to_end(&mut scheduler, &format!("probe-{probes}"), "true");
+        (end["state"] != "TASK_DROPPED").then_some(())
+    });
     assert_works(&mut scheduler, "after");
     assert_no_panic(&cluster);
 }

@@ -17,7 +17,9 @@ use super::{https_get, start_apps};
 fn visit(at: SocketAddr, host: &str, path: &str) -> Result<Value, u16> {
     let request = Request::new("GET", path).header("Host", host).header("X-Forwarded-For", "192.0.2.1");
     let reply = request.send(at).or_fail(format!("{host}{path}"));
-    if reply.status == 200 { Ok(reply.json()) } else { Err(reply.status) }
+    // Tests share the host's ports. Until an instance has failed to bind its port, another test's app answers there.
+    let is_own = reply.status == 200 && reply.body.starts_with(b"{");
+    if is_own { Ok(reply.json()) } else { Err(reply.status) }
 }
 
 #[test]
