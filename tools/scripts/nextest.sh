@@ -28,6 +28,8 @@ missing_features() {
     [ -e "/sys/dev/block/$(stat --format=%Hd:%Ld "${TMPDIR:-/tmp}")" ] || echo "a disk"
     [ -x /usr/bin/chromium ] || echo "chromium"
     [ -e "$(target_dir)/clients/libmesos/stamp" ] || echo "libmesos"
+    # Only `make soak` installs cosign, and runs its test.
+    [ "$profile" != soak ] || [ -x "$(target_dir)/clients/cosign/3.0.4/bin/cosign" ] || echo "cosign"
 }
 
 # Prints the names of the tests that need a feature.
@@ -46,7 +48,7 @@ if [ "$profile" = check ]; then
     options+=(--test-threads $(($(nproc) * 2)))
 elif [ "$(id -u)" -eq 0 ]; then
     # Most of these tests wait for other processes.
-    options+=(--run-ignored all --test-threads $(($(nproc) * 4)))
+    options+=(--run-ignored all --test-threads $(($(nproc) * 3)))
     while read -r feature; do
         names=$(tests_needing "$feature" | paste -sd '|')
         if [ -n "${CI:-}" ] && [[ ,${TEST_MAY_SKIP:-}, != *",$feature,"* ]]; then

@@ -91,6 +91,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "wire",
             "model",
             "coordination",
+            "security",
             "agent",
             "master",
             "marathon",
@@ -106,6 +107,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "wire",
             "model",
+            "compose",
             "coordination",
             "serving",
             "security",

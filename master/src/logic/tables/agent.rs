@@ -6,6 +6,7 @@ use std::sync::Arc;
 use model::{AgentId, FrameworkId, OfferId, Resources, Timestamp};
 use wire::v1;
 
+use super::HeldImages;
 use crate::logic::ids::LinkId;
 
 /// Description of an agent from its registration, as offers and views show it.
@@ -55,6 +56,8 @@ pub struct Agent {
     pub is_cut_off: bool,
     /// The reported reason why the agent can't run new tasks, if any.
     pub reported_problem: Option<AgentProblem>,
+    /// The images that it used last.
+    pub images: HeldImages,
     /// Id of the agent process. It stays the same when the process repeats its registration.
     pub incarnation: String,
 }
