@@ -34,7 +34,7 @@ pub(crate) struct NestedSandbox {
 }
 
 impl NestedSandbox {
-    /// A path to the sandbox that nobody can redirect. It is valid in this process, while `self` exists.
+    /// A path to the sandbox that is safe from symlink races. It is valid in this process, while `self` exists.
     pub(crate) fn pinned_path(&self) -> PathBuf {
         path_of(&self.directory)
     }

@@ -16,7 +16,7 @@ use crate::sync::lock;
 
 /// Timeout for the assignment of a parent.
 const PARENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for a lookup. It is longer, because the registry is no alternative then.
+/// Timeout for a lookup. It is longer, because it has no fallback while the registry is down.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct TrackerClient {

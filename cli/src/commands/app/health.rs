@@ -78,7 +78,7 @@ impl HealthChange {
         Ok(change)
     }
 
-    /// Writes the check into a definition. `current` is the app as it is. Fails if there is no check to change.
+    /// Writes the check into a definition. `current` is the deployed app. Fails if there is no check to change.
     pub fn apply(&self, definition: &mut Map<String, Value>, current: &Value) -> Result<(), BadFlag> {
         if *self == HealthChange::default() {
             return Ok(());
