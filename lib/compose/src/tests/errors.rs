@@ -95,6 +95,13 @@ fn cycles_and_deep_nesting_are_refused() {
 }
 
 #[test]
+fn small_mappings_count_with_their_memory() {
+    // Each list doubles the one before it, to 130,000 mappings in all.
+    let aliases = lines(16, |this, next| format!("x-{next}: &a{next} [*a{this}, *a{this}]"));
+    assert_one_error(&Case::new(format!("x-0: &a0 {{a: b}}\n{aliases}")), "too large");
+}
+
+#[test]
 fn exponential_growth_is_refused() {
     let seed = "x".repeat(10_000);
     let aliases = lines(40, |this, next| format!("a{next}: &a{next} [*a{this}, *a{this}]"));
