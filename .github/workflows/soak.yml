@@ -35,7 +35,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [seeds, tests, fuzz, kills]
+        part: [seeds, tests, system, fuzz, kills]
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     # The same container as in test.yml, which explains it.

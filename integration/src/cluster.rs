@@ -3,17 +3,19 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 
 use rustix::process::Signal;
 use serde_json::Value;
+use testkit::PortBlock;
 
 use crate::client::{self, Request};
 use crate::disk::Disk;
 use crate::images::target_dir;
 use crate::leftovers::{Inventory, Scope};
-use crate::network::Host;
+use crate::network::{Host, is_on_test_host};
 use crate::process::{CommandOutput, Daemon, TestCommand, pdeathsig_command};
 use crate::scheduler::Scheduler;
 use crate::terminal::Terminal;
@@ -90,6 +92,8 @@ pub struct Cluster {
     agent: Option<Daemon>,
     disk: Option<Disk>,
     master_disk: Option<Disk>,
+    /// The ports of an agent in the machine's own network, which all tests share.
+    reserved_ports: Option<PortBlock>,
     env: TestEnv,
 }
 
@@ -131,7 +135,21 @@ impl Cluster {
             megabytes.map(|megabytes| Disk::mount(&dir, megabytes, &log))
         };
         let (disk, master_disk) = (disk("agent", options.disk_mb), disk("master", options.master_disk_mb));
-        Cluster { options, master: None, agent: None, disk, master_disk, env }
+        let reserved_ports = (options.host.is_none() && !is_on_test_host()).then(PortBlock::reserve);
+        Cluster { options, master: None, agent: None, disk, master_disk, reserved_ports, env }
+    }
+
+    /// The ports that the agent offers, unless [`Options::resources`] names some. On a test host they are Mesos' default.
+    pub fn ports(&self) -> RangeInclusive<u16> {
+        self.reserved_ports.as_ref().map_or(31_000..=32_000, PortBlock::range)
+    }
+
+    fn resources(&self) -> String {
+        let resources = self.options.resources.as_deref().unwrap_or("cpus:16;mem:8192;disk:10240");
+        if resources.contains("ports") {
+            return resources.to_owned();
+        }
+        format!("{resources};ports:[{}-{}]", self.ports().start(), self.ports().end())
     }
 
     /// The cluster's options. A change takes effect when master or agent is started again.
@@ -241,8 +259,7 @@ impl Cluster {
         };
         command.arg(format!("--runtime_dir={}", runtime_dir.display()));
         command.arg(format!("--cgroups_root={}", self.cgroups_root()));
-        let default = "cpus:16;mem:8192;disk:10240;ports:[31000-32000]";
-        command.arg(format!("--resources={}", self.options.resources.as_deref().unwrap_or(default)));
+        command.arg(format!("--resources={}", self.resources()));
         command.arg("--registration_backoff_factor=10ms").args(&self.options.agent);
         if self.disk.is_some() && !self.options.agent.iter().any(|flag| flag.starts_with("--min_free_disk")) {
             // Tests that fill a disk want the agent to keep running tasks there.

@@ -51,6 +51,12 @@ pub struct Network {
     _env: TestEnv,
 }
 
+/// Whether the calling thread has left the network namespace of the test runner.
+pub(crate) fn is_on_test_host() -> bool {
+    let runner = fs::read_link(format!("/proc/{}/ns/net", std::os::unix::process::parent_id()));
+    runner.is_ok_and(|runner| runner != fs::read_link(OWN_NAMESPACE).or_fail(OWN_NAMESPACE))
+}
+
 impl Host {
     /// The network of a running process, as a host with this address.
     pub fn of_process(pid: u32, ip: Ipv4Addr) -> Host {

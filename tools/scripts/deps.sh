@@ -130,6 +130,10 @@ if [ "${#missing[@]}" -gt 0 ]; then
     done
 fi
 
+if [ -n "${SUDO_USER:-}" ] && ! command -v cargo >/dev/null; then
+    die "cargo is not on sudo's PATH; run make without sudo, and it calls sudo where it needs root. \
+To run the tests as root: sudo -E env \"PATH=\$PATH\" make test"
+fi
 command -v cargo >/dev/null || die "cargo is missing; install Rust with rustup: \
 curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal, then open a new shell. \
 Debian's own rustc is too old"
@@ -166,6 +170,8 @@ if [ "$1" = test ]; then
     # From PyPI and npm, pinned; where they can't be reached their tests are skipped, and say so.
     "$(dirname "$0")/../../integration/clients/install.sh" "$(target_dir)/clients" ||
         echo "the clients that others wrote could not be installed" >&2
+    "$(dirname "$0")/../../integration/clients/cosign/install.sh" "$(target_dir)/clients/cosign" ||
+        echo "cosign could not be installed; it needs micromamba" >&2
 fi
 nomad=$(target_dir)/clients/nomad
 if [ "$1" = bench ] && [ ! -x "$nomad/bin/nomad" ] && ! command -v nomad >/dev/null; then

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs tests with cargo-nextest: chooses the ones that this host can run, the number of threads and the timeouts.
-# Usage: nextest.sh check|default|soak [FILTER]   (a profile of .config/nextest.toml, and a nextest filter)
+# Usage: nextest.sh check|default|system|soak [FILTER]   (a profile of .config/nextest.toml, and a nextest filter)
 #   TEST_TIMEOUT_SCALE   multiplies all timeouts (1 to 100)
 #   TEST_MAY_SKIP        with CI set, the only host features whose tests may be skipped, separated by commas
 set -euo pipefail
@@ -28,8 +28,7 @@ missing_features() {
     [ -e "/sys/dev/block/$(stat --format=%Hd:%Ld "${TMPDIR:-/tmp}")" ] || echo "a disk"
     [ -x /usr/bin/chromium ] || echo "chromium"
     [ -e "$(target_dir)/clients/libmesos/stamp" ] || echo "libmesos"
-    # Only `make soak` installs cosign, and runs its test.
-    [ "$profile" != soak ] || [ -x "$(target_dir)/clients/cosign/3.0.4/bin/cosign" ] || echo "cosign"
+    [ -x "$(target_dir)/clients/cosign/3.0.4/bin/cosign" ] || echo "cosign"
 }
 
 # Prints the names of the tests that need a feature.

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Compiles and lints in one pass, for RUSTC_WORKSPACE_WRAPPER: a clippy pass of its own would check every dependency again.
 
-# Tests start programs thousands of times. Unoptimised and position-independent, `tepui` applies 460,000 relocations at each start.
-if [[ " $* " == *" --test "* || " $* " == *" --crate-type bin "* && " $* " != *" --print="* ]]; then
+# A test program starts once per test, and would apply all its relocations each time. `tepui` stays position-independent, as shipped.
+if [[ " $* " == *" --test "* ]]; then
     set -- "$@" -C relocation-model=static
 fi
 

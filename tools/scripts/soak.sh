@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs for hours: 100,000 seeds of the simulation and its largest cluster, the long form of every test, 10,000 real tasks,
 # 20 seeds of the whole-system test, long fuzzing, and an hour in which the leader of 5,000 agents is killed again and again.
-# Usage: soak.sh [seeds|tests|vm|system|fuzz|kills]…     all of them if none is named; `tests` includes `vm`
+# Usage: soak.sh [seeds|tests|system|fuzz|kills]…     all of them if none is named
 #   SIM_SEEDS=100000   seeds of the simulation; SIM_FIRST=0 is the first
 #   SIM_CONTENDING     seeds with masters that contend, as many as SIM_SEEDS
 #   SIM_MARATHONS      seeds of the Marathon scheduler, as many as SIM_SEEDS
@@ -49,20 +49,13 @@ tests() {
         'not test(/^large::|^election::/) and not test(/^seeds::(seeds|whatever)|^(marathon|chronos)::seeds::/)'
 }
 
-vm() {
-    step "building"
-    cargo build --workspace --all-targets --locked
-    step "pure cgroup v2, systemd units and a power failure in a virtual machine"
-    tools/scripts/nextest.sh soak 'test(/^vm::/)'
-}
-
 system() {
     step "building"
     cargo build --workspace --all-targets --locked
     local seed
     for seed in $(seq "${SYSTEM_SEEDS:-20}"); do
         step "the whole system: seed $seed"
-        SOAK=1 SYSTEM_SEED="$seed" tools/scripts/nextest.sh soak 'test(/^whole_system::/)'
+        SOAK=1 SYSTEM_SEED="$seed" tools/scripts/nextest.sh soak 'test(/^system::whole_system::/)'
     done
 }
 
@@ -74,17 +67,16 @@ fuzz() {
 kills() {
     step "${KILLS:=180} leaders killed under 5,000 agents with 50,000 tasks"
     tools/scripts/deps.sh bench
-    cargo build --profile dist --workspace --bins --locked
-    KILLS="$KILLS" "$(target_dir)/dist/bench" kills
+    cargo build --release --workspace --bins --locked
+    KILLS="$KILLS" "$(target_dir)/release/bench" kills
 }
 
 tools/scripts/deps.sh test
-integration/clients/cosign/install.sh "$(target_dir)/clients/cosign" || echo "cosign could not be installed" >&2
 if [ $# -eq 0 ]; then set -- seeds tests system fuzz kills; fi
 for part in "$@"; do
     case "$part" in
-    seeds | tests | vm | system | fuzz | kills) "$part" ;;
-    *) die "use: $0 [seeds|tests|vm|system|fuzz|kills]…" ;;
+    seeds | tests | system | fuzz | kills) "$part" ;;
+    *) die "use: $0 [seeds|tests|system|fuzz|kills]…" ;;
     esac
 done
 step "all passed"

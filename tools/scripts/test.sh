@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
-# Runs all tests: formatting, lints, units, properties, simulation, documentation, and integration with real components.
+# Runs one tier of the tests. Usage: test.sh [default|system]
+#   default   formatting, lints, units, properties, simulation, documentation, and integration with real components
+#   system    the slow tests, which are in modules named `system`
 # Prints at the end how long each step took, and why tests failed.
 #   ONLY='test(NAME)'   builds, and runs only the tests that this nextest filter selects
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=tools/scripts/common.sh
 . tools/scripts/common.sh
-junit=$(target_dir)/nextest/default/junit.xml
+tier=${1:-default}
+junit=$(target_dir)/nextest/$tier/junit.xml
 rm -f "$junit"
 trap 'tools/scripts/slowest.sh "$junit"; seconds_per_step; tools/scripts/failures.sh "$junit"' EXIT
 
@@ -31,7 +34,7 @@ if [ -n "${preparing:-}" ]; then
 fi
 
 step "tests"
-if [ -z "${ONLY:-}" ]; then
+if [ "$tier" = default ] && [ -z "${ONLY:-}" ]; then
     # Many tests wait for other processes, which leaves CPU time for these.
     {
         nice tools/scripts/lint_scripts.sh
@@ -41,7 +44,7 @@ if [ -z "${ONLY:-}" ]; then
     checking=$!
 fi
 share_ensemble
-tools/scripts/nextest.sh default "${ONLY:-}" || die "tests failed"
+tools/scripts/nextest.sh "$tier" "${ONLY:-}" || die "tests failed"
 
 if [ -n "${checking:-}" ]; then
     step "lints of scripts, licences of dependencies, examples in doc comments"

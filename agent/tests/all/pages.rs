@@ -529,7 +529,7 @@ async fn an_agent_that_still_recovers_says_so() {
     let set = TestAgent::new().await;
     let (go_on, held) = tokio::sync::oneshot::channel();
     *set.fake.recovers.lock().unwrap() = Some(held);
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = std::net::SocketAddr::from(([127, 0, 0, 1], testkit::reserve_port()));
     let meanwhile = async {
         eventually("it listens", async || tokio::net::TcpStream::connect(free).await.is_ok()).await;
         let health = br#"{"type":"GET_HEALTH"}"#;

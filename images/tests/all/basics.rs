@@ -220,7 +220,7 @@ async fn what_is_missing_is_named() {
     let absent = "a".repeat(64);
     let no_digest = pull_error(&store, &registry.image(&format!("app@sha256:{absent}"))).await;
     assert!(no_digest.contains(&absent), "{no_digest}");
-    let port = crate::kit::registry::free_port();
+    let port = testkit::reserve_port();
     let unreachable = pull_error(&store, &format!("127.0.0.1:{port}/app")).await;
     assert!(unreachable.contains(&format!("cannot reach registry 127.0.0.1:{port}")), "{unreachable}");
     assert!(unreachable.contains("Connection refused"), "{unreachable}");

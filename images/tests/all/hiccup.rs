@@ -8,7 +8,6 @@ use images::{Digest, ImageStore, LayerEvent, Limits, Progress, PullOptions, Stor
 
 use crate::hostile::{big, serve_changed};
 use crate::kit::layout::{sha256, tiny_image};
-use crate::kit::registry::free_port;
 use crate::kit::server::{Request, Response, Server, valid_response};
 use crate::kit::{config, open, pull, pull_error, short_limits, stall_limits};
 
@@ -123,7 +122,8 @@ async fn a_registry_that_is_away_for_seconds_is_waited_for() {
     let place = tempfile::tempdir().unwrap();
     let store = ImageStore::open(StoreConfig { limits: Limits::default(), ..config(place.path()) }).await;
     let store = store.unwrap();
-    let starts = StartsRegistry { port: free_port(), pauses: Mutex::default(), started: Mutex::default() };
+    let starts =
+        StartsRegistry { port: testkit::reserve_port(), pauses: Mutex::default(), started: Mutex::default() };
     let starts = Arc::new(starts);
     let name = store.name(&format!("127.0.0.1:{}/app", starts.port)).unwrap();
     store.pull(&name, PullOptions::default(), starts.clone()).await.unwrap();

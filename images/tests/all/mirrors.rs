@@ -4,7 +4,7 @@ use images::{DockerConfig, ImageStore, StoreConfig};
 
 use crate::kit::layout::{BuiltImage, Compression, build, tiny_image};
 use crate::kit::proxy::{Fault, Proxy};
-use crate::kit::registry::{Registry, free_port};
+use crate::kit::registry::Registry;
 use crate::kit::server::{Response, Server, valid_response};
 use crate::kit::tars::{Member, file, noise, tar};
 use crate::kit::{config, pull, pull_error};
@@ -29,7 +29,7 @@ async fn the_first_mirror_that_has_it_serves_it() {
     real.push(&image, "proxy/hub/team/app:v1");
     let mirror = Proxy::start(&real.address, |_, _| Fault::None);
     let empty = Server::start(|_| Response::new(404, ""));
-    let dead = format!("127.0.0.1:{}", free_port());
+    let dead = format!("127.0.0.1:{}", testkit::reserve_port());
     let with_path = format!("http://{}/proxy/hub", mirror.address);
     let store = store(place.path(), &origin.address, &[&dead, &empty.address, &with_path], "").await;
     let pulled = pull(&store, &origin.image("team/app:v1")).await.unwrap();

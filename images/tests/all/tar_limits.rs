@@ -125,34 +125,6 @@ fn measure_cpu_time(members: &[Member], times: usize, enough: Duration) -> Durat
     best
 }
 
-/// With `SOAK=1`: a million and two million entries; twice as many may take 2.3 times as long.
-#[test]
-#[ignore = "needs root"]
-fn whiteouts_take_linear_time() {
-    testkit::require_root();
-    let soak = testkit::is_soak();
-    let entries = if soak { 1_000_000 } else { 12_000 };
-    let opaque = vec![file("d/.wh..wh..opq", "")];
-    let some = |n: usize| {
-        let name = format!("t/f{}", n % 10);
-        [dir("t/"), file(&name, ""), file(".wh.t", ""), file(&format!("t/.wh.g{n}"), "")]
-    };
-    let mixed: Vec<Member> = (0..100).flat_map(some).collect();
-    let again = |n: usize| {
-        let other = if n.is_multiple_of(100) { file("r", "") } else { dir("r/") };
-        [file(&format!("r/x{n}"), ""), other, dir("r/")]
-    };
-    let replaced: Vec<Member> = (0..100).flat_map(again).collect();
-    for (what, members) in [("opaque", opaque), ("mixed", mixed), ("replaced", replaced)] {
-        let times = entries / members.len();
-        let one = measure_cpu_time(&members, times, Duration::ZERO);
-        let most = if soak { one.mul_f64(2.3) } else { one * 3 + Duration::from_millis(100) };
-        let two = measure_cpu_time(&members, 2 * times, most);
-        println!("{what}: {one:?} for {entries}, {two:?} for twice as many");
-        assert!(two <= most, "{what}: {one:?} for {entries}, {two:?} for twice as many");
-    }
-}
-
 fn sample() -> Vec<u8> {
     tar(&[
         dir("d/"),
@@ -243,6 +215,38 @@ proptest! {
             }).collect();
             ours.sort();
             prop_assert_eq!(ours, theirs);
+        }
+    }
+}
+
+mod system {
+    use super::*;
+
+    /// With `SOAK=1`: a million and two million entries; twice as many may take 2.3 times as long.
+    #[test]
+    #[ignore = "needs root"]
+    fn whiteouts_take_linear_time() {
+        testkit::require_root();
+        let soak = testkit::is_soak();
+        let entries = if soak { 1_000_000 } else { 12_000 };
+        let opaque = vec![file("d/.wh..wh..opq", "")];
+        let some = |n: usize| {
+            let name = format!("t/f{}", n % 10);
+            [dir("t/"), file(&name, ""), file(".wh.t", ""), file(&format!("t/.wh.g{n}"), "")]
+        };
+        let mixed: Vec<Member> = (0..100).flat_map(some).collect();
+        let again = |n: usize| {
+            let other = if n.is_multiple_of(100) { file("r", "") } else { dir("r/") };
+            [file(&format!("r/x{n}"), ""), other, dir("r/")]
+        };
+        let replaced: Vec<Member> = (0..100).flat_map(again).collect();
+        for (what, members) in [("opaque", opaque), ("mixed", mixed), ("replaced", replaced)] {
+            let times = entries / members.len();
+            let one = measure_cpu_time(&members, times, Duration::ZERO);
+            let most = if soak { one.mul_f64(2.3) } else { one * 3 + Duration::from_millis(100) };
+            let two = measure_cpu_time(&members, 2 * times, most);
+            println!("{what}: {one:?} for {entries}, {two:?} for twice as many");
+            assert!(two <= most, "{what}: {one:?} for {entries}, {two:?} for twice as many");
         }
     }
 }

@@ -244,43 +244,47 @@ fn collection_while_the_same_image_is_launched() {
     });
 }
 
-/// More layers than one overlay can have on any kernel: the lowest ones are copied into one.
-#[test]
-#[ignore = "needs root"]
-fn a_container_of_very_many_layers() {
-    needs!();
-    // Linux: OVL_MAX_STACK is 500.
-    const LAYERS: usize = 520;
-    let mut image: Image =
-        busybox().layer(Layer::new().dir("t").file("t/first", "first").file("t/changed", "0"));
-    for number in 1..LAYERS {
-        let mut layer = Layer::new().file(&format!("t/{number}"), number.to_string());
-        layer = layer.file("t/changed", number.to_string());
-        if number % 10 == 0 {
-            layer = layer.without(&format!("t/{}", number - 1));
+mod system {
+    use super::*;
+
+    /// More layers than one overlay can have on any kernel: the lowest ones are copied into one.
+    #[test]
+    #[ignore = "needs root"]
+    fn a_container_of_very_many_layers() {
+        needs!();
+        // Linux: OVL_MAX_STACK is 500.
+        const LAYERS: usize = 520;
+        let mut image: Image =
+            busybox().layer(Layer::new().dir("t").file("t/first", "first").file("t/changed", "0"));
+        for number in 1..LAYERS {
+            let mut layer = Layer::new().file(&format!("t/{number}"), number.to_string());
+            layer = layer.file("t/changed", number.to_string());
+            if number % 10 == 0 {
+                layer = layer.without(&format!("t/{}", number - 1));
+            }
+            if number == LAYERS - 1 {
+                // Removes a file of a layer that was merged.
+                layer = layer.without("t/5");
+            }
+            image = image.layer(layer);
         }
-        if number == LAYERS - 1 {
-            // Removes a file of a layer that was merged.
-            layer = layer.without("t/5");
-        }
-        image = image.layer(layer);
+        // A local image, since pushing so many layers takes longer than the rest of the test.
+        let cluster = Cluster::start();
+        let layout = cluster.path("tall");
+        image.write(&layout);
+        let name = format!("oci:{}:latest", layout.display());
+        let output = cluster.run_in_image(&name, "cat /t/first /t/changed; echo; ls /t | wc -l; for gone in 5 9; do test -e /t/$gone || echo gone; done; cat /t/8; echo x > /t/new && rm /t/1 && ls /t | wc -l");
+        // One file of every ten layers is missing, and the one that the topmost layer removes.
+        let expected_count = LAYERS - 1 - (LAYERS - 1) / 10 - 1 + 2;
+        assert_eq!(output, format!("first{}\n{expected_count}\ngone\ngone\n8{expected_count}\n", LAYERS - 1));
+        let layers = cluster.path("agent/images/layers/sha256");
+        eventually("all layers are sealed", || {
+            let mut layers = fs::read_dir(&layers).ok()?.flatten();
+            layers.all(|layer| layer.path().join("seal").exists()).then_some(())
+        });
+        let before = cluster.inventory();
+        // Nothing stays behind: the overlay is unmounted, and another container gets a fresh one.
+        assert_eq!(cluster.run_in_image(&name, "test ! -e /t/new && cat /t/1"), "1");
+        cluster.assert_nothing_left(&before);
     }
-    // A local image, since pushing so many layers takes longer than the rest of the test.
-    let cluster = Cluster::start();
-    let layout = cluster.path("tall");
-    image.write(&layout);
-    let name = format!("oci:{}:latest", layout.display());
-    let output = cluster.run_in_image(&name, "cat /t/first /t/changed; echo; ls /t | wc -l; for gone in 5 9; do test -e /t/$gone || echo gone; done; cat /t/8; echo x > /t/new && rm /t/1 && ls /t | wc -l");
-    // One file of every ten layers is missing, and the one that the topmost layer removes.
-    let expected_count = LAYERS - 1 - (LAYERS - 1) / 10 - 1 + 2;
-    assert_eq!(output, format!("first{}\n{expected_count}\ngone\ngone\n8{expected_count}\n", LAYERS - 1));
-    let layers = cluster.path("agent/images/layers/sha256");
-    eventually("all layers are sealed", || {
-        let mut layers = fs::read_dir(&layers).ok()?.flatten();
-        layers.all(|layer| layer.path().join("seal").exists()).then_some(())
-    });
-    let before = cluster.inventory();
-    // Nothing stays behind: the overlay is unmounted, and another container gets a fresh one.
-    assert_eq!(cluster.run_in_image(&name, "test ! -e /t/new && cat /t/1"), "1");
-    cluster.assert_nothing_left(&before);
 }

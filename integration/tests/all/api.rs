@@ -129,7 +129,7 @@ fn the_agents_pages_in_every_spelling() {
     assert_eq!(state["id"], cluster.agent_id());
     assert_eq!(
         (state["resources"]["cpus"].as_f64(), state["resources"]["ports"].as_str()),
-        (Some(16.0), Some("[31000-32000]"))
+        (Some(16.0), Some(format!("[{}-{}]", cluster.ports().start(), cluster.ports().end()).as_str()))
     );
     assert_eq!(state["flags"]["cgroups_root"], cluster.cgroups_root());
 }

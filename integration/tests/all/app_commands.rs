@@ -23,6 +23,7 @@ pub struct Dev {
     chronos: String,
     pub env: TestEnv,
     scope: Scope,
+    _ports: testkit::PortBlock,
 }
 
 impl Dev {
@@ -41,6 +42,8 @@ impl Dev {
         command.args(["dev", "--port=0", "--agent_port=0", "--marathon_port=0", "--chronos_port=0"]);
         command.args(["--dns_port=0", "--dns_http_port=0", "--gateway_port=0", "--ingress_port=0"]);
         command.arg("--ensemble=false").arg(format!("--cgroups_root={}", env.name()));
+        let ports = testkit::PortBlock::reserve();
+        command.arg(format!("--resources={}", ports.resource()));
         for name in ["work_dir", "runtime_dir"] {
             command.arg(format!("--{name}={}", env.dir().join(name).display()));
         }
@@ -51,7 +54,7 @@ impl Dev {
             let address = |of: &str| Some(log.split_once(of)?.1.split_whitespace().next()?.to_owned());
             Some([address("marathon http://")?, address("chronos http://")?])
         });
-        Dev { daemon, marathon, chronos, env, scope }
+        Dev { daemon, marathon, chronos, env, scope, _ports: ports }
     }
 
     /// Starts a command of `tepui job`.

@@ -541,18 +541,12 @@ fn a_store_is_inspected_pruned_and_verified() {
     run(&["pull", "--registry-mirrors=nonsense", &image.name]).expect(2);
 }
 
-/// A free port of 127.0.0.1.
-fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").or_fail("a free port");
-    listener.local_addr().or_fail("its address").port()
-}
-
 #[test]
 #[ignore = "needs root"]
 fn dev_runs_a_whole_cluster_and_leaves_nothing() {
     needs!();
     let env = TestEnv::new();
-    let (port, agent_port) = (free_port(), free_port());
+    let (port, agent_port) = (testkit::reserve_port(), testkit::reserve_port());
     let mut command = pdeathsig_command(binary());
     command
         .args(["dev", "--ensemble=false"])

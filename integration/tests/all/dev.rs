@@ -21,11 +21,12 @@ struct Dev {
 impl Dev {
     /// Starts a cluster with two agents and a public one.
     #[track_caller]
-    fn start(env: TestEnv) -> Dev {
+    fn start(env: TestEnv, task_ports: &testkit::PortBlock) -> Dev {
         let mut command = pdeathsig_command(binary());
         command.args(["dev", "--port=0", "--agent_port=0", "--marathon_port=0", "--chronos_port=0"]);
         command.args(["--dns_port=0", "--dns_http_port=0", "--gateway_port=0", "--ingress_port=0", "--json"]);
         command.args(["--agents=2", "--public_agents=1"]).arg(format!("--cgroups_root={}", env.name()));
+        command.arg(format!("--resources={}", task_ports.resource()));
         for name in ["work_dir", "runtime_dir"] {
             command.arg(format!("--{name}={}", env.dir().join(name).display()));
         }
@@ -97,7 +98,8 @@ fn get_json(at: SocketAddr, path: &str) -> Option<Value> {
 #[ignore = "needs root"]
 fn several_agents_share_a_machine_and_leave_nothing() {
     needs!("java", "/usr/share/java/zookeeper.jar");
-    let dev = Dev::start(TestEnv::new());
+    let task_ports = testkit::PortBlock::reserve();
+    let dev = Dev::start(TestEnv::new(), &task_ports);
     let agents = eventually("three agents", || {
         let agents = get_json(dev.at("master"), "/slaves")?["slaves"].as_array()?.clone();
         (agents.len() == 3).then_some(agents)
@@ -143,7 +145,7 @@ fn several_agents_share_a_machine_and_leave_nothing() {
     let env = dev.end();
 
     // The apps are there again.
-    let dev = Dev::start(env);
+    let dev = Dev::start(env, &task_ports);
     assert_eq!((dev.hosts("front", 1).len(), dev.hosts("spread", 2)), (1, hosts));
     // The agents have new ids, and serve the sandboxes of their former ones.
     assert_eq!(dev.run(&["job", "logs", &format!("--chronos={}", dev.at("chronos")), "backup"]), "saved\n");

@@ -136,13 +136,6 @@ fn check_driver(host: &GpuHost, cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "needs root, idmapped mounts"]
-fn drivers_work_in_a_user_namespace() {
-    let host = GpuHost::new();
-    check_driver(&host, &host.cluster("gpu/cdi,namespaces/user"));
-}
-
-#[test]
 #[ignore = "needs root"]
 fn tasks_get_only_the_devices_that_they_may_request() {
     let host = GpuHost::new();
@@ -164,4 +157,15 @@ fn tasks_get_only_the_devices_that_they_may_request() {
         assert!(message.contains(why) && message.lines().count() == 1, "{message}");
     }
     cluster.assert_nothing_left(&before);
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root, idmapped mounts"]
+    fn drivers_work_in_a_user_namespace() {
+        let host = GpuHost::new();
+        check_driver(&host, &host.cluster("gpu/cdi,namespaces/user"));
+    }
 }

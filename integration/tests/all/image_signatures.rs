@@ -66,46 +66,51 @@ fn cosign(cluster: &Cluster, version: &str, arguments: &str) {
     check_output(command.args(arguments.split_whitespace()));
 }
 
-#[test]
-#[ignore = "needs root, cosign"]
-fn images_that_cosign_has_signed_run_and_others_are_refused() {
-    needs!("docker-registry", "skopeo");
-    for (version, flags) in [("2.6.0", ""), ("3.0.4", "--use-signing-config=false")] {
-        let registry = Registry::start();
-        let cluster = start_with_policy(&json!({"default": "accept"}));
-        let push = |name: &str| registry.push(name, &busybox().layer(Layer::new().file("name", name))).name;
-        let [signed, unsigned, foreign] = ["shop/signed", "shop/unsigned", "shop/foreign"].map(push);
-        let flags = format!("--yes --tlog-upload=false --allow-http-registry {flags}");
-        for (key, image) in [("shop", &signed), ("other", &foreign)] {
-            cosign(&cluster, version, &format!("generate-key-pair --output-key-prefix={key}"));
-            cosign(&cluster, version, &format!("sign {flags} --key={key}.key {image}"));
-        }
-        cosign(
-            &cluster,
-            version,
-            &format!("attest {flags} --key=shop.key --predicate=policy.json {unsigned}"),
-        );
-        let trust = |key: &str| {
-            let images = json!({format!("{}/shop", registry.address()): {"keys": [key]}});
-            write_policy(&cluster, &json!({"default": "reject", "images": images}));
-        };
-        let run = |image: &str| cluster.run(&[image, "true"]);
+mod system {
+    use super::*;
 
-        for is_stored in [false, true] {
-            if is_stored {
-                write_policy(&cluster, &json!({"default": "accept"}));
-                run(&unsigned).expect(0);
-                run(&foreign).expect(0);
+    #[test]
+    #[ignore = "needs root, cosign"]
+    fn images_that_cosign_has_signed_run_and_others_are_refused() {
+        needs!("docker-registry", "skopeo");
+        for (version, flags) in [("2.6.0", ""), ("3.0.4", "--use-signing-config=false")] {
+            let registry = Registry::start();
+            let cluster = start_with_policy(&json!({"default": "accept"}));
+            let push =
+                |name: &str| registry.push(name, &busybox().layer(Layer::new().file("name", name))).name;
+            let [signed, unsigned, foreign] = ["shop/signed", "shop/unsigned", "shop/foreign"].map(push);
+            let flags = format!("--yes --tlog-upload=false --allow-http-registry {flags}");
+            for (key, image) in [("shop", &signed), ("other", &foreign)] {
+                cosign(&cluster, version, &format!("generate-key-pair --output-key-prefix={key}"));
+                cosign(&cluster, version, &format!("sign {flags} --key={key}.key {image}"));
             }
-            trust("shop.pub");
-            assert_eq!(cluster.run_in_image(&signed, "cat /name"), "shop/signed");
-            assert_refused(run(&unsigned), "has no signature by shop.pub");
-            assert_refused(run(&foreign), "has no signature by shop.pub; it has 1 by another key");
+            cosign(
+                &cluster,
+                version,
+                &format!("attest {flags} --key=shop.key --predicate=policy.json {unsigned}"),
+            );
+            let trust = |key: &str| {
+                let images = json!({format!("{}/shop", registry.address()): {"keys": [key]}});
+                write_policy(&cluster, &json!({"default": "reject", "images": images}));
+            };
+            let run = |image: &str| cluster.run(&[image, "true"]);
+
+            for is_stored in [false, true] {
+                if is_stored {
+                    write_policy(&cluster, &json!({"default": "accept"}));
+                    run(&unsigned).expect(0);
+                    run(&foreign).expect(0);
+                }
+                trust("shop.pub");
+                assert_eq!(cluster.run_in_image(&signed, "cat /name"), "shop/signed");
+                assert_refused(run(&unsigned), "has no signature by shop.pub");
+                assert_refused(run(&foreign), "has no signature by shop.pub; it has 1 by another key");
+            }
+            trust("other.pub");
+            assert_refused(run(&signed), "has no signature by other.pub; it has 1 by another key");
+            run(&foreign).expect(0);
+            drop(registry);
+            run(&foreign).expect(0);
         }
-        trust("other.pub");
-        assert_refused(run(&signed), "has no signature by other.pub; it has 1 by another key");
-        run(&foreign).expect(0);
-        drop(registry);
-        run(&foreign).expect(0);
     }
 }

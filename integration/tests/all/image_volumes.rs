@@ -47,50 +47,55 @@ fn image_volumes_are_read_only_or_private() {
     check_volumes(Options::default());
 }
 
-#[test]
-#[ignore = "needs root, idmapped mounts"]
-fn image_volumes_have_mapped_owners() {
-    check_volumes(Options::default().agent("--isolation=cgroups,namespaces,namespaces/user"));
-}
+mod system {
+    use super::*;
 
-#[test]
-#[ignore = "needs root"]
-fn image_volumes_use_the_tasks_credentials_and_survive_pruning() {
-    needs!("docker-registry", "skopeo");
-    let (registry, password) = Registry::with_password();
-    let root = registry.push("root", &busybox()).name;
-    let model = registry.push("model", &model()).name;
-    let auths = json!({"auths": {registry.address().to_string(): {"auth": basic(USER, &password)}}});
-    let config = json!({"type": "VALUE", "value": {"data": STANDARD.encode(auths.to_string())}});
-    let cluster = Cluster::start();
-    let mut scheduler = cluster.scheduler();
-    scheduler.start(|offer| {
-        let script = "until [ -e $MESOS_SANDBOX/go ]; do sleep 0.05; done; cat /model/weights";
-        let mut task = task_in("reader", offer, shell(script), &root);
-        task["container"]["mesos"]["image"]["docker"]["config"] = config.clone();
-        task["container"]["volumes"] = json!([volume("/model", &model)]);
-        task
-    });
-    scheduler.wait_for_running("reader");
-    post(cluster.agent(), "/api/v1", &json!({"type": "PRUNE_IMAGES"})).expect(200);
-    let sandbox = cluster.sandbox(scheduler.id(), "reader");
-    fs::write(sandbox.join("go"), "").or_fail("the signal");
-    eventually("the task's output", || {
-        (fs::read_to_string(sandbox.join("stdout")).ok()? == "heavy\n").then_some(())
-    });
+    #[test]
+    #[ignore = "needs root, idmapped mounts"]
+    fn image_volumes_have_mapped_owners() {
+        check_volumes(Options::default().agent("--isolation=cgroups,namespaces,namespaces/user"));
+    }
 
-    // Tasks without an image of their own.
-    for (id, config, state) in [("anonymous", None, "TASK_FAILED"), ("known", Some(config), "TASK_FINISHED")]
-    {
+    #[test]
+    #[ignore = "needs root"]
+    fn image_volumes_use_the_tasks_credentials_and_survive_pruning() {
+        needs!("docker-registry", "skopeo");
+        let (registry, password) = Registry::with_password();
+        let root = registry.push("root", &busybox()).name;
+        let model = registry.push("model", &model()).name;
+        let auths = json!({"auths": {registry.address().to_string(): {"auth": basic(USER, &password)}}});
+        let config = json!({"type": "VALUE", "value": {"data": STANDARD.encode(auths.to_string())}});
+        let cluster = Cluster::start();
+        let mut scheduler = cluster.scheduler();
         scheduler.start(|offer| {
-            let mut task = task(id, offer, shell("test -f model/weights && ! touch model/new"));
-            task["container"] = json!({"type": "MESOS", "volumes": [volume("model", &model)]});
-            if let Some(config) = config {
-                task["container"]["volumes"][0]["image"]["docker"]["config"] = config;
-            }
+            let script = "until [ -e $MESOS_SANDBOX/go ]; do sleep 0.05; done; cat /model/weights";
+            let mut task = task_in("reader", offer, shell(script), &root);
+            task["container"]["mesos"]["image"]["docker"]["config"] = config.clone();
+            task["container"]["volumes"] = json!([volume("/model", &model)]);
             task
         });
-        let end = scheduler.wait_for_end(id);
-        assert_eq!(end["state"], state, "{end}");
+        scheduler.wait_for_running("reader");
+        post(cluster.agent(), "/api/v1", &json!({"type": "PRUNE_IMAGES"})).expect(200);
+        let sandbox = cluster.sandbox(scheduler.id(), "reader");
+        fs::write(sandbox.join("go"), "").or_fail("the signal");
+        eventually("the task's output", || {
+            (fs::read_to_string(sandbox.join("stdout")).ok()? == "heavy\n").then_some(())
+        });
+
+        // Tasks without an image of their own.
+        for (id, config, state) in
+            [("anonymous", None, "TASK_FAILED"), ("known", Some(config), "TASK_FINISHED")]
+        {
+            scheduler.start(|offer| {
+                let mut task = task(id, offer, shell("test -f model/weights && ! touch model/new"));
+                task["container"] = json!({"type": "MESOS", "volumes": [volume("model", &model)]});
+                if let Some(config) = config {
+                    task["container"]["volumes"][0]["image"]["docker"]["config"] = config;
+                }
+                task
+            });
+            let end = scheduler.wait_for_end(id);
+            assert_eq!(end["state"], state, "{end}");
+        }
     }
 }

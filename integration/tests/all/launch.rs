@@ -158,65 +158,6 @@ fn layers_are_combined_with_their_whiteouts() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_debian_image_has_the_same_files_as_its_installation() {
-    needs!("docker-registry", "skopeo", "mmdebstrap");
-    let layout = debian();
-    let registry = Registry::start();
-    let image = registry.push_layout("debian", &layout).name;
-    let cluster = Cluster::start();
-    // Paths that differ in a container.
-    let script = "find / -xdev -printf '%P %y %m %U %G %l %s\\n'";
-    let inside = cluster.run_in_image(&image, script);
-    let attributes = |text: &str| -> BTreeMap<String, String> {
-        let own = [
-            "",
-            "dev",
-            "proc",
-            "sys",
-            "mnt/mesos",
-            "mnt/mesos/sandbox",
-            "etc/hosts",
-            "etc/hostname",
-            "etc/resolv.conf",
-        ];
-        let rows = text.lines().filter_map(|line| line.split_once(' '));
-        let rows = rows.filter(|(path, _)| !own.contains(path) && !path.starts_with("dev/"));
-        // The size of a directory depends on the file system.
-        let shown = |rest: &str| {
-            if rest.starts_with('d') {
-                rest.rsplit_once(' ').or_fail(rest).0.to_owned()
-            } else {
-                rest.to_owned()
-            }
-        };
-        rows.map(|(path, rest)| (path.to_owned(), shown(rest))).collect()
-    };
-    let expected = attributes(&fs::read_to_string(layout.join("files.txt")).unwrap());
-    let found = attributes(&inside);
-    assert!(expected.len() > 3000, "{}", expected.len());
-    let differ = |(path, attributes): (&String, &String)| {
-        (found.get(path) != Some(attributes))
-            .then(|| format!("{path}: {attributes}, found {:?}", found.get(path)))
-    };
-    assert_eq!(expected.iter().filter_map(differ).take(20).collect::<Vec<_>>(), Vec::<String>::new());
-    assert_eq!(
-        found.keys().filter(|path| !expected.contains_key(*path)).collect::<Vec<_>>(),
-        Vec::<&String>::new()
-    );
-
-    let script = "stat -c '%h %a %U %G' /usr/bin/perl /usr/bin/passwd /etc/shadow; readlink /bin /usr/bin/awk; \
-                  [ /usr/bin/perl -ef /usr/bin/perl5* ] && echo same; getent passwd www-data; dpkg --verify coreutils | grep -v '^missing'; \
-                  perl -e 'print \"perl runs\\n\"'";
-    let output = cluster.run_in_image(&image, script);
-    let expected = "2 755 root root\n1 4755 root root\n1 640 root shadow\nusr/bin\n/etc/alternatives/awk\nsame\n\
-                    www-data:x:33:33:www-data:/var/www:/usr/sbin/nologin\nperl runs\n";
-    assert_eq!(output, expected);
-    let user = cluster.run(&["--image", &image, "--user=www-data", "--quiet", "--", "id"]).expect(0).stdout;
-    assert_eq!(user, "uid=33(www-data) gid=33(www-data) groups=33(www-data)\n");
-}
-
-#[test]
-#[ignore = "needs root"]
 fn a_task_gets_the_environment_of_mesos() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -317,4 +258,68 @@ fn the_sandbox_has_the_same_path_as_in_mesos() {
     scheduler.kill("t.1");
     assert_eq!(scheduler.wait_for_end("t.1")["state"], "TASK_KILLED");
     assert!(sandbox.join("file").exists(), "a sandbox is kept after the end of its task");
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_debian_image_has_the_same_files_as_its_installation() {
+        needs!("docker-registry", "skopeo", "mmdebstrap");
+        let layout = debian();
+        let registry = Registry::start();
+        let image = registry.push_layout("debian", &layout).name;
+        let cluster = Cluster::start();
+        // Paths that differ in a container.
+        let script = "find / -xdev -printf '%P %y %m %U %G %l %s\\n'";
+        let inside = cluster.run_in_image(&image, script);
+        let attributes = |text: &str| -> BTreeMap<String, String> {
+            let own = [
+                "",
+                "dev",
+                "proc",
+                "sys",
+                "mnt/mesos",
+                "mnt/mesos/sandbox",
+                "etc/hosts",
+                "etc/hostname",
+                "etc/resolv.conf",
+            ];
+            let rows = text.lines().filter_map(|line| line.split_once(' '));
+            let rows = rows.filter(|(path, _)| !own.contains(path) && !path.starts_with("dev/"));
+            // The size of a directory depends on the file system.
+            let shown = |rest: &str| {
+                if rest.starts_with('d') {
+                    rest.rsplit_once(' ').or_fail(rest).0.to_owned()
+                } else {
+                    rest.to_owned()
+                }
+            };
+            rows.map(|(path, rest)| (path.to_owned(), shown(rest))).collect()
+        };
+        let expected = attributes(&fs::read_to_string(layout.join("files.txt")).unwrap());
+        let found = attributes(&inside);
+        assert!(expected.len() > 3000, "{}", expected.len());
+        let differ = |(path, attributes): (&String, &String)| {
+            (found.get(path) != Some(attributes))
+                .then(|| format!("{path}: {attributes}, found {:?}", found.get(path)))
+        };
+        assert_eq!(expected.iter().filter_map(differ).take(20).collect::<Vec<_>>(), Vec::<String>::new());
+        assert_eq!(
+            found.keys().filter(|path| !expected.contains_key(*path)).collect::<Vec<_>>(),
+            Vec::<&String>::new()
+        );
+
+        let script = "stat -c '%h %a %U %G' /usr/bin/perl /usr/bin/passwd /etc/shadow; readlink /bin /usr/bin/awk; \
+                  [ /usr/bin/perl -ef /usr/bin/perl5* ] && echo same; getent passwd www-data; dpkg --verify coreutils | grep -v '^missing'; \
+                  perl -e 'print \"perl runs\\n\"'";
+        let output = cluster.run_in_image(&image, script);
+        let expected = "2 755 root root\n1 4755 root root\n1 640 root shadow\nusr/bin\n/etc/alternatives/awk\nsame\n\
+                    www-data:x:33:33:www-data:/var/www:/usr/sbin/nologin\nperl runs\n";
+        assert_eq!(output, expected);
+        let user =
+            cluster.run(&["--image", &image, "--user=www-data", "--quiet", "--", "id"]).expect(0).stdout;
+        assert_eq!(user, "uid=33(www-data) gid=33(www-data) groups=33(www-data)\n");
+    }
 }

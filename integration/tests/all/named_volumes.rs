@@ -24,8 +24,12 @@ fn a_seeded_volume_belongs_to_its_first_user() {
     check_owners(Options::default());
 }
 
-#[test]
-#[ignore = "needs root, idmapped mounts"]
-fn named_volumes_have_mapped_owners() {
-    check_owners(Options::default().agent("--isolation=cgroups,namespaces,namespaces/user"));
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root, idmapped mounts"]
+    fn named_volumes_have_mapped_owners() {
+        check_owners(Options::default().agent("--isolation=cgroups,namespaces,namespaces/user"));
+    }
 }

@@ -83,23 +83,27 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
     assert_units(&local, "/usr/local/bin");
 }
 
-#[test]
-#[ignore = "needs lintian"]
-fn a_package_of_a_candidate_is_older_than_the_release_and_passes_lintian() {
-    testkit::require_programs(&["lintian"]);
-    let dir = tempfile::tempdir().or_fail("a directory");
-    let script = repository().join("tools/scripts/packages.sh");
-    let mut make = Command::new(script);
-    make.arg(binary()).arg(dir.path()).arg("0.2.0-rc.1").envs([
-        ("COMPRESSION", "gzip"),
-        ("DPKG_DEB_COMPRESSOR_LEVEL", "1"),
-        ("ONLY_PACKAGE", "1"),
-    ]);
-    let package = check_output(&mut make).trim().to_owned();
-    let version = check_output(Command::new("dpkg-deb").args(["--field", &package, "Version"]));
-    check_output(Command::new("dpkg").args(["--compare-versions", version.trim(), "lt", "0.2.0"]));
-    // The spelling check of a binary's strings takes half of the time, and reports neither errors nor warnings.
-    let flags = ["--fail-on", "error,warning", "--dont-check-part", "binaries/spelling"];
-    let found = check_output(Command::new("lintian").args(flags).arg(&package));
-    assert_eq!(found, "");
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs lintian"]
+    fn a_package_of_a_candidate_is_older_than_the_release_and_passes_lintian() {
+        testkit::require_programs(&["lintian"]);
+        let dir = tempfile::tempdir().or_fail("a directory");
+        let script = repository().join("tools/scripts/packages.sh");
+        let mut make = Command::new(script);
+        make.arg(binary()).arg(dir.path()).arg("0.2.0-rc.1").envs([
+            ("COMPRESSION", "gzip"),
+            ("DPKG_DEB_COMPRESSOR_LEVEL", "1"),
+            ("ONLY_PACKAGE", "1"),
+        ]);
+        let package = check_output(&mut make).trim().to_owned();
+        let version = check_output(Command::new("dpkg-deb").args(["--field", &package, "Version"]));
+        check_output(Command::new("dpkg").args(["--compare-versions", version.trim(), "lt", "0.2.0"]));
+        // The spelling check of a binary's strings takes half of the time, and reports neither errors nor warnings.
+        let flags = ["--fail-on", "error,warning", "--dont-check-part", "binaries/spelling"];
+        let found = check_output(Command::new("lintian").args(flags).arg(&package));
+        assert_eq!(found, "");
+    }
 }

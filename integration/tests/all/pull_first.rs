@@ -52,27 +52,36 @@ fn an_update_in_place_pulls_first_and_a_misspelt_tag_kills_nothing() {
     assert_eq!(registry.gets(&pushed.layers[1]), 1);
 }
 
-#[test]
-#[ignore = "needs root"]
-fn an_image_that_was_pulled_on_agents_is_leased_and_listed() {
-    needs!("docker-registry", "skopeo");
-    let registry = Registry::start();
-    let image = registry.push("busybox", &busybox()).name;
-    let mut cluster = Cluster::start();
-    let pull = |agents: &str| cluster.cli(&["image", "pull", &format!("--agents={agents}"), &image]).wait();
-    let pulled = pull("all").expect(0).stdout;
-    let (host, result) = pulled.split_once(": ").unwrap();
-    assert!(result.starts_with("pulled "), "{pulled}");
-    post(cluster.agent(), "/api/v1", &json!({"type": "PRUNE_IMAGES", "prune_images": {}})).expect(200);
-    let mixed = pull(&format!("{}, typo", host.to_uppercase())).expect(1);
-    assert_eq!(mixed.stdout, format!("typo: failed: no such agent is registered\n{host}: already present\n"));
-    assert!(mixed.stderr.contains("1 of 2 agents could not pull"), "{}", mixed.stderr);
+mod system {
+    use super::*;
 
-    let agent = cluster.agent_id();
-    cluster.kill_master();
-    cluster.start_master();
-    eventually("a new leader knows the holder", || {
-        let reply = post(cluster.master(), "/images/pull", &json!({"image": image.replace(":latest", "")}));
-        (reply.status == 200 && reply.json()["holders"] == json!([agent])).then_some(())
-    });
+    #[test]
+    #[ignore = "needs root"]
+    fn an_image_that_was_pulled_on_agents_is_leased_and_listed() {
+        needs!("docker-registry", "skopeo");
+        let registry = Registry::start();
+        let image = registry.push("busybox", &busybox()).name;
+        let mut cluster = Cluster::start();
+        let pull =
+            |agents: &str| cluster.cli(&["image", "pull", &format!("--agents={agents}"), &image]).wait();
+        let pulled = pull("all").expect(0).stdout;
+        let (host, result) = pulled.split_once(": ").unwrap();
+        assert!(result.starts_with("pulled "), "{pulled}");
+        post(cluster.agent(), "/api/v1", &json!({"type": "PRUNE_IMAGES", "prune_images": {}})).expect(200);
+        let mixed = pull(&format!("{}, typo", host.to_uppercase())).expect(1);
+        assert_eq!(
+            mixed.stdout,
+            format!("typo: failed: no such agent is registered\n{host}: already present\n")
+        );
+        assert!(mixed.stderr.contains("1 of 2 agents could not pull"), "{}", mixed.stderr);
+
+        let agent = cluster.agent_id();
+        cluster.kill_master();
+        cluster.start_master();
+        eventually("a new leader knows the holder", || {
+            let reply =
+                post(cluster.master(), "/images/pull", &json!({"image": image.replace(":latest", "")}));
+            (reply.status == 200 && reply.json()["holders"] == json!([agent])).then_some(())
+        });
+    }
 }

@@ -37,14 +37,14 @@ const VOLATILE: [&str; 14] = [
     "version",
     "versionInfo",
 ];
-/// The only program in the image, kept as small as possible.
+/// Template of the programs in archived images, kept as small as possible.
 const PROGRAM: &str = r#"
 static long call(long number, long a, long b, long c) {
     long result;
     __asm__ volatile("syscall" : "=a"(result) : "a"(number), "D"(a), "S"(b), "d"(c) : "rcx", "r11", "memory");
     return result;
 }
-void _start(void) { call(1, 1, (long)"released\n", 9); call(60, 0, 0, 0); __builtin_unreachable(); }
+void _start(void) { STATEMENTS call(60, 0, 0, 0); __builtin_unreachable(); }
 "#;
 
 fn options() -> Options {
@@ -204,81 +204,97 @@ fn define(marathon: &Marathon, chronos: &Chronos) -> Value {
     definitions(marathon, chronos)
 }
 
-/// Writes the files of a new release: see integration/released/README.md. Without `RELEASE` they are discarded.
-#[test]
-#[ignore = "needs root, x86-64"]
-fn write_an_archive() {
-    let scratch = tempfile::tempdir().or_fail("a directory");
-    let stem = match std::env::var("RELEASE") {
-        Ok(release) => format!("{}/released/{release}", env!("CARGO_MANIFEST_DIR")),
-        Err(_) => format!("{}/release", scratch.path().display()),
-    };
-    needs!("tar", "java", "gcc", "docker-registry", "skopeo");
-    let registry = Registry::start();
-    let mut cluster = Cluster::start_with(options());
-    let image = registry.push("released", &image(&cluster.path("program"))).name;
-    cluster.run(&["--image", &image, "--", "/program"]).expect(0);
-    // These come first, since the scheduler below keeps all offers that it gets.
-    let (mut marathon, mut chronos) = (Marathon::start(&cluster, &[]), Chronos::start(&cluster, &[]));
-    let defined = define(&marathon, &chronos);
-    marathon.kill();
-    chronos.kill();
-    let schedulers = cluster.path("schedulers");
-    fs::create_dir(&schedulers).or_fail(schedulers.display());
-    for (records, name) in [(marathon.records(), "marathon"), (chronos.records(), "chronos")] {
-        check_output(Command::new("cp").arg("-r").arg(records).arg(schedulers.join(name)));
-    }
-    let mut scheduler = cluster.scheduler();
-    scheduler.start(|offer| task("late", offer, shell("while [ ! -e go ]; do sleep 0.1; done")));
-    scheduler.wait_for("late", "TASK_RUNNING");
-    // The agent keeps the task's last update until a scheduler acknowledges it.
-    scheduler.acknowledging = false;
-    fs::write(cluster.sandbox(scheduler.id(), "late").join("go"), "").or_fail("telling the task to end");
-    scheduler.wait_for_end("late");
-    let (agent, framework) = (cluster.agent_id(), scheduler.id().to_owned());
-    cluster.kill_agent();
-    cluster.kill_master();
-    // The archive will be read on other hosts or after a reboot. With this boot id it looks like that everywhere.
-    let boot_id = cluster.work_dir().join("meta/boot_id");
-    fs::write(&boot_id, "00000000-0000-4000-8000-000000000000").or_fail(boot_id.display());
-
-    let mut ensemble = Ensemble::start(1);
-    let other = Cluster::start_with(options().master(&format!("--zk={}", ensemble.url(ZK_PATH))));
-    let zookeeper_agent = other.agent_id();
-    let [apps, jobs] = scheduler_paths(&ensemble);
-    let (marathon, chronos) = (Marathon::start(&other, &[apps]), Chronos::start(&other, &[jobs]));
-    define(&marathon, &chronos);
-    drop((marathon, chronos, other));
-    ensemble.kill(0);
-    check_output(Command::new("cp").arg("-r").arg(ensemble.dir(0)).arg(cluster.path("zookeeper")));
-
-    let stored = json!({
-        "agent": agent,
-        "framework": framework,
-        "image": image,
-        "zookeeper_agent": zookeeper_agent,
-        "defined": defined,
-    });
-    fs::write(cluster.path("stored.json"), format!("{stored:#}\n")).or_fail("stored.json");
-    let archive = format!("{stem}.tar.gz");
-    let mut tar = Command::new("tar");
-    tar.args(["--xattrs", "--xattrs-include=*", "--numeric-owner", "--sparse", "--exclude=*/log", "-czf"]);
-    check_output(tar.arg(&archive).arg("-C").arg(cluster.path("")).arg("stored.json").args(DIRECTORIES));
-    println!("wrote {archive}");
-    let offered = format!("{stem}.txt");
-    fs::write(&offered, crate::released_interfaces::current_interfaces()).or_fail(offered);
+/// Compiles C statements to a tiny static program at this path, and returns its content.
+pub(crate) fn compile(statements: &str, program: &Path) -> Vec<u8> {
+    let source = program.with_extension("c");
+    fs::write(&source, PROGRAM.replace("STATEMENTS", statements)).or_fail(source.display());
+    let mut gcc = Command::new("gcc");
+    gcc.args(["-Os", "-static", "-nostdlib", "-s", "-fno-asynchronous-unwind-tables", "-Wl,--build-id=none"]);
+    check_output(gcc.arg("-o").arg(program).arg(&source));
+    fs::read(program).or_fail("the program")
 }
 
 /// An image with two layers, of which the second hides files of the first.
 fn image(program: &Path) -> Image {
-    let source = program.with_extension("c");
-    fs::write(&source, PROGRAM).or_fail(source.display());
-    let mut gcc = Command::new("gcc");
-    gcc.args(["-Os", "-static", "-nostdlib", "-s", "-fno-asynchronous-unwind-tables", "-Wl,--build-id=none"]);
-    check_output(gcc.arg("-o").arg(program).arg(&source));
-    let program = fs::read(program).or_fail("the program");
+    let program = compile(r#"call(1, 1, (long)"released\n", 9);"#, program);
     let lower =
         Layer::new().owned("program", 0o755, 0, program).dir("etc").file("etc/removed", "1").dir("hidden");
     let upper = Layer::new().dir("etc").without("etc/removed").opaque("hidden").file("hidden/new", "2");
     Image::of(lower.file("hidden/old", "1")).layer(upper)
+}
+
+mod system {
+    use super::*;
+
+    /// Writes the files of a new release: see integration/released/README.md. Without `RELEASE` they are discarded.
+    #[test]
+    #[ignore = "needs root, x86-64"]
+    fn write_an_archive() {
+        let scratch = tempfile::tempdir().or_fail("a directory");
+        let stem = match std::env::var("RELEASE") {
+            Ok(release) => format!("{}/released/{release}", env!("CARGO_MANIFEST_DIR")),
+            Err(_) => format!("{}/release", scratch.path().display()),
+        };
+        needs!("tar", "java", "gcc", "docker-registry", "skopeo");
+        let registry = Registry::start();
+        let mut cluster = Cluster::start_with(options());
+        let image = registry.push("released", &image(&cluster.path("program"))).name;
+        cluster.run(&["--image", &image, "--", "/program"]).expect(0);
+        // These come first, since the scheduler below keeps all offers that it gets.
+        let (mut marathon, mut chronos) = (Marathon::start(&cluster, &[]), Chronos::start(&cluster, &[]));
+        let defined = define(&marathon, &chronos);
+        marathon.kill();
+        chronos.kill();
+        let schedulers = cluster.path("schedulers");
+        fs::create_dir(&schedulers).or_fail(schedulers.display());
+        for (records, name) in [(marathon.records(), "marathon"), (chronos.records(), "chronos")] {
+            check_output(Command::new("cp").arg("-r").arg(records).arg(schedulers.join(name)));
+        }
+        let mut scheduler = cluster.scheduler();
+        scheduler.start(|offer| task("late", offer, shell("while [ ! -e go ]; do sleep 0.1; done")));
+        scheduler.wait_for("late", "TASK_RUNNING");
+        // The agent keeps the task's last update until a scheduler acknowledges it.
+        scheduler.acknowledging = false;
+        fs::write(cluster.sandbox(scheduler.id(), "late").join("go"), "").or_fail("telling the task to end");
+        scheduler.wait_for_end("late");
+        let (agent, framework) = (cluster.agent_id(), scheduler.id().to_owned());
+        cluster.kill_agent();
+        cluster.kill_master();
+        // The archive will be read on other hosts or after a reboot. With this boot id it looks like that everywhere.
+        let boot_id = cluster.work_dir().join("meta/boot_id");
+        fs::write(&boot_id, "00000000-0000-4000-8000-000000000000").or_fail(boot_id.display());
+
+        let mut ensemble = Ensemble::start(1);
+        let other = Cluster::start_with(options().master(&format!("--zk={}", ensemble.url(ZK_PATH))));
+        let zookeeper_agent = other.agent_id();
+        let [apps, jobs] = scheduler_paths(&ensemble);
+        let (marathon, chronos) = (Marathon::start(&other, &[apps]), Chronos::start(&other, &[jobs]));
+        define(&marathon, &chronos);
+        drop((marathon, chronos, other));
+        ensemble.kill(0);
+        check_output(Command::new("cp").arg("-r").arg(ensemble.dir(0)).arg(cluster.path("zookeeper")));
+
+        let stored = json!({
+            "agent": agent,
+            "framework": framework,
+            "image": image,
+            "zookeeper_agent": zookeeper_agent,
+            "defined": defined,
+        });
+        fs::write(cluster.path("stored.json"), format!("{stored:#}\n")).or_fail("stored.json");
+        let archive = format!("{stem}.tar.gz");
+        let mut tar = Command::new("tar");
+        tar.args([
+            "--xattrs",
+            "--xattrs-include=*",
+            "--numeric-owner",
+            "--sparse",
+            "--exclude=*/log",
+            "-czf",
+        ]);
+        check_output(tar.arg(&archive).arg("-C").arg(cluster.path("")).arg("stored.json").args(DIRECTORIES));
+        println!("wrote {archive}");
+        let offered = format!("{stem}.txt");
+        fs::write(&offered, crate::released_interfaces::current_interfaces()).or_fail(offered);
+    }
 }

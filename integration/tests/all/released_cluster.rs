@@ -59,7 +59,7 @@ fn networks_secrets_quota_grants_pods_and_volumes_survive_an_upgrade() {
 }
 
 /// Whether `now` equals `then`, apart from additional keys.
-fn contains(now: &Value, then: &Value) -> bool {
+pub(crate) fn contains(now: &Value, then: &Value) -> bool {
     match (now, then) {
         (Value::Object(now), Value::Object(then)) => {
             then.iter().all(|(key, then)| now.get(key).is_some_and(|now| contains(now, then)))

@@ -89,7 +89,7 @@ fn busy_scheduler(cluster: &Cluster) -> Scheduler {
     let image = format!("oci:{}", layout.display());
     let mut scheduler = cluster.scheduler();
     let offer = scheduler.offer();
-    let tasks = (31_000..).zip([("short", "true"), ("late", LONG_COMMAND), ("long", LONG_COMMAND)]);
+    let tasks = cluster.ports().zip([("short", "true"), ("late", LONG_COMMAND), ("long", LONG_COMMAND)]);
     let tasks = tasks.map(|(port, (name, command))| {
         let range = json!({"begin": port, "end": port});
         let ports = json!({"name": "ports", "type": "RANGES", "ranges": {"range": [range]}});

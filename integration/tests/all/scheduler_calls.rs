@@ -42,7 +42,10 @@ fn an_offer_has_all_resources_and_attributes_of_the_agent() {
         (16.0, 8192.0, 10240.0)
     );
     let ports = offer["resources"].as_array().unwrap().iter().find(|r| r["name"] == "ports").unwrap();
-    assert_eq!(ports["ranges"]["range"], json!([{"begin": 31000, "end": 32000}]));
+    assert_eq!(
+        ports["ranges"]["range"],
+        json!([{"begin": cluster.ports().start(), "end": cluster.ports().end()}])
+    );
     assert_eq!(offer["allocation_info"]["role"], "*");
     assert_eq!(offer["url"]["address"]["port"].as_u64(), Some(u64::from(cluster.agent().port())));
     let attributes = offer["attributes"].as_array().unwrap();
@@ -97,13 +100,16 @@ fn the_unused_part_of_an_offer_is_offered_again() {
     let mut scheduler = cluster.scheduler();
     let offer = scheduler.offer();
     let mut big = task("big", &offer, shell("exec sleep 1000"));
-    big["resources"] = json!([scalar("cpus", 10.0), scalar("mem", 64.0), {"name": "ports", "type": "RANGES", "ranges": {"range": [{"begin": 31000, "end": 31009}]}}]);
+    big["resources"] = json!([scalar("cpus", 10.0), scalar("mem", 64.0), {"name": "ports", "type": "RANGES", "ranges": {"range": [{"begin": cluster.ports().start(), "end": cluster.ports().start() + 9}]}}]);
     scheduler.launch(&offer, vec![big]);
     scheduler.wait_for("big", "TASK_RUNNING");
     let rest = scheduler.offer();
     assert_eq!((amount(&rest, "cpus"), amount(&rest, "mem")), (6.0, 8128.0));
     let ports = rest["resources"].as_array().unwrap().iter().find(|r| r["name"] == "ports").unwrap();
-    assert_eq!(ports["ranges"]["range"], json!([{"begin": 31010, "end": 32000}]));
+    assert_eq!(
+        ports["ranges"]["range"],
+        json!([{"begin": cluster.ports().start() + 10, "end": cluster.ports().end()}])
+    );
     // A task that exceeds the offer fails alone.
     let mut two = [task("fits", &rest, shell("true")), task("too-big", &rest, shell("true"))];
     two[1]["resources"] = json!([scalar("cpus", 6.0), scalar("mem", 1.0)]);

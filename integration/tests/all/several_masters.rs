@@ -279,36 +279,40 @@ fn commands_find_the_leader_in_the_ensemble_and_follow_the_next_one() {
     });
 }
 
-#[test]
-#[ignore = "needs root"]
-fn no_task_is_lost_in_many_changes_of_the_leader() {
-    needs!("java");
-    let masters = Masters::start(2, &[]);
-    let mut cluster = agent(&masters);
-    let mut scheduler = cluster.scheduler();
-    let agent_id = cluster.agent_id();
-    let before = start_sleeper(&mut scheduler, "goes-on");
-    // The ensemble ends one session after another, and a master leads again each time.
-    let terms: usize = std::env::var("TERMS").ok().and_then(|text| text.parse().ok()).unwrap_or(5);
-    for term in 0..terms {
-        let old = masters.leader();
-        masters.signal(old, Signal::STOP);
-        let new = masters.successor(old);
-        masters.signal(old, Signal::CONT);
-        follow(&masters, &mut cluster, &mut scheduler, new);
-        scheduler.start(|offer| task(&format!("short{term}"), offer, shell("exit 0")));
-        assert_eq!(scheduler.wait_for_end(&format!("short{term}"))["state"], "TASK_FINISHED");
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn no_task_is_lost_in_many_changes_of_the_leader() {
+        needs!("java");
+        let masters = Masters::start(2, &[]);
+        let mut cluster = agent(&masters);
+        let mut scheduler = cluster.scheduler();
+        let agent_id = cluster.agent_id();
+        let before = start_sleeper(&mut scheduler, "goes-on");
+        // The ensemble ends one session after another, and a master leads again each time.
+        let terms: usize = std::env::var("TERMS").ok().and_then(|text| text.parse().ok()).unwrap_or(5);
+        for term in 0..terms {
+            let old = masters.leader();
+            masters.signal(old, Signal::STOP);
+            let new = masters.successor(old);
+            masters.signal(old, Signal::CONT);
+            follow(&masters, &mut cluster, &mut scheduler, new);
+            scheduler.start(|offer| task(&format!("short{term}"), offer, shell("exit 0")));
+            assert_eq!(scheduler.wait_for_end(&format!("short{term}"))["state"], "TASK_FINISHED");
+        }
+        assert_eq!(reconcile(&mut scheduler, &agent_id, "goes-on"), "TASK_RUNNING");
+        assert_eq!(processes(&scheduler, "goes-on"), before);
+        // An agent learns of a new leader as early as the master itself does, and the master lets it wait until it has read
+        // the registry.
+        let refused = cluster.agent_process().log().matches("this master is not leading").count();
+        assert!(refused < terms, "{refused} refusals in {terms} terms");
+        let mut all = [epochs(&masters, 0), epochs(&masters, 1)].concat();
+        let count = all.len();
+        all.sort_unstable();
+        all.dedup();
+        assert_eq!(all.len(), count, "two leaders with one epoch");
+        scheduler.assert_no_events(Duration::from_millis(200));
     }
-    assert_eq!(reconcile(&mut scheduler, &agent_id, "goes-on"), "TASK_RUNNING");
-    assert_eq!(processes(&scheduler, "goes-on"), before);
-    // An agent learns of a new leader as early as the master itself does, and the master lets it wait until it has read
-    // the registry.
-    let refused = cluster.agent_process().log().matches("this master is not leading").count();
-    assert!(refused < terms, "{refused} refusals in {terms} terms");
-    let mut all = [epochs(&masters, 0), epochs(&masters, 1)].concat();
-    let count = all.len();
-    all.sort_unstable();
-    all.dedup();
-    assert_eq!(all.len(), count, "two leaders with one epoch");
-    scheduler.assert_no_events(Duration::from_millis(200));
 }

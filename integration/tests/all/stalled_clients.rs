@@ -90,51 +90,55 @@ fn clients_that_never_read_large_responses() {
     }
 }
 
-#[test]
-#[ignore = "needs root"]
-fn clients_that_never_read_their_downloads() {
-    needs!();
-    let mut cluster = Cluster::empty(Options::default());
-    let log = cluster.path("large.log");
-    File::create(&log).and_then(|file| file.set_len(FILE_MB << 20)).or_fail(log.display());
-    cluster.options().master.push(format!("--external_log_file={}", log.display()));
-    cluster.start_master();
-    cluster.start_agent();
-    cluster.agent_id();
-    let mut scheduler = cluster.scheduler();
-    let line = format!("truncate -s {FILE_MB}M large.bin; exec sleep 1000");
-    scheduler.start(|offer| task("large", offer, shell(&line)));
-    scheduler.wait_for("large", "TASK_RUNNING");
-    let sandbox = format!("/frameworks/{}/executors/large/runs/latest/large.bin", scheduler.id());
-    let (master, agent) = (cluster.master(), cluster.agent());
-    let sides = [
-        (master, cluster.master_process().pid(), "/master/log".to_owned()),
-        (agent, cluster.agent_process().pid(), sandbox),
-    ];
-    let mut all = Vec::new();
-    for (to, pid, path) in &sides {
-        let path = format!("/files/download?path={path}");
-        eventually("the whole file", || {
-            (get(*to, &path).body.len() == (FILE_MB as usize) << 20).then_some(())
-        });
-        let (before, open) = (memory(*pid), descriptors(*pid));
-        let stalled: Vec<TcpStream> =
-            (0..DOWNLOADS).map(|_| send_without_reading(*to, "GET", &path, JSON, "")).collect();
-        eventually("all files are open", || (open_files(*pid, "/large.") >= DOWNLOADS).then_some(()));
-        assert_served(*to);
-        let grown = memory(*pid).saturating_sub(before);
-        assert!(grown < MAX_GROWTH_MB, "downloads from {to} cost {grown} MB");
-        println!("{to}: all stall");
-        all.push((stalled, *pid, open));
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn clients_that_never_read_their_downloads() {
+        needs!();
+        let mut cluster = Cluster::empty(Options::default());
+        let log = cluster.path("large.log");
+        File::create(&log).and_then(|file| file.set_len(FILE_MB << 20)).or_fail(log.display());
+        cluster.options().master.push(format!("--external_log_file={}", log.display()));
+        cluster.start_master();
+        cluster.start_agent();
+        cluster.agent_id();
+        let mut scheduler = cluster.scheduler();
+        let line = format!("truncate -s {FILE_MB}M large.bin; exec sleep 1000");
+        scheduler.start(|offer| task("large", offer, shell(&line)));
+        scheduler.wait_for("large", "TASK_RUNNING");
+        let sandbox = format!("/frameworks/{}/executors/large/runs/latest/large.bin", scheduler.id());
+        let (master, agent) = (cluster.master(), cluster.agent());
+        let sides = [
+            (master, cluster.master_process().pid(), "/master/log".to_owned()),
+            (agent, cluster.agent_process().pid(), sandbox),
+        ];
+        let mut all = Vec::new();
+        for (to, pid, path) in &sides {
+            let path = format!("/files/download?path={path}");
+            eventually("the whole file", || {
+                (get(*to, &path).body.len() == (FILE_MB as usize) << 20).then_some(())
+            });
+            let (before, open) = (memory(*pid), descriptors(*pid));
+            let stalled: Vec<TcpStream> =
+                (0..DOWNLOADS).map(|_| send_without_reading(*to, "GET", &path, JSON, "")).collect();
+            eventually("all files are open", || (open_files(*pid, "/large.") >= DOWNLOADS).then_some(()));
+            assert_served(*to);
+            let grown = memory(*pid).saturating_sub(before);
+            assert!(grown < MAX_GROWTH_MB, "downloads from {to} cost {grown} MB");
+            println!("{to}: all stall");
+            all.push((stalled, *pid, open));
+        }
+        scheduler.start(|offer| task("meanwhile", offer, shell("true")));
+        assert_eq!(scheduler.wait_for_end("meanwhile")["state"], "TASK_FINISHED");
+        for (stalled, pid, open) in all {
+            within(Duration::from_secs(60), "they are cut", || (descriptors(pid) <= open + 8).then_some(()));
+            drop(stalled);
+            wait_fds_closed(pid, open);
+        }
+        scheduler.kill("large");
+        scheduler.wait_for_end("large");
+        post(agent, "/api/v1", &json!({"type": "GET_HEALTH"})).expect(200);
     }
-    scheduler.start(|offer| task("meanwhile", offer, shell("true")));
-    assert_eq!(scheduler.wait_for_end("meanwhile")["state"], "TASK_FINISHED");
-    for (stalled, pid, open) in all {
-        within(Duration::from_secs(60), "they are cut", || (descriptors(pid) <= open + 8).then_some(()));
-        drop(stalled);
-        wait_fds_closed(pid, open);
-    }
-    scheduler.kill("large");
-    scheduler.wait_for_end("large");
-    post(agent, "/api/v1", &json!({"type": "GET_HEALTH"})).expect(200);
 }

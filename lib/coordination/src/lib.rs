@@ -52,7 +52,7 @@
 //!   stopped and killed.
 //! - `tests/src/multi_master.rs` adds agents, schedulers and tasks: several masters may act as the leader, agents and
 //!   schedulers connect to different ones, and answers to writes get lost.
-//! - `integration/tests/all/chaos` makes real processes fail on their own network. Afterwards it checks the logs, which
+//! - `integration/tests/all/system/chaos` makes real processes fail on their own network. Afterwards it checks the logs, which
 //!   have the epoch of each action, and the transaction logs of the ZooKeeper servers. `drills.rs` has three failures
 //!   that only one fence can stop: a leader's main loop goes on before the rest of a stopped process, a write is made
 //!   after its writer's node was deleted, and an agent is led back to a former leader.

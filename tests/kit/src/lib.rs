@@ -1,4 +1,4 @@
-//! Helpers for the tests of all crates: scaled timeouts, and checks of what a test needs from its host.
+//! Helpers for the tests of all crates: scaled timeouts, reserved ports, and checks of what a test needs from its host.
 //!
 //! A test that needs more than the Rust toolchain is marked `#[ignore = "needs …"]`, so the test runner reports it as
 //! skipped unless it is selected, as `make test` does for root. A test never returns early: if it runs and the host lacks
@@ -6,9 +6,13 @@
 
 #![forbid(unsafe_code)]
 
+mod ports;
+
 use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
+
+pub use ports::{PortBlock, reserve_port};
 
 /// The variable that multiplies every timeout of the tests, for slow or busy machines.
 pub const TIMEOUT_SCALE_VARIABLE: &str = "TEST_TIMEOUT_SCALE";

@@ -97,19 +97,6 @@ impl LargeTest {
     }
 }
 
-#[test]
-fn many_agents_with_ten_tasks_each() {
-    let agents = agents();
-    let tasks = agents * TASKS_PER_AGENT;
-    let cluster = Cluster::new(agents, &resources(HOST_RESOURCES), FRAMEWORKS, tasks);
-    let mut test = LargeTest { cluster, agents, tasks, began: Instant::now() };
-    everything_starts(&mut test);
-    the_master_fails_over(&mut test);
-    some_agents_restart(&mut test);
-    some_agents_are_lost(&mut test);
-    everything_ends(&mut test);
-}
-
 fn everything_starts(test: &mut LargeTest) {
     let (agents, tasks) = (test.agents, test.tasks);
     test.print_progress("nothing runs");
@@ -242,4 +229,21 @@ fn everything_ends(test: &mut LargeTest) {
     assert!(master.tasks.is_empty() && master.tasks.unreachable().is_empty());
     test.audit();
     test.print_progress("audited");
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    fn many_agents_with_ten_tasks_each() {
+        let agents = agents();
+        let tasks = agents * TASKS_PER_AGENT;
+        let cluster = Cluster::new(agents, &resources(HOST_RESOURCES), FRAMEWORKS, tasks);
+        let mut test = LargeTest { cluster, agents, tasks, began: Instant::now() };
+        everything_starts(&mut test);
+        the_master_fails_over(&mut test);
+        some_agents_restart(&mut test);
+        some_agents_are_lost(&mut test);
+        everything_ends(&mut test);
+    }
 }

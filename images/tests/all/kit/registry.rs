@@ -1,7 +1,7 @@
 //! Runs Debian's docker-registry on a free port of the loopback; images are pushed with skopeo.
 
 use std::fs::File;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -32,7 +32,7 @@ impl Registry {
 
     fn begin(host: &str, more: &str) -> Self {
         let place = tempfile::tempdir().unwrap();
-        let port = free_port();
+        let port = testkit::reserve_port();
         let address = format!("{host}:{port}");
         let config = format!(
             "version: 0.1\nlog: {{level: error}}\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp:\n  addr: {address}\n{more}",
@@ -94,8 +94,4 @@ impl Drop for Registry {
 
 fn read(path: &PathBuf) -> String {
     String::from_utf8_lossy(&std::fs::read(path).unwrap()).into_owned()
-}
-
-pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }

@@ -86,49 +86,6 @@ fn pull(cluster: &Cluster, image: &str) -> (i32, String) {
 
 #[test]
 #[ignore = "needs root"]
-fn no_space_for_any_file_or_page_of_a_pull() {
-    needs!("docker-registry", "skopeo", "nsenter", "unshare");
-    let registry = Registry::start();
-    let image = busybox().layer(Layer::new().file("a/b/c", "text".repeat(10_000)).dir("d").file("e", ""));
-    let image = registry.push("image", &image).name;
-    type Leave = fn(&Disk, u64);
-    let kinds: [(&str, Leave); 2] = [("files", Disk::leave_files), ("pages", Disk::leave_pages)];
-    for (what, leave) in kinds {
-        let cluster = Cluster::empty(Options { disk_mb: Some(16), ..Options::default() });
-        let mut failed = 0;
-        let mut room = 0;
-        loop {
-            leave(cluster.disk(), room);
-            let (code, error) = pull(&cluster, &image);
-            cluster.disk().remove_limits();
-            if code == 0 {
-                break;
-            }
-            failed += 1;
-            assert!(
-                error.contains(NO_SPACE) && error.contains(cluster.work_dir().to_str().unwrap()),
-                "{error}"
-            );
-            assert!(!error.contains("panicked"), "{error}");
-            // One more file at a time at first, then larger steps: a store has hundreds of files.
-            room += 1 + room / 6;
-            assert!(room < 10_000, "room for {room} {what} is not enough: {error}");
-        }
-        assert!(failed > 8, "only {failed} pulls failed for want of {what}");
-        // Leftovers of failed pulls don't accumulate.
-        let used = cluster.disk().used();
-        let fresh = Cluster::empty(Options { disk_mb: Some(16), ..Options::default() });
-        assert_eq!(pull(&fresh, &image).0, 0);
-        let expected = fresh.disk().used();
-        assert!(
-            used <= expected + (64 << 10),
-            "{used} bytes instead of {expected} after {failed} failed pulls"
-        );
-    }
-}
-
-#[test]
-#[ignore = "needs root"]
 fn a_read_only_disk_while_tasks_run_and_end() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::start_with(Options { disk_mb: Some(16), ..Options::default() });
@@ -202,4 +159,51 @@ fn a_task_that_ends_while_the_disk_is_full_and_the_agent_is_killed() {
     assert!(end["state"] == "TASK_FAILED" && message.contains("status 7"), "{end}");
     assert_works(&mut scheduler, "after");
     assert_no_panic(&cluster);
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn no_space_for_any_file_or_page_of_a_pull() {
+        needs!("docker-registry", "skopeo", "nsenter", "unshare");
+        let registry = Registry::start();
+        let image = busybox().layer(Layer::new().file("a/b/c", "text".repeat(10_000)).dir("d").file("e", ""));
+        let image = registry.push("image", &image).name;
+        type Leave = fn(&Disk, u64);
+        let kinds: [(&str, Leave); 2] = [("files", Disk::leave_files), ("pages", Disk::leave_pages)];
+        for (what, leave) in kinds {
+            let cluster = Cluster::empty(Options { disk_mb: Some(16), ..Options::default() });
+            let mut failed = 0;
+            let mut room = 0;
+            loop {
+                leave(cluster.disk(), room);
+                let (code, error) = pull(&cluster, &image);
+                cluster.disk().remove_limits();
+                if code == 0 {
+                    break;
+                }
+                failed += 1;
+                assert!(
+                    error.contains(NO_SPACE) && error.contains(cluster.work_dir().to_str().unwrap()),
+                    "{error}"
+                );
+                assert!(!error.contains("panicked"), "{error}");
+                // One more file at a time at first, then larger steps: a store has hundreds of files.
+                room += 1 + room / 6;
+                assert!(room < 10_000, "room for {room} {what} is not enough: {error}");
+            }
+            assert!(failed > 8, "only {failed} pulls failed for want of {what}");
+            // Leftovers of failed pulls don't accumulate.
+            let used = cluster.disk().used();
+            let fresh = Cluster::empty(Options { disk_mb: Some(16), ..Options::default() });
+            assert_eq!(pull(&fresh, &image).0, 0);
+            let expected = fresh.disk().used();
+            assert!(
+                used <= expected + (64 << 10),
+                "{used} bytes instead of {expected} after {failed} failed pulls"
+            );
+        }
+    }
 }

@@ -66,45 +66,6 @@ fn a_driver_that_subscribes_again_keeps_its_framework() {
     assert_eq!(driver.receive().0, "StatusUpdateMessage");
 }
 
-#[test]
-#[ignore = "needs root, libmesos"]
-fn two_hundred_drivers_do_not_notice_one_that_never_reads_and_others_that_vanish() {
-    needs!();
-    let mut cluster = Cluster::start();
-    let (master, pid) = (cluster.master(), cluster.master_process().pid());
-    let (open, used) = (descriptors(pid), memory(pid));
-    let mut all: Vec<Driver> = [50, 50, 50, 50, 1].map(|count| Driver::many(master, count)).into();
-    all.iter_mut().for_each(|drivers| drop(drivers.wait_for("registered")));
-    wait_for_frameworks(&cluster, 201);
-    assert!(memory(pid) < used + 60, "{} MB, before {used} MB", memory(pid));
-    drop(all.pop());
-    wait_for_frameworks(&cluster, 200);
-
-    let (mut deaf, framework) = RawDriver::subscribed(master);
-    let tasks: Vec<Value> =
-        (0..10_000).map(|task| json!({"task_id": {"value": format!("{task:0200}")}})).collect();
-    let reconcile = call(
-        &json!({"type": "RECONCILE", "framework_id": {"value": framework}, "reconcile": {"tasks": tasks}}),
-    );
-    let mut round = 0;
-    while !cluster.master_process().log().contains("stopped reading") {
-        round += 1;
-        assert!(round < 100 && memory(pid) < used + 400, "{} MB in round {round}", memory(pid));
-        deaf.send(CALL, &reconcile);
-        all.iter_mut().for_each(|drivers| drivers.send(&format!("t{round}")));
-        all.iter_mut().for_each(|drivers| drop(drivers.wait_for(&format!("statusUpdate t{round}"))));
-    }
-    deaf.link = None;
-    assert!(contains(&deaf.receive().1, "Framework disconnected"));
-    let mut late = Driver::start(master, &[]);
-    late.wait_for("resourceOffers");
-    late.expect_states("launch true", &["FINISHED"]);
-    assert!(!all.iter().flat_map(|drivers| &drivers.lines).any(|line| line.starts_with("error")));
-    drop((all, late, deaf));
-    wait_for_frameworks(&cluster, 1);
-    wait_fds_closed(pid, open);
-}
-
 /// Valid messages of both kinds of drivers.
 fn valid_messages(driver: &RawDriver, framework: &str) -> Vec<(String, Vec<u8>)> {
     let value = |value: &str| json!({"value": value});
@@ -192,4 +153,47 @@ fn changed_messages_in_any_order_harm_no_other_framework() {
     assert!(!logs.contains("panicked") && logs.matches("libmesos at").count() <= 60, "{logs}");
     scheduler.kill("t");
     assert_eq!(scheduler.wait_for_end("t")["state"], "TASK_KILLED");
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root, libmesos"]
+    fn two_hundred_drivers_do_not_notice_one_that_never_reads_and_others_that_vanish() {
+        needs!();
+        let mut cluster = Cluster::start();
+        let (master, pid) = (cluster.master(), cluster.master_process().pid());
+        let (open, used) = (descriptors(pid), memory(pid));
+        let mut all: Vec<Driver> = [50, 50, 50, 50, 1].map(|count| Driver::many(master, count)).into();
+        all.iter_mut().for_each(|drivers| drop(drivers.wait_for("registered")));
+        wait_for_frameworks(&cluster, 201);
+        assert!(memory(pid) < used + 60, "{} MB, before {used} MB", memory(pid));
+        drop(all.pop());
+        wait_for_frameworks(&cluster, 200);
+
+        let (mut deaf, framework) = RawDriver::subscribed(master);
+        let tasks: Vec<Value> =
+            (0..10_000).map(|task| json!({"task_id": {"value": format!("{task:0200}")}})).collect();
+        let reconcile = call(
+            &json!({"type": "RECONCILE", "framework_id": {"value": framework}, "reconcile": {"tasks": tasks}}),
+        );
+        let mut round = 0;
+        while !cluster.master_process().log().contains("stopped reading") {
+            round += 1;
+            assert!(round < 100 && memory(pid) < used + 400, "{} MB in round {round}", memory(pid));
+            deaf.send(CALL, &reconcile);
+            all.iter_mut().for_each(|drivers| drivers.send(&format!("t{round}")));
+            all.iter_mut().for_each(|drivers| drop(drivers.wait_for(&format!("statusUpdate t{round}"))));
+        }
+        deaf.link = None;
+        assert!(contains(&deaf.receive().1, "Framework disconnected"));
+        let mut late = Driver::start(master, &[]);
+        late.wait_for("resourceOffers");
+        late.expect_states("launch true", &["FINISHED"]);
+        assert!(!all.iter().flat_map(|drivers| &drivers.lines).any(|line| line.starts_with("error")));
+        drop((all, late, deaf));
+        wait_for_frameworks(&cluster, 1);
+        wait_fds_closed(pid, open);
+    }
 }

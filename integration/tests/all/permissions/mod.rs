@@ -48,7 +48,7 @@ fn task_at(id: &str, path: &str, offer: &Value, command: &str) -> Value {
 impl Shop {
     /// Starts the cluster with its tasks. Everyone is still admin.
     fn open(master_flags: &[&str], agent_flags: &[&str]) -> Shop {
-        let resources = Some("cpus:8;mem:4096;cpus(vault):1;disk:1024;ports:[31000-32000]".to_owned());
+        let resources = Some("cpus:8;mem:4096;cpus(vault):1;disk:1024".to_owned());
         let mut cluster = Cluster::empty(Options { resources, ..Options::default() });
         let lines = PEOPLE.map(|name| format!("{name} hush-{name}\n"));
         for (name, line) in PEOPLE.iter().zip(&lines) {

@@ -1,13 +1,9 @@
 //! Clusters of `tepui server`, set up as the guide says: each host has its own network namespace and file system, and
 //! gets one command with a token.
 
-mod authentication;
-mod compose_stack;
-mod image_sharing;
+pub mod authentication;
 mod joins;
 mod one_server;
-mod shop;
-mod site;
-mod three_servers;
-mod traffic;
-mod volumes;
+pub mod shop;
+pub mod site;
+pub mod traffic;

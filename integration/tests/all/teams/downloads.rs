@@ -46,30 +46,34 @@ fn restricted_downloads_stay_away_from_the_agents_host() {
     assert_refused(&cluster, &in_sandboxes, "the agent's own directories");
 }
 
-#[test]
-#[ignore = "needs root"]
-fn a_member_pulls_on_agents_with_the_teams_secret() {
-    needs!("docker-registry", "skopeo");
-    let (registry, password) = Registry::with_password();
-    let image = registry.push("private", &busybox()).name;
-    let TeamCluster { cluster, .. } = &TeamCluster::start(gateway_addresses(), &[]);
-    let config = json!({"auths": {registry.address().to_string(): {"auth": basic(USER, &password)}}});
-    for path in ["/secrets/shop/registry", "/secrets/bank/registry"] {
-        send("ops", cluster.master(), "PUT", path, &config).expect(200);
-    }
-    let pull = |user: &str, flag: &str| {
-        std::fs::write(cluster.path(user), format!("{user} {SECRET}")).unwrap();
-        let credential = format!("--credential={}", cluster.path(user).display());
-        cluster.cli(&["image", "pull", "--agents=all", &credential, flag, &image]).wait()
-    };
-    pull("ben", "--pull_secret=/shop/registry").expect(0);
-    for (user, flag, why) in [
-        ("ben", "--json", "refuses access to private"),
-        ("ben", "--pull_secret=/shop/typo", "/shop/typo"),
-        ("ben", "--pull_secret=/bank/registry", "needs the role edit at /bank"),
-        ("anna", "--path=/shop", "needs the role edit at /shop"),
-    ] {
-        let output = pull(user, flag).expect(1);
-        assert!(format!("{}{}", output.stdout, output.stderr).contains(why), "{flag}: {output:?}");
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_member_pulls_on_agents_with_the_teams_secret() {
+        needs!("docker-registry", "skopeo");
+        let (registry, password) = Registry::with_password();
+        let image = registry.push("private", &busybox()).name;
+        let TeamCluster { cluster, .. } = &TeamCluster::start(gateway_addresses(), &[]);
+        let config = json!({"auths": {registry.address().to_string(): {"auth": basic(USER, &password)}}});
+        for path in ["/secrets/shop/registry", "/secrets/bank/registry"] {
+            send("ops", cluster.master(), "PUT", path, &config).expect(200);
+        }
+        let pull = |user: &str, flag: &str| {
+            std::fs::write(cluster.path(user), format!("{user} {SECRET}")).unwrap();
+            let credential = format!("--credential={}", cluster.path(user).display());
+            cluster.cli(&["image", "pull", "--agents=all", &credential, flag, &image]).wait()
+        };
+        pull("ben", "--pull_secret=/shop/registry").expect(0);
+        for (user, flag, why) in [
+            ("ben", "--json", "refuses access to private"),
+            ("ben", "--pull_secret=/shop/typo", "/shop/typo"),
+            ("ben", "--pull_secret=/bank/registry", "needs the role edit at /bank"),
+            ("anna", "--path=/shop", "needs the role edit at /shop"),
+        ] {
+            let output = pull(user, flag).expect(1);
+            assert!(format!("{}{}", output.stdout, output.stderr).contains(why), "{flag}: {output:?}");
+        }
     }
 }

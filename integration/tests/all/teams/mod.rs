@@ -1,7 +1,6 @@
 //! Several teams on one cluster: permissions in Marathon, Chronos and the gateway, and single sign-on.
 
 mod claims;
-mod console;
 mod downloads;
 mod name_server;
 mod schedulers;
@@ -18,20 +17,20 @@ use serde_json::{Value, json};
 
 use crate::authentication::{KEY, login};
 
-const SECRET: &str = "hush";
+pub const SECRET: &str = "hush";
 const NAMES: [&str; 6] = ["ops", "marathon", "chronos", "gateway", "anna", "ben"];
 
 /// A cluster whose servers all have the same logins. `ops` is admin, `anna` may view `/shop`, and `ben` may edit it.
-struct TeamCluster {
-    gateway: Gateway,
-    chronos: Chronos,
-    marathon: Marathon,
-    cluster: Cluster,
+pub struct TeamCluster {
+    pub gateway: Gateway,
+    pub chronos: Chronos,
+    pub marathon: Marathon,
+    pub cluster: Cluster,
 }
 
 impl TeamCluster {
     /// Starts all servers. The gateway has these addresses for operators and ingress, and the master these flags.
-    fn start(gateway: ([SocketAddr; 3], TestEnv), master_flags: &[String]) -> TeamCluster {
+    pub fn start(gateway: ([SocketAddr; 3], TestEnv), master_flags: &[String]) -> TeamCluster {
         let mut cluster = Cluster::empty(Options::default());
         let file = |name: &str, text: &str| {
             fs::write(cluster.path(name), text).or_fail(name);
@@ -74,7 +73,7 @@ impl TeamCluster {
         teams
     }
 
-    fn change_grants(&self, change: &Value) {
+    pub fn change_grants(&self, change: &Value) {
         let reply = eventually("the master leads", || {
             Some(send("ops", self.cluster.master(), "POST", "/access", change))
                 .filter(|reply| reply.status != 503)
@@ -84,13 +83,13 @@ impl TeamCluster {
 }
 
 /// Addresses for a gateway.
-fn gateway_addresses() -> ([SocketAddr; 3], TestEnv) {
+pub fn gateway_addresses() -> ([SocketAddr; 3], TestEnv) {
     let env = TestEnv::new();
     ([0, 1, 2].map(|port| env.socket(port)), env)
 }
 
 /// A request with a person's login. Null means no body.
-fn request<'a>(name: &str, method: &'a str, path: &'a str, body: &Value) -> Request<'a> {
+pub fn request<'a>(name: &str, method: &'a str, path: &'a str, body: &Value) -> Request<'a> {
     let request = Request::new(method, path).header("Authorization", login(name, SECRET));
     if body.is_null() {
         request
@@ -100,11 +99,11 @@ fn request<'a>(name: &str, method: &'a str, path: &'a str, body: &Value) -> Requ
 }
 
 #[track_caller]
-fn send(name: &str, to: SocketAddr, method: &str, path: &str, body: &Value) -> Reply {
+pub fn send(name: &str, to: SocketAddr, method: &str, path: &str, body: &Value) -> Reply {
     request(name, method, path, body).send(to).or_fail(format!("{method} {path}"))
 }
 
 #[track_caller]
-fn get(name: &str, to: SocketAddr, path: &str) -> Reply {
+pub fn get(name: &str, to: SocketAddr, path: &str) -> Reply {
     send(name, to, "GET", path, &Value::Null)
 }

@@ -215,29 +215,6 @@ async fn masters_lead_and_write_with_servers_of_zookeeper_3_4() {
     newest.write(vec![put("late", b"2")]).await.unwrap();
 }
 
-/// With few records, no request is used that older servers don't support.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs java"]
-async fn many_records_are_read_from_servers_of_zookeeper_3_5() {
-    testkit::require_programs(&["java"]);
-    let ensemble = Ensemble::shared();
-    let old = OldServer::before(ensemble.address(0), &[MULTI_READ]).await;
-    let mut candidate = Candidate::start(old.url(&ensemble, "/mesos").parse().unwrap(), 1);
-    let session = candidate.wait_until_leading().await.session.unwrap();
-    let lead = async || {
-        let mut records = ZooKeeperStore::new(session.clone(), "tepui_registry");
-        let found = records.lead(0).await.unwrap().records.len();
-        (records, found)
-    };
-    let (mut records, _) = lead().await;
-    records.write((0..1500).map(|number| put(&format!("r{number}"), b"1")).collect()).await.unwrap();
-    assert_eq!(old.refused(), 0);
-    for _ in 0..2 {
-        assert_eq!(lead().await.1, 1500);
-        assert_eq!(old.refused(), 1, "it is tried once");
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
 async fn a_server_that_closes_connections_is_not_retried_all_the_time() {
@@ -253,4 +230,31 @@ async fn a_server_that_closes_connections_is_not_retried_all_the_time() {
     };
     with_timeout("ten refusals", refusals).await;
     assert!(start.elapsed() > Duration::from_secs(2), "ten within {:?}", start.elapsed());
+}
+
+mod system {
+    use super::*;
+
+    /// With few records, no request is used that older servers don't support.
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs java"]
+    async fn many_records_are_read_from_servers_of_zookeeper_3_5() {
+        testkit::require_programs(&["java"]);
+        let ensemble = Ensemble::shared();
+        let old = OldServer::before(ensemble.address(0), &[MULTI_READ]).await;
+        let mut candidate = Candidate::start(old.url(&ensemble, "/mesos").parse().unwrap(), 1);
+        let session = candidate.wait_until_leading().await.session.unwrap();
+        let lead = async || {
+            let mut records = ZooKeeperStore::new(session.clone(), "tepui_registry");
+            let found = records.lead(0).await.unwrap().records.len();
+            (records, found)
+        };
+        let (mut records, _) = lead().await;
+        records.write((0..1500).map(|number| put(&format!("r{number}"), b"1")).collect()).await.unwrap();
+        assert_eq!(old.refused(), 0);
+        for _ in 0..2 {
+            assert_eq!(lead().await.1, 1500);
+            assert_eq!(old.refused(), 1, "it is tried once");
+        }
+    }
 }

@@ -50,23 +50,6 @@ fn every_name_is_a_call_of_some_architecture() {
 }
 
 #[test]
-#[ignore = "needs scmp_sys_resolver"]
-fn numbers_agree_with_libseccomp() {
-    testkit::require_programs(&["scmp_sys_resolver"]);
-    let listed = listed();
-    let mut wrong = Vec::new();
-    for (architecture, libseccomp_arch) in ARCHITECTURES {
-        let numbers = (0..500).chain(0xf_0001..=0xf_0005);
-        let calls = numbers.filter_map(|number| Some((libseccomp_name(libseccomp_arch, number)?, number)));
-        let calls: Vec<_> = calls.filter(|(name, _)| listed.contains(name.as_str())).collect();
-        assert!(calls.len() > 250, "{architecture:?}: {calls:?}");
-        let differing = calls.into_iter().filter(|(name, number)| architecture.number(name) != Some(*number));
-        wrong.extend(differing.map(|call| (architecture, call)));
-    }
-    assert_eq!(wrong, []);
-}
-
-#[test]
 fn no_name_is_in_two_tables() {
     let mut seen = BTreeSet::new();
     let plain = [ALLOWED, DENIED, CONDITIONAL, UNLISTED].into_iter().flatten().copied();
@@ -355,5 +338,28 @@ mod program {
             };
             assert!(at + 1 + furthest < program.len() || one.code == 0x06, "{at}");
         }
+    }
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs scmp_sys_resolver"]
+    fn numbers_agree_with_libseccomp() {
+        testkit::require_programs(&["scmp_sys_resolver"]);
+        let listed = listed();
+        let mut wrong = Vec::new();
+        for (architecture, libseccomp_arch) in ARCHITECTURES {
+            let numbers = (0..500).chain(0xf_0001..=0xf_0005);
+            let calls =
+                numbers.filter_map(|number| Some((libseccomp_name(libseccomp_arch, number)?, number)));
+            let calls: Vec<_> = calls.filter(|(name, _)| listed.contains(name.as_str())).collect();
+            assert!(calls.len() > 250, "{architecture:?}: {calls:?}");
+            let differing =
+                calls.into_iter().filter(|(name, number)| architecture.number(name) != Some(*number));
+            wrong.extend(differing.map(|call| (architecture, call)));
+        }
+        assert_eq!(wrong, []);
     }
 }

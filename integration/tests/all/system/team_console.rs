@@ -1,12 +1,12 @@
-//! The console's pages about stacks and apps in a real browser, through the gateway. Runs only in `make soak`.
+//! The console's pages about stacks and apps in a real browser, through the gateway.
 
 use integration::process::pdeathsig_command;
 use integration::third_party::{ThirdPartyClient, installed, script};
 use integration::{OrFail, needs};
 use serde_json::{Value, json};
 
-use super::{SECRET, TeamCluster, gateway_addresses, get, request, send};
 use crate::console::{follow_to_end, page_text};
+use crate::teams::{SECRET, TeamCluster, gateway_addresses, get, request, send};
 
 /// The stack `shop` with a healthy app, a crashing one and a job, and the stack `vault` of another team.
 fn deploy(teams: &TeamCluster) {

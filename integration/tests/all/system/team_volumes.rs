@@ -2,7 +2,7 @@
 
 use integration::images::busybox;
 
-use super::site::{Site, Size, start_first_server};
+use crate::server::site::{Site, Size, start_first_server};
 
 #[test]
 #[ignore = "needs root"]

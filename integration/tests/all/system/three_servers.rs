@@ -1,13 +1,13 @@
-//! Clusters with three servers and a real ZooKeeper ensemble. They run only in `make soak`.
+//! Clusters with three servers and a real ZooKeeper ensemble.
 
 use std::time::Instant;
 
 use integration::{FreshHost, OrFail};
 
-use super::authentication::{assert_agent_is_closed, assert_server_is_closed};
-use super::shop::Shop;
-use super::site::{Site, Size, start_first_server};
-use super::traffic::Traffic;
+use crate::server::authentication::{assert_agent_is_closed, assert_server_is_closed};
+use crate::server::shop::Shop;
+use crate::server::site::{Site, Size, start_first_server};
+use crate::server::traffic::Traffic;
 
 #[test]
 #[ignore = "needs root"]

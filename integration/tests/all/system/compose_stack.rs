@@ -1,4 +1,4 @@
-//! A Compose stack with Debian's PostgreSQL, Redis and nginx on three agents. It runs only in `make soak`.
+//! A Compose stack with Debian's PostgreSQL, Redis and nginx on three agents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -7,8 +7,8 @@ use integration::images::{Image, Layer, Packing, busybox};
 use integration::{FreshHost, OrFail, needs, postgres, within};
 use serde_json::{Value, json};
 
-use super::site::{CHANGE_TIMEOUT, Site, Size, start_first_server};
-use super::traffic::Https;
+use crate::server::site::{CHANGE_TIMEOUT, Site, Size, start_first_server};
+use crate::server::traffic::Https;
 
 const COMPOSE_FILE: &str = r#"name: shop
 services:
