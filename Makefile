@@ -4,9 +4,10 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:
 .DEFAULT_GOAL := help
-.PHONY: help build release packages demo check test test-frameworks lint deny bench soak deps
+.PHONY: help build release install packages demo check test test-system test-frameworks lint deny bench soak deps
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
+PREFIX ?= /usr/local
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-15s %s\n", $$1, $$2}'
@@ -14,18 +15,22 @@ help: ## list the targets
 deps: ## install what building and testing need (Debian, Ubuntu)
 	@tools/scripts/deps.sh test
 
-build: ## build the binary quickly, as `cargo install` does: target/release/tepui
+build: ## build the optimised binary: target/release/tepui
 	@tools/scripts/deps.sh build
 	cargo build --release --locked --bin tepui
 
-release: ## build the fully optimised binary: target/dist/tepui
-	@tools/scripts/deps.sh build
-	cargo build --profile dist --locked --bin tepui
+# The same binary as target/dist/tepui.
+release: build
+	@install -D "$(TARGET)/release/tepui" "$(TARGET)/dist/tepui"
 
-packages: ## build a package for Debian and Ubuntu, and an archive for others: target/packages
-	@tools/scripts/deps.sh build
-	cargo build --profile dist --locked --bin tepui
-	tools/scripts/packages.sh "$(TARGET)/dist/tepui" "$(TARGET)/packages"
+install: build ## install it as /usr/local/bin/tepui, where sudo finds it; PREFIX changes /usr/local
+	@. tools/scripts/common.sh
+	copy=(install -D -m 755 "$(TARGET)/release/tepui" "$(DESTDIR)$(PREFIX)/bin/tepui")
+	"$${copy[@]}" 2>/dev/null || as_root "$${copy[@]}"
+	echo "installed $(DESTDIR)$(PREFIX)/bin/tepui"
+
+packages: build ## build a package for Debian and Ubuntu, and an archive for others: target/packages
+	@tools/scripts/packages.sh "$(TARGET)/release/tepui" "$(TARGET)/packages"
 
 demo: ## show a cluster on this machine: two schedulers, and an app that survives its agent; Ctrl-C ends it
 	@tools/scripts/demo.sh
@@ -35,6 +40,9 @@ check: ## formatting, clippy, unit tests and the simulation; needs no root and i
 
 test: ## the tests, also with real clusters and registries; ONLY='test(NAME)' selects some
 	@tools/scripts/test.sh
+
+test-system: ## the slow tests: virtual machines, three servers, faults; ONLY selects some
+	@tools/scripts/test.sh system
 
 test-frameworks: ## run Spark, Airflow, Toil and other real frameworks; ONLY='toil spark' selects some
 	@tools/scripts/test_frameworks.sh $(ONLY)
@@ -52,8 +60,8 @@ deny: ## check licences, sources and duplicates of dependencies
 
 bench: ## run the benchmarks, each next to another tool in the same run
 	@tools/scripts/deps.sh bench
-	cargo build --profile dist --locked --workspace --bins
-	"$(TARGET)/dist/bench"
+	cargo build --release --locked --workspace --bins
+	"$(TARGET)/release/bench"
 
 soak: ## run for hours: 100,000 seeds of the simulation (SIM_SEEDS), 10,000 tasks (TASKS), long tests and fuzzing (FUZZ_SECONDS)
 	@tools/scripts/soak.sh

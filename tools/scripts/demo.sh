@@ -11,13 +11,13 @@ if [ "${1:-}" != cluster ]; then
     step "what this machine lacks"
     tools/scripts/deps.sh demo
     step "building; the first time this takes some minutes"
-    make build
+    cargo build --profile demo --locked --bin tepui
     # Containers need root; building doesn't.
     as_root env STARTED="$STARTED" CI="${CI:-}" CARGO_TARGET_DIR="$(target_dir)" "$0" cluster
     exit
 fi
 
-tepui=$(target_dir)/release/tepui
+tepui=$(target_dir)/demo/tepui
 dir=$(mktemp -d /var/tmp/tepui-demo.XXXXXX)
 cgroup=$(basename "$dir")
 registry=127.0.0.1:$(free_port 5000)

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 # shellcheck source=tools/scripts/common.sh
 . tools/scripts/common.sh
 
-tepui=${1:-$(target_dir)/dist/tepui}
+tepui=${1:-$(target_dir)/release/tepui}
 [ -x "$tepui" ] || die "$tepui is missing: run make release, or name another binary"
 [ "$(id -u)" -eq 0 ] || die "containers need root"
 tools/scripts/deps.sh test

@@ -15,7 +15,7 @@ pub fn sibling(name: &str) -> Result<PathBuf> {
     let path = own.with_file_name(name);
     ensure!(
         path.exists(),
-        "{} is missing; build it with: cargo build --profile dist --workspace --bins",
+        "{} is missing; build it with: cargo build --release --workspace --bins",
         path.display()
     );
     Ok(path)
