@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use marathon::api::schema::read_values;
+use api::read_values;
 use marathon::logic::PathId;
 use serde_json::{Map, Value, json};
 
@@ -37,11 +37,8 @@ pub struct Exported {
 impl Exported {
     /// Reads a file in any common encoding. The error names the place and the likely cause.
     pub fn read(bytes: &[u8]) -> Result<Exported, String> {
-        let why = |refusal: marathon::api::Refusal| {
-            refusal.body["details"].as_str().unwrap_or("it is not valid JSON").to_owned()
-        };
         let mut found = Exported::default();
-        for value in read_values(bytes).map_err(why)? {
+        for value in read_values(bytes).map_err(|why| why.to_string())? {
             found.add(value);
         }
         Ok(found)

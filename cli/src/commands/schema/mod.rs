@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::context::{CommandResult, Invocation, finish, usage};
 use crate::print;
 
-scheduling::object_names! {
+api::object_names! {
     /// The fields of an overlay network.
     pub NETWORK = "Network" requires [name] {
         /// The network's name: up to 63 letters, digits, dashes, underscores and dots.

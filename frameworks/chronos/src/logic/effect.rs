@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use api::JobName;
 use model::{Resources, TaskId};
 use scheduling::Agent;
 
-use super::names::JobName;
 use super::notice::Notice;
 use super::records::RecordChange;
 use super::spec::Spec;

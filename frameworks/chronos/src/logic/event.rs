@@ -1,6 +1,7 @@
 //! Events: all inputs of the scheduler logic.
 
-use super::names::JobName;
+use api::JobName;
+
 use super::records::StoredState;
 use super::spec::Spec;
 use super::time::Time;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use api::JobName;
+
 use super::effect::RequestError;
-use super::names::JobName;
 use super::spec::{Spec, Trigger};
 use super::state::State;
 

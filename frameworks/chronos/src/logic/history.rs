@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::JobName;
+
 use super::effect::Effect;
-use super::names::JobName;
 use super::notice::Notice;
 use super::records::RecordChange;
 use super::state::{HistoryEntry, JobState, State};

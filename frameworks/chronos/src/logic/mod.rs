@@ -14,7 +14,6 @@ mod graph;
 mod history;
 mod interval;
 mod job;
-mod names;
 mod notice;
 mod offers;
 pub mod records;
@@ -33,11 +32,11 @@ use std::time::Duration;
 
 use model::Timestamp;
 
+pub use api::JobName;
 pub use cron::CronLine;
 pub use effect::{Effect, Launch, RequestError};
 pub use event::{Definition, Event, GivenCounters, Request};
 pub use interval::{Interval, Period};
-pub use names::JobName;
 pub use notice::{Notice, NoticeKind};
 pub use offers::Mismatch;
 pub use records::{RecordChange, StoredState};

@@ -1,6 +1,7 @@
 //! Notifications to the owners of jobs.
 
-use super::names::JobName;
+use api::JobName;
+
 use super::state::{HistoryEntry, JobState, Outcome, Reason};
 use super::time::Time;
 

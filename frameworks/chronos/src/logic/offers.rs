@@ -3,12 +3,12 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use api::JobName;
 use model::resources::{Amount, Ranges};
 use model::{Resource, Resources};
 use scheduling::{MAX_ACCEPT_SIZE, MAX_LAUNCHES, Offer};
 
 use super::effect::{Effect, Launch};
-use super::names::JobName;
 use super::spec::{Spec, TaskSpec};
 use super::state::{Run, RunId, State, Task, Waiting};
 use super::time::Time;

@@ -13,11 +13,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::JobName;
 use model::FrameworkId;
 use scheduling::records::{decode, encode, set};
 use scheduling::{BadRecord, RestorePoint};
 
-use super::names::JobName;
 use super::spec::Spec;
 use super::state::{HistoryEntry, Job};
 
@@ -88,16 +88,17 @@ impl StoredState {
     }
 
     fn read_one(&mut self, key: &str, content: &[u8]) -> Result<(), String> {
+        let job_name = |name: &str| JobName::new(name).map_err(|why| why.to_string());
         let numbered = |name: &str| -> Result<(JobName, u64), String> {
             let (name, number) = name.rsplit_once('/').ok_or("its key has no number")?;
-            Ok((JobName::new(name)?, number.parse().map_err(|_| "its key has no number")?))
+            Ok((job_name(name)?, number.parse().map_err(|_| "its key has no number")?))
         };
         let (kind, name) = key.split_once('/').unwrap_or((key, ""));
         match kind {
             "framework" => self.framework = Some(FrameworkId::new(decode::<String>(content)?)),
             "spec" => drop(self.specs.insert(numbered(name)?, Arc::new(decode(content)?))),
             "history" => drop(self.history.insert(numbered(name)?, decode(content)?)),
-            "job" => drop(self.jobs.insert(JobName::new(name)?, decode(content)?)),
+            "job" => drop(self.jobs.insert(job_name(name)?, decode(content)?)),
             RestorePoint::KEY => self.restore_point = Some(decode(content)?),
             _ => {}
         }

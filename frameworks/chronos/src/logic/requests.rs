@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use api::JobName;
+
 use super::effect::{Effect, RequestError};
 use super::event::{Definition, GivenCounters, Request};
-use super::names::JobName;
 use super::notice::{Notice, NoticeKind};
 use super::records::RecordChange;
 use super::run_set::RunSet;

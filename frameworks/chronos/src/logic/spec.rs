@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::JobName;
 use model::Milli;
 use model::resources::Ranges;
 use model::secrets::FileMode;
 use scheduling::{Agent, Expression, ExternalVolume, ResourceLimits, milli, number_text};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-use super::names::JobName;
 use super::schedule::Schedule;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::JobName;
 use model::{AgentId, CowMap, FrameworkId, TaskId, Timestamp};
 use scheduling::OfferDemand;
 use serde::{Deserialize, Serialize};
 
-use super::names::JobName;
 use super::offers::Mismatch;
 use super::run_set::RunSet;
 use super::spec::Spec;

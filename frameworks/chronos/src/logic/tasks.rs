@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::JobName;
 use model::{AgentId, FrameworkId, TaskId, TaskState};
 use scheduling::{FULL_RECONCILIATION_INTERVAL, OfferDemand, SWEEP_INTERVAL, Status};
 
 use super::effect::Effect;
-use super::names::JobName;
 use super::notice::{Notice, NoticeKind};
 use super::records::{RecordChange, StoredState};
 use super::spec::Trigger;

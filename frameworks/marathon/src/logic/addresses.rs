@@ -3,12 +3,12 @@
 //! An app chooses the address of its first instance, and further instances get the following addresses. An instance
 //! holds its address until it has terminated, even while it is being killed or its agent is lost.
 
+use api::{InstanceId, PathId};
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 
 use model::CowMap;
 
-use super::ids::{InstanceId, PathId};
 use super::spec::Spec;
 use super::state::{Instance, InstanceState, State};
 

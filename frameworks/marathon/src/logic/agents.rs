@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api::PathId;
 use model::{AgentId, Timestamp};
 
 use super::amounts::{AgentSize, Amounts};
 use super::constraints::Spread;
 use super::event::{Agent, Offer};
-use super::ids::PathId;
 use super::place::{Mismatch, accepted_roles, avoids_gpus, has_role};
 use super::spec::Spec;
 use super::state::{Goal, LastOffer, Settings, State, instances_of};

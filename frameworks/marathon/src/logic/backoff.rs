@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use api::{PathId, Version};
 use model::{Milli, Timestamp};
 
-use super::ids::{PathId, Version};
 use super::spec::Spec;
 use super::state::State;
 use super::{Accepted, RequestError};

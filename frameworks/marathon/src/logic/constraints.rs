@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use api::{InstanceId, PathId};
 use model::CowMap;
 
 use super::event::Agent;
-use super::ids::{InstanceId, PathId};
 use super::reservations::{Reservations, reservations_of};
 use super::spec::{Constraint, Operator, Spec};
 use super::state::{App, Goal, InstanceState, instances_of};

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::PathId;
 use model::Timestamp;
 
 use super::Effect;
-use super::ids::PathId;
 use super::spec::Spec;
 use super::state::{PendingLaunch, State, Timer};
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use api::PathId;
+
 use super::RequestError;
 use super::deploy::{Goals, Groups};
-use super::ids::PathId;
 use super::spec::Spec;
 use super::state::{Group, State};
 

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api::{DeploymentId, PathId, Version};
 use model::Timestamp;
 
 use super::event::{AppChange, Change, Limits, Target};
-use super::ids::{DeploymentId, PathId, Version};
 use super::records::RecordChange;
 use super::resident_changes::check_change;
 use super::spec::{OnFailure, SharedSpec, Spec};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use api::{DeploymentId, InstanceId, PathId, Version};
 use model::Resources;
 
-use super::ids::{DeploymentId, InstanceId, PathId, Version};
 use super::notice::Notice;
 use super::records::RecordChange;
 use super::spec::SharedSpec;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::{DeploymentId, InstanceId, PathId, Version};
 use model::image_pull::PullResponse;
 pub use scheduling::{Agent, InverseOffer, NetworkAddresses, Offer, Status};
 
 use super::health::CheckResponse;
-use super::ids::{DeploymentId, InstanceId, PathId, Version};
 use super::pulls::PullOrder;
 use super::records::StoredState;
 use super::restore::{Adoption, Creation};

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::{InstanceId, PathId, Version};
 use model::{AgentId, CowMap, Timestamp};
 
 use super::event::Agent;
-use super::ids::{InstanceId, PathId, Version};
 use super::state::{ConfigId, InstanceState, Phase, instances_of};
 
 /// A launch counts as successful once the instance has run for this long.

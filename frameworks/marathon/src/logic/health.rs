@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use api::InstanceId;
 use model::{TaskState, Timestamp};
 
 use super::Effect;
 use super::event::Status;
-use super::ids::InstanceId;
 use super::notice::NoticeKind;
 use super::spec::{HealthCheck, Spec};
 use super::state::{Instance, InstanceState, State};

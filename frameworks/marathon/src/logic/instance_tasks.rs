@@ -1,9 +1,9 @@
 //! The tasks of an instance: one for an app, and one per container for a pod. All other modules treat an instance as a
 //! unit, in the state of its most significant task.
 
+use api::InstanceId;
 use model::{TaskId, TaskState};
 
-use super::ids::InstanceId;
 use super::spec::{PodContainer, Spec};
 use super::state::{Instance, InstanceState};
 

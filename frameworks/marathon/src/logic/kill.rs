@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::{InstanceId, PathId, Version};
 use model::{TaskState, Timestamp};
 
 use super::deploy::{Goals, NewDeployment};
 use super::health::Health;
-use super::ids::{InstanceId, PathId, Version};
 use super::instance_tasks::InstanceTask;
 use super::notice::NoticeKind;
 use super::spec::Count;

@@ -19,7 +19,6 @@ mod effect;
 mod event;
 mod failing_agents;
 mod health;
-mod ids;
 mod instance_tasks;
 mod kill;
 mod moves;
@@ -60,6 +59,8 @@ use model::random::SeededRng;
 use model::{CowMap, Timestamp};
 
 pub use addresses::HeldAddresses;
+pub use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
+pub use api::{BadId, DeploymentId, InstanceId, PathId, Uuid, Version};
 pub use backoff::Backoff;
 pub use effect::{Accepted, Effect, Launch, RequestError};
 pub use event::{
@@ -67,7 +68,6 @@ pub use event::{
     Status, Target,
 };
 pub use health::{CheckResponse, CheckState, Health};
-pub use ids::{BadId, DeploymentId, InstanceId, PathId, Uuid, Version};
 pub use instance_tasks::InstanceTask;
 pub use notice::{InstanceInfo, Notice, NoticeKind};
 pub use place::Mismatch;
@@ -76,7 +76,6 @@ pub use progress::{Action, ActionKind, DeploymentPlan};
 pub use pulls::PullOrder;
 pub use records::{BadRecord, RecordChange, StoredState};
 pub use reservations::{Reservation, ReservationId, ReservationState, Stage};
-pub use reserved_offers::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 pub use restarts::{EndedInstance, Restarts, STABLE_AFTER};
 pub use restore::{Adoption, Creation, DiskRoots};
 pub use roles::{QuotaLimit, Quotas, RESIDENT_ROLE};

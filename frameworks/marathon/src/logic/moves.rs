@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::PathId;
 use model::{AgentId, OfferId, Timestamp};
 
 use super::constraints::Spread;
 use super::event::{InverseOffer, Offer};
-use super::ids::PathId;
 use super::place::mismatch;
 use super::plan::{Availability, InstanceView, capacity_bounds};
 use super::spec::{Count, Spec};

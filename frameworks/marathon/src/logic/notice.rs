@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use api::{InstanceId, PathId};
 use model::{FrameworkId, TaskId, TaskState, Timestamp};
 
 use super::event::Agent;
-use super::ids::{InstanceId, PathId};
 use super::progress::DeploymentPlan;
 use super::spec::HealthCheck;
 use super::state::ConfigId;

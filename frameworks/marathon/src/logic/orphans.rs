@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::{InstanceId, PathId};
 use model::{AgentId, TaskId, Timestamp};
 
 use super::Effect;
 use super::event::Status;
-use super::ids::{InstanceId, PathId};
 use super::notice::NoticeKind;
 use super::spec::Share;
 use super::state::State;

@@ -1,5 +1,6 @@
 //! Matches offers with pending launches. The same checks explain why an instance is still waiting.
 
+use api::{InstanceId, PathId, Uuid, Version};
 use core::net::Ipv4Addr;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -16,7 +17,6 @@ use super::amounts::{Amounts, whole};
 use super::constraints::{Spread, share_value};
 use super::event::{Agent, Offer};
 use super::failing_agents::AvoidedAgents;
-use super::ids::{InstanceId, PathId, Uuid, Version};
 use super::ports;
 use super::quota_spread::AgentSearch;
 use super::records::RecordChange;

@@ -5,7 +5,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::ids::Version;
+use api::Version;
+
 use super::spec::{KillSelection, Spec, UpgradeStrategy};
 
 /// Whether an instance serves the app's users, as far as is known. Instances are killed in this order.

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api::{DeploymentId, PathId, Version};
 use model::Timestamp;
 
-use super::ids::{DeploymentId, PathId, Version};
 use super::notice::NoticeKind;
 use super::spec::Count;
 use super::state::{AppState, Deployment, Goal, State};

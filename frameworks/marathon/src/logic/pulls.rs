@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api::{InstanceId, PathId, Version};
 use model::image_pull::{AgentPull, PullResponse, PullState};
 use model::{AgentId, CowMap, TaskState, Timestamp};
 
 use super::Effect;
 use super::event::Agent;
-use super::ids::{InstanceId, PathId, Version};
 use super::plan::{Availability, InstanceView};
 use super::spec::WantedImage;
 use super::state::{ConfigId, Failure, State};

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::PathId;
 use model::Timestamp;
 
 use super::constraints::Spread;
 use super::event::Agent;
-use super::ids::PathId;
 use super::spec::Spec;
 use super::state::{PendingLaunch, State, instances_of};
 

@@ -1,8 +1,9 @@
 //! Tells the master which instances may get traffic, according to the checks that Marathon runs itself. The master
 //! knows only the results of the agent's check.
 
+use api::InstanceId;
+
 use super::Effect;
-use super::ids::InstanceId;
 use super::spec::Spec;
 use super::state::{Instance, InstanceState, Phase, State};
 

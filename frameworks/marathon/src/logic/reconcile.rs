@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::{InstanceId, PathId};
 use model::{TaskState, Timestamp};
 
 use super::constraints::group_value;
 use super::health::Health;
-use super::ids::{InstanceId, PathId};
 use super::notice::NoticeKind;
 use super::plan::{Availability, InstanceView, PlanGoal, plan};
 use super::spec::{Count, Spec, UnreachableStrategy};

@@ -17,13 +17,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api::{InstanceId, PathId, Version};
 use model::{AgentId, FrameworkId, TaskId};
 pub use scheduling::BadRecord;
 use scheduling::RestorePoint;
 use scheduling::records::{decode, encode, set};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::ids::{InstanceId, PathId, Version};
 use super::reservations::{Reservation, ReservationId};
 use super::spec::SharedSpec;
 use super::state::{App, ConfigId, Goal, Group, Instance};

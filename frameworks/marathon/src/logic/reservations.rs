@@ -16,19 +16,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use api::ReservationId;
+use api::{InstanceId, PathId, Uuid, Version};
 use model::{AgentId, CowMap, TaskId, TaskState, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::event::{Agent, Status};
-use super::ids::{InstanceId, PathId, Uuid, Version};
 use super::records::RecordChange;
 use super::resize::Growth;
 use super::spec::{PersistentVolumes, Spec};
 use super::state::{ConfigId, Goal, Instance, InstanceState, State, Timer};
 use super::{Accepted, Effect};
-
-/// Marathon: a reservation has the id of an instance. Here no instance has the same one.
-pub type ReservationId = InstanceId;
 
 /// A released reservation is forgotten after this time if its agent sends no offer. If its volumes are offered
 /// later, they are orphans.
@@ -124,13 +122,6 @@ impl Reservation {
 impl Instance {
     pub fn reservation_id(&self, id: &InstanceId) -> Option<ReservationId> {
         Some(ReservationId { app: id.app.clone(), uuid: self.reservation? })
-    }
-}
-
-impl ReservationId {
-    /// The persistence id of one of its volumes, in Marathon's format.
-    pub fn volume_id(&self, name: &str) -> String {
-        format!("{}#{name}#{}", self.app.flat(), self.uuid)
     }
 }
 

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::PathId;
+use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 use model::resources::Amount;
 use model::{Milli, Resource, Resources, Role, TaskState, Timestamp};
 use scheduling::reservation::{Operation, disk_source, label};
@@ -12,7 +14,6 @@ use sdk::operations::{reserved, volume};
 use super::Effect;
 use super::amounts::{Amounts, whole};
 use super::event::{Offer, Status};
-use super::ids::PathId;
 use super::place::{Allocation, Candidate, pick_resources};
 use super::ports::{self, PortRequest};
 use super::reservations::{Reservation, ReservationId, Stage};
@@ -20,11 +21,6 @@ use super::resize::volume_sizes;
 use super::restore::DiskRoots;
 use super::spec::{DiskType, Operator, PersistentVolume, Spec};
 use super::state::{Goal, InstanceState, State};
-
-/// Marathon's label with the framework that made a reservation.
-pub const FRAMEWORK_LABEL: &str = "marathon_framework_id";
-/// Marathon's label with the id of a reservation.
-pub const RESERVATION_LABEL: &str = "marathon_task_id";
 
 /// The resources of reservations in an offer.
 pub(super) type Reserved = BTreeMap<ReservationId, Resources>;

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::{InstanceId, Version};
 use model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Effect;
 use super::event::Agent;
-use super::ids::{InstanceId, Version};
 use super::spec::Count;
 use super::state::{AppState, ConfigId, InstanceState, State, instances_of};
 use super::task_ends::TaskEnd;

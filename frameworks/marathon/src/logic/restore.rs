@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::{InstanceId, PathId, Version};
 use model::{Resources, Timestamp};
 
 use super::event::Agent;
-use super::ids::{InstanceId, PathId, Version};
 use super::place::Candidate;
 use super::reservations::{Reservation, ReservationId, Stage, reservations_of};
 use super::reserved_offers::pick_disks_at;

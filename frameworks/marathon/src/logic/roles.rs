@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use api::PathId;
 use model::Milli;
 
 use super::deploy::Groups;
 use super::event::AppChange;
-use super::ids::PathId;
 use super::spec::Spec;
 use super::state::{Group, Settings, State};
 use super::{Effect, RequestError};

@@ -1,10 +1,10 @@
 //! Cancels or rolls back deployments: on request, on timeout, or after too many failures.
 
+use api::{DeploymentId, PathId};
 use model::Timestamp;
 
 use super::deploy::{Goals, Groups, NewDeployment};
 use super::event::Limits;
-use super::ids::{DeploymentId, PathId};
 use super::reservations::has_data;
 use super::spec::Count;
 use super::state::{RolloutLimit, State};

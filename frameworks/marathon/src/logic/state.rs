@@ -1,5 +1,6 @@
 //! The scheduler's state: the stored records, and data in memory that a new leader can restore.
 
+use api::{DeploymentId, InstanceId, PathId, Uuid, Version};
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -18,7 +19,6 @@ use super::demand::OfferDemand;
 use super::event::{Agent, Limits, NetworkAddresses, Offer};
 use super::failing_agents::FailingAgents;
 use super::health::{CheckResponse, CheckState};
-use super::ids::{DeploymentId, InstanceId, PathId, Uuid, Version};
 use super::instance_tasks::InstanceTask;
 use super::moves::Moves;
 use super::orphans::Orphans;

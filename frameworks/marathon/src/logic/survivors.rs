@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use api::{InstanceId, PathId};
 use model::{AgentId, TaskId, Timestamp};
 
 use super::event::Status;
-use super::ids::{InstanceId, PathId};
 use super::plan::InstanceView;
 use super::state::{AppState, State};
 use super::tasks::last_version;

@@ -1,10 +1,10 @@
 //! Handles terminal task statuses: they terminate an instance or a part of it, and failures delay the next launches.
 
+use api::InstanceId;
 use model::{TaskState, Timestamp};
 
 use super::Effect;
 use super::event::Status;
-use super::ids::InstanceId;
 use super::records::RecordChange;
 use super::state::{Failure, InstanceState, State};
 

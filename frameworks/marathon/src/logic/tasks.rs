@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::{InstanceId, Version};
 use model::{AgentId, CowMap, FrameworkId, TaskId, TaskState, Timestamp};
 use scheduling::{FULL_RECONCILIATION_INTERVAL, SWEEP_INTERVAL};
 
 use super::event::Status;
-use super::ids::{InstanceId, Version};
 use super::instance_tasks::InstanceTask;
 use super::notice::{InstanceInfo, Notice, NoticeKind};
 use super::records::{RecordChange, StoredState};

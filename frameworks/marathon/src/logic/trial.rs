@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::PathId;
 use model::Timestamp;
 
-use super::ids::PathId;
 use super::spec::Count;
 use super::state::{AppState, ConfigId, Goal, InstanceState, State, instances_of};
 

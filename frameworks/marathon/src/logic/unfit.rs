@@ -1,5 +1,6 @@
 //! The reasons why an agent doesn't fit an instance. The SDK's [`Mismatch`] can't get new variants.
 
+use api::reasons::{KEPT_FOR_GPUS, KEPT_FOR_GPUS_TEXT};
 use sdk::explanation::Mismatch;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,7 +17,7 @@ impl Unfit {
     pub fn name(self) -> &'static str {
         match self {
             Unfit::Mismatch(mismatch) => mismatch.name(),
-            Unfit::KeptForGpus => "DeclinedScarceResources",
+            Unfit::KeptForGpus => KEPT_FOR_GPUS,
             Unfit::LacksVolumes => "UnfulfilledConstraint",
         }
     }
@@ -32,7 +33,7 @@ impl Unfit {
     pub fn text(self) -> &'static str {
         match self {
             Unfit::Mismatch(mismatch) => mismatch.text(),
-            Unfit::KeptForGpus => "it has GPUs, and is kept for apps that request some",
+            Unfit::KeptForGpus => KEPT_FOR_GPUS_TEXT,
             Unfit::LacksVolumes => "it doesn't have the app's named volumes",
         }
     }

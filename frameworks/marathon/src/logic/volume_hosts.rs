@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::PathId;
 use model::CowMap;
 
 use super::Effect;
-use super::ids::PathId;
 use super::records::RecordChange;
 use super::spec::{Constraint, Operator, Spec};
 use super::state::{AppState, Goal, State, View};

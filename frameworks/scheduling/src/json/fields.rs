@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use api::fields::shortened;
 use model::Milli;
 use model::docker::{Parameters, RunOptions};
 use model::secrets::FileMode;
@@ -14,8 +15,6 @@ use serde_json::Value;
 
 /// Maximum number of paths in one response.
 const MAX_PATHS: usize = 100;
-/// Maximum number of characters of a value that a response repeats.
-const MAX_SHOWN: usize = 60;
 
 /// Paths, each with its errors.
 type Errors = Vec<(String, Vec<String>)>;
@@ -72,14 +71,6 @@ pub fn ignored_values<T>(body: &Value, read: impl FnOnce(&Field<'_>) -> T) -> Ve
     let problems = Problems::default();
     read(&Field::new(body, &problems));
     problems.ignored.take().iter().map(|(path, reasons)| format!("{path}: {}", reasons.join(", "))).collect()
-}
-
-/// Shortens a user's text for messages.
-pub fn shortened(text: &str) -> String {
-    match text.char_indices().nth(MAX_SHOWN) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
-    }
 }
 
 /// A value in a body with its path. `null` in an object counts as missing.

@@ -95,7 +95,7 @@ fn refuse_unsupported(job: &Field<'_>) {
 
 pub(super) fn name(job: &Field<'_>) -> Option<JobName> {
     let field = job.get("name");
-    JobName::new(&field.loose_text().unwrap_or_default()).map_err(|why| field.refuse(&why)).ok()
+    JobName::new(&field.loose_text().unwrap_or_default()).map_err(|why| field.refuse(&why.to_string())).ok()
 }
 
 /// The group as a path without a slash at its end.
@@ -124,8 +124,9 @@ fn trigger(job: &Field<'_>, now: Time) -> Option<Trigger> {
     let parents: Vec<&str> = parents.collect();
     match (schedule.trim(), parents.is_empty()) {
         ("", false) => {
-            let read =
-                |parent: &str| JobName::new(parent).map_err(|why| job.refuse_at("/parents", &why)).ok();
+            let read = |parent: &str| {
+                JobName::new(parent).map_err(|why| job.refuse_at("/parents", &why.to_string())).ok()
+            };
             Some(Trigger::Parents(parents.into_iter().filter_map(read).collect()))
         }
         (_, false) => {

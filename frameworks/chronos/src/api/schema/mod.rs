@@ -3,14 +3,13 @@
 
 mod container;
 mod job;
-mod names;
 mod secrets;
 
 use model::Milli;
 use scheduling::json;
 use serde_json::Value;
 
-pub use names::JOB;
+pub use api::fields::JOB;
 
 use super::Refusal;
 use crate::logic::{Definition, JobName, Time};
@@ -34,7 +33,7 @@ impl Default for Defaults {
 
 /// Reads the first JSON value of a body. The error has the position and a probable cause.
 pub fn read_body(bytes: &[u8]) -> Result<Value, Refusal> {
-    json::read_body(bytes).map_err(Refusal::bad)
+    api::read_body(bytes).map_err(|why| Refusal::bad(why.to_string()))
 }
 
 /// Reads a job. A schedule without a start begins `now`. The error names each invalid part.

@@ -11,36 +11,27 @@ mod fetch;
 mod group;
 mod interfaces;
 mod known_networks;
-mod names;
 mod network;
 mod pod;
 mod pod_container;
-mod pod_names;
 mod ports;
 mod rules;
 mod secrets;
 mod task_ids;
 mod volumes;
 
-use scheduling::json;
 use serde_json::Value;
 
 use super::Refusal;
 
+pub use api::fields::{APP, GROUP, POD};
 pub use app::{Cluster, Definition, ignored_values, read_app};
 pub use group::{GroupDefinition, read_group};
 pub use known_networks::KnownNetworks;
-pub use names::{APP, GROUP};
 pub use pod::{Adjustment, ignored_pod_values, read_adjustment, read_pod};
-pub use pod_names::POD;
 pub(super) use task_ids::{read_instance_ids, read_task_ids};
 
 /// Reads the first JSON value of a body, in UTF-8 or UTF-16. The error has the position and a probable cause.
 pub fn read_body(bytes: &[u8]) -> Result<Value, Refusal> {
-    json::read_body(bytes).map_err(|why| Refusal::no_json(&why))
-}
-
-/// Reads all JSON values of a file, one after another, in UTF-8 or UTF-16. Errors are those of [`read_body`].
-pub fn read_values(bytes: &[u8]) -> Result<Vec<Value>, Refusal> {
-    json::read_values(bytes).map_err(|why| Refusal::no_json(&why))
+    api::read_body(bytes).map_err(|why| Refusal::no_json(&why.to_string()))
 }

@@ -5,7 +5,6 @@ mod checks;
 mod claims;
 mod constraint;
 mod container;
-mod count;
 mod exposure;
 mod images;
 mod networks;
@@ -19,22 +18,23 @@ mod volumes;
 
 use std::collections::BTreeMap;
 
+use api::PathId;
 use model::Milli;
 pub(crate) use scheduling::milli;
 use serde::{Deserialize, Serialize};
 
+pub use api::Count;
+pub use api::labels::INSTANCES_LABEL;
 pub use checks::{Command, HealthCheck, HealthProtocol, ReadinessCheck};
 pub use constraint::{BadConstraint, Constraint, Operator};
 pub use container::{
     Container, ContainerType, Docker, Fetch, IpProtocol, Network, NetworkMode, Parameter, PortDefinition,
     PortMapping, Volume, VolumeMode,
 };
-pub use count::Count;
 pub(crate) use exposure::exposes;
 pub use images::WantedImage;
 pub(crate) use networks::{BRIDGE_NAME, IP_ADDRESS};
 pub use numbers::Share;
-pub use options::INSTANCES_LABEL;
 pub(crate) use options::{MAX_DRAIN_DELAY, MAX_READY_DELAY};
 pub use options::{OnFailure, Options};
 pub use pod::{
@@ -46,8 +46,6 @@ pub use secrets::{EnvValue, Environment, SecretName, SecretSource, plain_variabl
 pub use shared::SharedSpec;
 pub use strategy::{KillSelection, UnreachableStrategy, UpgradeStrategy};
 pub use volumes::{DiskType, PersistentVolume, PersistentVolumes};
-
-use super::ids::PathId;
 
 /// The definition of an app or a pod without its number of instances. It never changes: a changed app gets a new one,
 /// see [`SharedSpec`].

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::labels::INSTANCES_LABEL;
 use model::endpoints::PORT_VARIABLES_LABEL;
 use model::time::{format_duration, parse_duration};
 
 const PREFIX: &str = "TEPUI_";
-/// Marks an app with an instance on each agent. It isn't stored with the other labels, but as the instance count.
-pub const INSTANCES_LABEL: &str = "TEPUI_INSTANCES";
 const DRAIN_DELAY: &str = "TEPUI_DRAIN_DELAY";
 const READY_DELAY: &str = "TEPUI_READY_DELAY";
 const DEPLOYMENT_TIMEOUT: &str = "TEPUI_DEPLOYMENT_TIMEOUT";

@@ -1,5 +1,6 @@
 //! Explains the state of an app in sentences that the CLI and the web console show unchanged.
 
+use api::PathId;
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,6 @@ use sdk::explanation::{Explanation, ExplanationRow, Mismatch};
 use crate::logic::addresses::{addresses_from, free_places};
 use crate::logic::amounts::whole;
 use crate::logic::event::Agent;
-use crate::logic::ids::PathId;
 use crate::logic::place::accepted_amounts;
 use crate::logic::spec::{Constraint, Spec};
 use crate::logic::state::{AppState, Goal, InstanceState, LastOffer, View};

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::logic::ids::PathId;
+use api::PathId;
+
 use crate::logic::state::View;
 
 impl View {

@@ -12,10 +12,12 @@ mod warning;
 
 use std::sync::Arc;
 
-pub use queue::{CheckedOffer, NO_RESERVATION, QueuedApp, UnusedOffers};
+pub use api::reasons::NO_RESERVATION;
+pub use queue::{CheckedOffer, QueuedApp, UnusedOffers};
 pub use tasks::TaskCounts;
 
-use super::ids::{InstanceId, PathId};
+use api::{InstanceId, PathId};
+
 use super::state::{AppState, Goal, InstanceState, View, instances_of};
 
 impl View {

@@ -1,9 +1,9 @@
 //! The drain progress of the instances on an agent.
 
+use api::InstanceId;
 use model::overview::{AgentMoves, InstanceMove};
 use model::{AgentId, Timestamp};
 
-use crate::logic::ids::InstanceId;
 use crate::logic::moves::stops_first;
 use crate::logic::plan::capacity_bounds;
 use crate::logic::spec::{Constraint, Operator, Spec};

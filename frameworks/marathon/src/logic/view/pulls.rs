@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use api::PathId;
 use model::Timestamp;
 use model::image_pull::{PullState, PullSummary};
 use sdk::explanation::Explanation;
 
 use super::explanation::{MAX_INSTANCES, agent_row, with_table};
-use crate::logic::ids::PathId;
 use crate::logic::pulls::{ImagePull, OnAgent, PullOrder};
 use crate::logic::state::View;
 

@@ -3,19 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::PathId;
+use api::reasons::NO_RESERVATION;
 use model::{AgentId, Milli, Timestamp};
 
 use crate::logic::constraints::Spread;
 use crate::logic::event::Offer;
-use crate::logic::ids::PathId;
 use crate::logic::place::{Mismatch, mismatch};
 use crate::logic::ports::PortRequest;
 use crate::logic::state::{Goal, LastOffer, View};
 use crate::logic::unfit::Unfit;
 use crate::logic::volume_hosts::is_allowed;
-
-/// Marathon's name of the reason that an offer lacks the reservation of an instance.
-pub const NO_RESERVATION: &str = "NoCorrespondingReservationFound";
 
 /// The last offer of an agent, and why the next instance of an app can't be launched there; `None` if it can.
 pub type CheckedOffer<'a> = (&'a LastOffer, Option<Unfit>);

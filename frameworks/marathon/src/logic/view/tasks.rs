@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use api::PathId;
 use model::{TaskState, Timestamp};
 use serde::Serialize;
 
-use crate::logic::ids::PathId;
 use crate::logic::spec::UnreachableStrategy;
 use crate::logic::state::{InstanceState, Phase, View};
 

@@ -1,6 +1,7 @@
 //! Earlier versions of apps and pods.
 
-use crate::logic::ids::{PathId, Version};
+use api::{PathId, Version};
+
 use crate::logic::spec::{Count, SharedSpec};
 use crate::logic::state::{AppState, View};
 

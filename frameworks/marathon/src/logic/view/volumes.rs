@@ -1,12 +1,12 @@
 //! Persistent volumes of instances, and why instances wait for them or for their role's quota.
 
+use api::{InstanceId, PathId};
 use model::overview::VolumeRow;
 use model::{Milli, Resource, Timestamp};
 use sdk::explanation::Explanation;
 
 use super::explanation::{MAX_INSTANCES, agent_row, instances, with_table};
 use crate::logic::amounts::whole;
-use crate::logic::ids::{InstanceId, PathId};
 use crate::logic::reservations::{Reservation, ReservationId, Stage, has_data, reservations_of};
 use crate::logic::resize::exceeded_limit;
 use crate::logic::spec::Spec;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use api::PathId;
 use model::Timestamp;
 
 use crate::logic::agents::places;
 use crate::logic::constraints::Spread;
-use crate::logic::ids::PathId;
 use crate::logic::place::Mismatch;
 use crate::logic::plan::capacity_bounds;
 use crate::logic::spec::Operator;

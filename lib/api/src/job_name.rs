@@ -12,18 +12,28 @@ const MAX_NAME: usize = 200;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobName(Arc<str>);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadJobName {
+    #[error("a job needs a name")]
+    Empty,
+    #[error("a job's name must not be longer than {MAX_NAME} characters")]
+    TooLong,
+    #[error("a job's name must not contain {0:?}: use letters, digits, '_', '.' and '-'")]
+    Character(char),
+}
+
 impl JobName {
     /// Parses a name. Chronos: letters, digits, underscores, dots and dashes; older versions allowed blanks and `#`,
     /// too.
-    pub fn new(text: &str) -> Result<JobName, String> {
+    pub fn new(text: &str) -> Result<JobName, BadJobName> {
         let name = text.trim();
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-' | ' ' | '#');
         if name.is_empty() {
-            Err("a job needs a name".to_owned())
+            Err(BadJobName::Empty)
         } else if name.len() > MAX_NAME {
-            Err(format!("a job's name must not be longer than {MAX_NAME} characters"))
+            Err(BadJobName::TooLong)
         } else if let Some(bad) = name.chars().find(|c| !is_allowed(*c)) {
-            Err(format!("a job's name must not contain {bad:?}: use letters, digits, '_', '.' and '-'"))
+            Err(BadJobName::Character(bad))
         } else {
             Ok(JobName(name.into()))
         }
@@ -75,7 +85,7 @@ mod tests {
         }
         assert_eq!(JobName::new(" a\n").unwrap().as_str(), "a");
         for (bad, why) in [("", "needs a name"), ("a/b", "'/'"), ("a:b", "':'"), ("é", "'é'")] {
-            assert!(JobName::new(bad).unwrap_err().contains(why), "{bad}");
+            assert!(JobName::new(bad).unwrap_err().to_string().contains(why), "{bad}");
         }
         assert!(JobName::new(&"x".repeat(201)).is_err());
     }

@@ -1,14 +1,13 @@
 //! The fields that definitions of pods have had in any version of Marathon.
 
-use scheduling::json::Shape::{Either, Flag, List, Map, Number, Object, Objects, Scalar, Text, Whole, Words};
-use scheduling::json::shared_names::RESOURCE_LIMITS;
-
-use super::names::{
+use super::Shape::{Either, Flag, List, Map, Number, Object, Objects, Scalar, Text, Whole, Words};
+use super::app::{
     FETCH, KILL_SELECTION, NETWORK, PERSISTENT, SECRET_NAME, SECRET_SOURCE, UNREACHABLE_STRATEGY,
     UPGRADE_STRATEGY, VARIABLE,
 };
+use super::shared::RESOURCE_LIMITS;
 
-scheduling::object_names! {
+crate::object_names! {
     /// The fields of a pod.
     pub POD = "Pod" requires [id, containers] {
         /// The pod's path, such as `/shop/web`.

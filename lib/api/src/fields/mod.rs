@@ -1,12 +1,30 @@
 //! Describes the fields of definitions, and finds unknown ones, most of which are misspelled. The JSON Schemas and the
 //! field reference are generated from the same tables.
 
+mod app;
+mod job;
+mod pod;
+mod shared;
+
 use std::fmt;
 
 use model::text::nearest;
 use serde_json::Value;
 
-use super::fields::shortened;
+pub use app::{APP, GROUP};
+pub use job::JOB;
+pub use pod::POD;
+
+/// Maximum number of characters of a value that a response repeats.
+const MAX_SHOWN: usize = 60;
+
+/// Shortens a user's text for messages.
+pub fn shortened(text: &str) -> String {
+    match text.char_indices().nth(MAX_SHOWN) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
 
 /// The fields of an object in a definition. [`object_names!`](crate::object_names) declares one.
 #[derive(Debug)]
@@ -62,7 +80,7 @@ pub enum Shape {
 /// Declares [`ObjectNames`]. Each field needs a doc comment, which users read, unless it is listed after `hidden`.
 #[macro_export]
 macro_rules! object_names {
-    (@shape) => { $crate::json::Shape::Any };
+    (@shape) => { $crate::fields::Shape::Any };
     (@shape $shape:expr) => { $shape };
     ($(
         $(#[$attribute:meta])* $visibility:vis $object:ident = $title:literal $(requires [$($required:ident),*])?
@@ -70,16 +88,16 @@ macro_rules! object_names {
         $(hidden { $($hidden:ident $(: $hidden_shape:expr)?),* $(,)? })?;
     )*) => {$(
         $(#[$attribute])*
-        $visibility static $object: $crate::json::ObjectNames = $crate::json::ObjectNames {
+        $visibility static $object: $crate::fields::ObjectNames = $crate::fields::ObjectNames {
             title: $title,
             required: &[$($(stringify!($required)),*)?],
             fields: &[
-                $($crate::json::KnownField {
+                $($crate::fields::KnownField {
                     name: stringify!($name),
                     shape: $shape,
                     about: Some(concat!($($about),+)),
                 },)*
-                $($($crate::json::KnownField {
+                $($($crate::fields::KnownField {
                     name: stringify!($hidden),
                     shape: $crate::object_names!(@shape $($hidden_shape)?),
                     about: None,

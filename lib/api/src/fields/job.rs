@@ -1,9 +1,9 @@
 //! The fields that jobs have had in any version of Chronos.
 
-use scheduling::json::Shape::{Either, Flag, List, Map, Number, Object, Objects, Scalar, Text, Whole, Words};
-use scheduling::json::shared_names::{KEY_VALUE, NAMED_VOLUME, RESOURCE_LIMITS};
+use super::Shape::{Either, Flag, List, Map, Number, Object, Objects, Scalar, Text, Whole, Words};
+use super::shared::{KEY_VALUE, NAMED_VOLUME, RESOURCE_LIMITS};
 
-scheduling::object_names! {
+crate::object_names! {
     /// The fields of a job.
     pub JOB = "Job" requires [name] {
         /// The job's name, unique in the cluster.

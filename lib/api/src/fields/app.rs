@@ -1,16 +1,14 @@
 //! The fields that definitions of apps and groups have had in any version of Marathon, and those that only responses
 //! have, since clients send these back.
 
-use scheduling::json::Shape::{
-    self, Either, Flag, List, Map, Number, Object, Objects, Scalar, Text, Whole, Words,
-};
-use scheduling::json::shared_names::{KEY_VALUE, NAMED_VOLUME, RESOURCE_LIMITS};
+use super::Shape::{self, Either, Flag, List, Map, Number, Object, Objects, Scalar, Text, Whole, Words};
+use super::shared::{KEY_VALUE, NAMED_VOLUME, RESOURCE_LIMITS};
 
 pub(super) static VARIABLE: Shape = Either(&[Scalar, Object(&SECRET_NAME)]);
 pub(super) const KILL_SELECTION: Shape = Words(&["YOUNGEST_FIRST", "OLDEST_FIRST"]);
 const PORT_PROTOCOL: Shape = Words(&["tcp", "udp", "udp,tcp", "tcp,udp"]);
 
-scheduling::object_names! {
+crate::object_names! {
     /// The fields of a group.
     pub GROUP = "Group" {
         /// The group's path, such as `/shop`; that of a nested group may be relative.

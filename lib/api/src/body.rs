@@ -2,17 +2,26 @@
 
 use serde_json::{Deserializer, Value};
 
+/// Why a text is not JSON.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SyntaxError {
+    #[error("the body is empty")]
+    Empty,
+    #[error("line {line}, column {column}: {cause}")]
+    At { line: usize, column: usize, cause: String },
+}
+
 /// Reads the first JSON value of a body, in UTF-8 or UTF-16. The error has the position and a probable cause.
-pub fn read_body(bytes: &[u8]) -> Result<Value, String> {
+pub fn read_body(bytes: &[u8]) -> Result<Value, SyntaxError> {
     let text = decode(bytes)?;
     if text.trim().is_empty() {
-        return Err(EMPTY.to_owned());
+        return Err(SyntaxError::Empty);
     }
     let mut values = Deserializer::from_str(&text).into_iter::<Value>();
     let first = match values.next() {
         Some(Ok(first)) => first,
         Some(Err(error)) => return Err(explain(&text, &error)),
-        None => return Err(EMPTY.to_owned()),
+        None => return Err(SyntaxError::Empty),
     };
     // A second object is ignored, but other text after the first is an error.
     match values.next() {
@@ -21,16 +30,14 @@ pub fn read_body(bytes: &[u8]) -> Result<Value, String> {
     }
 }
 
-const EMPTY: &str = "the body is empty";
-
 /// Reads all JSON values of a file, one after another, in UTF-8 or UTF-16. Errors are those of [`read_body`].
-pub fn read_values(bytes: &[u8]) -> Result<Vec<Value>, String> {
+pub fn read_values(bytes: &[u8]) -> Result<Vec<Value>, SyntaxError> {
     let text = decode(bytes)?;
     let values = Deserializer::from_str(&text).into_iter::<Value>();
     values.collect::<Result<_, _>>().map_err(|error| explain(&text, &error))
 }
 
-fn decode(bytes: &[u8]) -> Result<String, String> {
+fn decode(bytes: &[u8]) -> Result<String, SyntaxError> {
     match bytes {
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
@@ -41,39 +48,39 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
-fn utf16(bytes: &[u8], read: fn([u8; 2]) -> u16) -> Result<String, String> {
+fn utf16(bytes: &[u8], read: fn([u8; 2]) -> u16) -> Result<String, SyntaxError> {
     let units = bytes.chunks(2).map(|pair| read([pair[0], *pair.get(1).unwrap_or(&0)]));
     let mut text = String::with_capacity(bytes.len() / 2);
     for character in char::decode_utf16(units) {
-        let broken = |_| format!("{}: the text is not valid UTF-16", end_of(&text));
+        let broken = |_| error_after(&text, "the text is not valid UTF-16".to_owned());
         let character = character.map_err(broken)?;
         text.push(character);
     }
     Ok(text)
 }
 
-fn utf8(bytes: &[u8]) -> Result<String, String> {
+fn utf8(bytes: &[u8]) -> Result<String, SyntaxError> {
     let text = String::from_utf8(bytes.to_vec());
     text.map_err(|error| {
         let at = error.utf8_error().valid_up_to();
         let before = String::from_utf8_lossy(&bytes[..at]);
         let byte = bytes[at];
-        format!(
-            "{}: the byte 0x{byte:02X} is not valid UTF-8. In Latin-1 it would be '{}': save the file as UTF-8",
-            end_of(&before),
+        let cause = format!(
+            "the byte 0x{byte:02X} is not valid UTF-8. In Latin-1 it would be '{}': save the file as UTF-8",
             char::from(byte)
-        )
+        );
+        error_after(&before, cause)
     })
 }
 
-/// The position after the end of a text.
-fn end_of(text: &str) -> String {
+/// An error at the position after the end of `text`.
+fn error_after(text: &str, cause: String) -> SyntaxError {
     let last = text.rsplit('\n').next().unwrap_or_default();
-    format!("line {}, column {}", text.matches('\n').count() + 1, last.chars().count() + 1)
+    SyntaxError::At { line: text.matches('\n').count() + 1, column: last.chars().count() + 1, cause }
 }
 
 /// The position of a syntax error, and its most likely cause.
-fn explain(text: &str, error: &serde_json::Error) -> String {
+fn explain(text: &str, error: &serde_json::Error) -> SyntaxError {
     let lines: Vec<&str> = text.lines().collect();
     let (line, column) = match (error.line(), error.column()) {
         // An unexpected line end is reported at the end of the line before.
@@ -84,7 +91,7 @@ fn explain(text: &str, error: &serde_json::Error) -> String {
     let parser = error.to_string();
     let parser = parser.rsplit_once(" at line ").map_or(parser.as_str(), |(message, _)| message);
     let cause = cause(text.trim(), wrong, column, parser).unwrap_or_else(|| parser.to_owned());
-    format!("line {line}, column {column}: {cause}")
+    SyntaxError::At { line, column, cause }
 }
 
 fn cause(text: &str, line: &str, column: usize, parser: &str) -> Option<String> {
@@ -180,7 +187,7 @@ mod tests {
     #[test]
     fn the_cause_is_named() {
         let check = |text: &[u8], expect: &str| {
-            let why = read_body(text).unwrap_err();
+            let why = read_body(text).unwrap_err().to_string();
             assert!(why.contains(expect), "{why:?} lacks {expect:?}");
         };
         check(b"", "empty");

@@ -6,8 +6,7 @@ use std::ops::Bound;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use model::{TaskId, Timestamp};
-use scheduling::time;
+use model::{TaskId, Timestamp, time};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 /// Absolute path of an app or a group, such as `/prod/web`. The root group is `/`.
@@ -131,7 +130,7 @@ impl Uuid {
     }
 
     /// The epoch of the leader that created an instance with this id.
-    pub(super) fn epoch(self) -> u64 {
+    pub fn epoch(self) -> u64 {
         u64::try_from(self.0 & u128::from(u32::MAX)).unwrap_or_default()
     }
 }
@@ -218,6 +217,16 @@ impl InstanceId {
     /// The id of the executor that runs the containers of a pod's instance.
     pub fn executor_id(&self) -> String {
         format!("instance-{self}")
+    }
+}
+
+/// Marathon: a reservation has the id of an instance. Here no instance has the same one.
+pub type ReservationId = InstanceId;
+
+impl ReservationId {
+    /// The persistence id of one of its volumes, in Marathon's format.
+    pub fn volume_id(&self, name: &str) -> String {
+        format!("{}#{name}#{}", self.app.flat(), self.uuid)
     }
 }
 
