@@ -212,6 +212,7 @@ mod tests {
             servers: vec![server(1), server(2)],
             storage: Storage::Embedded { server: server(1).address },
             last_backup: None,
+            settings: cluster::Settings::default(),
         };
         let preferred = Some(server(2).address);
         Profile { user: "anna".to_owned(), until: 9, token_id: "ab".to_owned(), view, preferred }

@@ -26,6 +26,7 @@ mod logic;
 mod master_watch;
 mod messages;
 mod service;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -37,17 +38,20 @@ use coordination::HostPort;
 
 pub use error::{ClusterError, Reason, Refusal};
 pub use host::{
-    Follower, HostOptions, Login, Membership, find_gateway, login, open_agent, open_server, restore,
+    Follower, HostOptions, Login, Membership, change_settings, find_gateway, login, open_agent, open_server,
+    restore,
 };
 pub use layout::{KeyFile, Keys, Layout};
 pub use messages::{CreatedToken, HostInfo, HostKind, NewToken, ServerInfo, TokenInfo, User};
 pub use service::{Backend, Handle, Service, ServiceConfig};
+pub use settings::{Defaults, Ports, Settings};
 pub use token::{JoinToken, TokenKind};
 pub use view::{Backup, ClusterView, Ensemble, EnsembleMember, Server, Storage};
 
+/// Default port of the cluster service. The view has the actual [`Ports`].
 pub const CLUSTER_PORT: u16 = 5055;
 pub const MASTER_PORT: u16 = 5050;
-/// The gateway's port for operators.
+/// The gateway's default port for operators.
 pub const GATEWAY_PORT: u16 = 8000;
 pub const DNS_PORT: u16 = 53;
 /// Default work directory of a server.

@@ -5,16 +5,16 @@ use std::net::IpAddr;
 use coordination::{Leader, LeaderDetector};
 use tokio::sync::watch;
 
-use crate::{MASTER_PORT, host_port};
+use crate::host_port;
 
 /// Clones share the same value.
 #[derive(Clone, Debug)]
 pub(crate) struct MasterWatch(watch::Sender<Option<Leader>>);
 
 impl MasterWatch {
-    pub(crate) fn new(server: Option<IpAddr>) -> MasterWatch {
+    pub(crate) fn new(server: Option<IpAddr>, port: u16) -> MasterWatch {
         let master = MasterWatch(watch::Sender::new(None));
-        master.set(server);
+        master.set(server, port);
         master
     }
 
@@ -22,8 +22,8 @@ impl MasterWatch {
         self.0.borrow().as_ref().and_then(|leader| leader.address.host.parse().ok())
     }
 
-    pub(crate) fn set(&self, server: Option<IpAddr>) {
-        let leader = server.map(|server| Leader::from(host_port(server, MASTER_PORT)));
+    pub(crate) fn set(&self, server: Option<IpAddr>, port: u16) {
+        let leader = server.map(|server| Leader::from(host_port(server, port)));
         self.0.send_if_modified(|known| std::mem::replace(known, leader.clone()) != leader);
     }
 }

@@ -4,6 +4,8 @@ use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Settings;
+
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterView {
     pub id: String,
@@ -15,6 +17,9 @@ pub struct ClusterView {
     pub servers: Vec<Server>,
     pub storage: Storage,
     pub last_backup: Option<Backup>,
+    /// Absent in clusters that were created before there were settings.
+    #[serde(default)]
+    pub settings: Settings,
 }
 
 impl ClusterView {
@@ -24,6 +29,11 @@ impl ClusterView {
 
     pub fn server(&self, address: IpAddr) -> Option<&Server> {
         self.servers.iter().find(|server| server.address == address)
+    }
+
+    /// Whether the cluster has a single server, with the records in its files.
+    pub fn is_standalone(&self) -> bool {
+        self.servers.len() == 1 && matches!(self.storage, Storage::Embedded { .. })
     }
 
     pub fn is_newer_than(&self, other: &ClusterView) -> bool {

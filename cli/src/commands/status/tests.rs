@@ -49,6 +49,7 @@ fn healthy(count: u8) -> Facts {
             _ => Storage::ZooKeeper { ensemble: Ensemble::Own { members } },
         },
         last_backup: None,
+        settings: cluster::Settings::default(),
     };
     let mut probes = Vec::new();
     for server in &view.servers {

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
 use crate::messages::{Admission, CA_PATH, TIME_HEADER};
-use crate::{CLUSTER_PORT, ClusterError, Membership, Reason, Refusal, host_port};
+use crate::{ClusterError, Membership, Reason, Refusal, host_port};
 
 /// Largest accepted difference between the clocks of a host and a server, in seconds.
 const MAX_CLOCK_SKEW: u64 = 300;
@@ -166,7 +166,7 @@ fn check_clock(server: IpAddr, own: u64, theirs: Option<u64>) -> Result<(), Clus
 /// certificate, so its error is the true cause when other requests fail in the TLS handshake.
 pub(crate) async fn check_in(member: &Membership, addresses: Vec<IpAddr>) -> Result<Admission, ClusterError> {
     let dir = member.layout.tls();
-    let mut servers = Servers { addresses, port: CLUSTER_PORT };
+    let mut servers = Servers { addresses, port: member.view.settings.ports.cluster };
     servers.fetch_ca(&member.fingerprint()?).await?;
     let mut request = RenewRequest::signed(&dir, &member.address.to_string())?;
     // A server that the cluster doesn't know must not be adopted as an agent.

@@ -15,7 +15,7 @@ use super::agent::store_certificate;
 use super::{CachedView, check_in, exchange};
 use crate::master_watch::MasterWatch;
 use crate::messages::{Announcement, LONG_POLL, VIEW_PATH};
-use crate::{CLUSTER_PORT, ClusterError, ClusterView, Membership, Reason, host_port};
+use crate::{ClusterError, ClusterView, Membership, Reason, host_port};
 
 /// Time for a response, beyond the time for which the server waits for a change.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,7 +42,7 @@ impl Follower {
             client: member.client()?,
             key: HostKey::read(&member.layout.tls())?.public().hash(),
             view: CachedView::new(member.clone()),
-            master: MasterWatch::new(guess),
+            master: MasterWatch::new(guess, member.view.settings.ports.master),
         };
         let mut follower =
             Follower { view: poller.view.subscribe(), master: poller.master.clone(), tasks: JoinSet::new() };
@@ -113,13 +113,13 @@ impl Poller {
 
     /// Polls a server for as long as it knows a leading master. Returns whether it has answered at all.
     async fn follow(&self, server: IpAddr, generation: u64) -> bool {
+        let port = self.view.current().settings.ports.cluster;
         let mut tag: Option<String> = None;
         loop {
             let path = format!("{VIEW_PATH}?key={}&after={}", self.key, tag.as_deref().unwrap_or_default());
             let timeout = RESPONSE_TIMEOUT + if tag.is_some() { LONG_POLL } else { Duration::ZERO };
             let request = HttpRequest { timeout, ..HttpRequest::get(path) };
-            let polled =
-                exchange::<Announcement>(&self.client, &host_port(server, CLUSTER_PORT), &request).await;
+            let polled = exchange::<Announcement>(&self.client, &host_port(server, port), &request).await;
             let Ok(announcement) = polled else { return tag.is_some() };
             tag = Some(announcement.tag());
             // A server that is cut off, or was removed, may still name a former leader.
@@ -130,7 +130,7 @@ impl Poller {
             if self.view.accept(announcement.view).await.is_err() || announcement.master.is_none() {
                 return true;
             }
-            self.master.set(announcement.master);
+            self.master.set(announcement.master, self.view.current().settings.ports.master);
             if is_restored {
                 return true;
             }

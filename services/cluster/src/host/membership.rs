@@ -10,7 +10,7 @@ use security::{AuthHeader, ClientTls, TlsSettings, jwt};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 
-use crate::{CLUSTER_PORT, ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Layout, host_port};
+use crate::{ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Layout, host_port};
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -73,7 +73,11 @@ impl Membership {
 
     pub(super) fn write(&self) -> Result<(), ClusterError> {
         if !self.is_server() {
-            let servers = self.view.addresses().into_iter().map(|server| host_port(server, CLUSTER_PORT));
+            let servers = self
+                .view
+                .addresses()
+                .into_iter()
+                .map(|server| host_port(server, self.view.settings.ports.cluster));
             authority::set_servers(
                 &self.layout.tls(),
                 &Names::from(self.address),

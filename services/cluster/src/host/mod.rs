@@ -24,7 +24,7 @@ pub use login::{Login, find_gateway, login};
 pub(crate) use membership::CachedView;
 pub use membership::Membership;
 pub(crate) use server::write_server_certificate;
-pub use server::{HostOptions, open_server, restore};
+pub use server::{HostOptions, change_settings, open_server, restore};
 
 /// A documentation address, which only the default route covers. No packet is sent to it.
 const ANYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));

@@ -11,6 +11,7 @@ use super::{applicant, choose_address, join};
 use crate::logic::State;
 use crate::{
     CERTIFICATE_LIFETIME, ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Keys, Layout, Membership,
+    Settings,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -86,6 +87,20 @@ pub async fn restore(
     let copies = records.clone().into_iter().map(|(key, value)| RecordChange::Put { key, value });
     write_store(layout, copies.chain(state.take_changes()).collect()).await?;
     commit(layout, host, address, keys, state.view().clone())
+}
+
+/// Stores new settings, before the service of a [standalone](ClusterView::is_standalone) server starts.
+pub async fn change_settings(member: &mut Membership, settings: Settings) -> Result<(), ClusterError> {
+    let mut store = FileStore::open(&member.layout.cluster_store())?;
+    let mut state = State::load(&store.lead(1).await?.records)?;
+    state.begin_term(&member.view, false);
+    member.view = state.set_settings(settings)?.clone();
+    let changes = state.take_changes();
+    if changes.is_empty() {
+        return Ok(());
+    }
+    store.write(changes).await?;
+    member.write()
 }
 
 fn new_key(layout: &Layout) -> Result<HostKey, ClusterError> {

@@ -22,7 +22,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::messages::Applicant;
-use crate::{Backup, ClusterError, ClusterView, HostKind, NewToken, Reason, Refusal, Storage};
+use crate::{
+    Backup, ClusterError, ClusterView, Defaults, HostKind, NewToken, Reason, Refusal, Settings, Storage,
+};
 use hosts::{Host, RemovedHost};
 use table::{Table, put};
 use tokens::Token;
@@ -78,6 +80,7 @@ pub(crate) enum Call {
         to: Storage,
     },
     RecordBackup(Backup),
+    SetDefaults(Defaults),
 }
 
 /// The result of a join or a renewal.
@@ -107,8 +110,15 @@ impl State {
     /// The state of a new cluster.
     pub(crate) fn create(id: String, first: Applicant, now: u64) -> State {
         let storage = Storage::Embedded { server: first.address };
-        let view =
-            ClusterView { id, generation: now, version: 0, servers: Vec::new(), storage, last_backup: None };
+        let view = ClusterView {
+            id,
+            generation: now,
+            version: 0,
+            servers: Vec::new(),
+            storage,
+            last_backup: None,
+            settings: Settings { defaults: Defaults::Production, ..Settings::default() },
+        };
         let mut state = State::empty(view);
         state.add_host(first, None, now);
         state
@@ -198,11 +208,26 @@ impl State {
             Call::CheckLogin { token, attempt } => json!(self.check_login(&token, &attempt, now)?),
             Call::Login { token, attempt } => json!(self.login(&token, attempt, now)?),
             Call::SetStorage { from, to } => json!(self.set_storage(&from, to)?),
+            Call::SetDefaults(defaults) => {
+                json!(self.set_settings(Settings { defaults, ..self.view.settings })?)
+            }
             Call::RecordBackup(backup) => {
                 self.change_view().last_backup = Some(backup);
                 json!(self.view)
             }
         })
+    }
+
+    pub(crate) fn set_settings(&mut self, settings: Settings) -> Result<&ClusterView, Refusal> {
+        if settings.ports != self.view.settings.ports && !self.view.is_standalone() {
+            return Err(
+                Reason::Conflict.because("the ports of a cluster can change only while it has one server")
+            );
+        }
+        if settings != self.view.settings {
+            self.change_view().settings = settings;
+        }
+        Ok(&self.view)
     }
 
     fn set_storage(&mut self, from: &Storage, to: Storage) -> Result<&ClusterView, Refusal> {

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use super::Handle;
 use super::handle::{Leading, PendingCall};
 use crate::logic::State;
-use crate::{CLUSTER_PORT, ClusterError, STORE_NAME, host_port};
+use crate::{ClusterError, STORE_NAME, host_port};
 
 /// Calls that may wait for the leader. Beyond that their senders wait.
 const MAX_WAITING_CALLS: usize = 256;
@@ -87,7 +87,7 @@ async fn follow_master(handle: &Handle, detector: &dyn LeaderDetector) {
     let mut leader = detector.leader();
     loop {
         let server = leader.borrow_and_update().as_ref().and_then(|leader| leader.address.host.parse().ok());
-        handle.0.master.set(server);
+        handle.0.master.set(server, handle.ports().master);
         if leader.changed().await.is_err() {
             return;
         }
@@ -96,8 +96,9 @@ async fn follow_master(handle: &Handle, detector: &dyn LeaderDetector) {
 
 /// Takes part in elections and leads, until an error prevents that.
 async fn contend(handle: &Handle, election: &ZooKeeper, stop: watch::Receiver<bool>) -> ClusterError {
-    let info = json!({ "address": { "ip": handle.address(), "port": CLUSTER_PORT } }).to_string();
-    let candidate = CandidateInfo { leader: host_port(handle.address(), CLUSTER_PORT).into(), info };
+    let info = json!({ "address": { "ip": handle.address(), "port": handle.ports().cluster } }).to_string();
+    let candidate =
+        CandidateInfo { leader: host_port(handle.address(), handle.ports().cluster).into(), info };
     loop {
         let mut leadership = election.contend(candidate.clone());
         let is_elected = |now: &Leadership| now.term().is_some_and(|term| term.lease.holds());

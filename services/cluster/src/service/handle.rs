@@ -21,8 +21,8 @@ use crate::logic::Call;
 use crate::master_watch::MasterWatch;
 use crate::messages::{Announcement, CALL_PATH, VIEW_PATH};
 use crate::{
-    Backup, CLUSTER_PORT, ClusterError, ClusterView, HostInfo, HostKind, JoinToken, Layout, Membership,
-    NewToken, Reason, Refusal, ServerInfo, Storage, host_port, token,
+    Backup, ClusterError, ClusterView, Defaults, HostInfo, HostKind, JoinToken, Layout, Membership, NewToken,
+    Ports, Reason, Refusal, ServerInfo, Storage, host_port, token,
 };
 
 /// How long a call waits for a leader and its response.
@@ -64,7 +64,7 @@ impl Shared {
         let embedded = member.view.storage.embedded_server();
         Ok(Shared {
             view: CachedView::new(member.clone()),
-            master: MasterWatch::new(embedded),
+            master: MasterWatch::new(embedded, member.view.settings.ports.master),
             grants: GrantsCopy::default(),
             leading: watch::Sender::new(None),
             other_leader: watch::Sender::new(embedded.filter(|server| *server != member.address)),
@@ -82,6 +82,11 @@ pub struct Handle(pub(super) Arc<Shared>);
 impl Handle {
     pub fn address(&self) -> IpAddr {
         self.0.member.address
+    }
+
+    /// The ports of all servers. They don't change while a server runs.
+    pub fn ports(&self) -> Ports {
+        self.0.member.view.settings.ports
     }
 
     pub fn layout(&self) -> &Layout {
@@ -134,6 +139,11 @@ impl Handle {
     /// Changes the storage if it is still `from`. Succeeds as well if it is `to` already.
     pub async fn set_storage(&self, from: &Storage, to: Storage) -> Result<(), ClusterError> {
         let view = self.call(Call::SetStorage { from: from.clone(), to }).await?;
+        self.0.view.accept(view).await
+    }
+
+    pub async fn set_defaults(&self, defaults: Defaults) -> Result<(), ClusterError> {
+        let view = self.call(Call::SetDefaults(defaults)).await?;
         self.0.view.accept(view).await
     }
 
@@ -197,7 +207,7 @@ impl Handle {
 
     async fn poll(&self, server: IpAddr) -> Option<Announcement> {
         let request = HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(VIEW_PATH) };
-        exchange(self.client(), &host_port(server, CLUSTER_PORT), &request).await.ok()
+        exchange(self.client(), &host_port(server, self.ports().cluster), &request).await.ok()
     }
 
     pub(super) fn peers(&self) -> Vec<IpAddr> {
@@ -249,7 +259,7 @@ impl Handle {
         }
         let mut leader = self.0.other_leader.subscribe();
         let address = (*leader.borrow_and_update())?;
-        let to = host_port(address, CLUSTER_PORT);
+        let to = host_port(address, self.ports().cluster);
         let request = json_request(CALL_PATH, call);
         tokio::select! {
             result = exchange(self.client(), &to, &request) => result.ok(),

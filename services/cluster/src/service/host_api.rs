@@ -27,8 +27,8 @@ use crate::messages::{
     TIME_HEADER, VIEW_PATH, join_message,
 };
 use crate::{
-    CERTIFICATE_LIFETIME, ClusterError, DAY, HostKind, KeyFile, Keys, Login, MASTER_PORT, Reason, Refusal,
-    User, host_port, token,
+    CERTIFICATE_LIFETIME, ClusterError, DAY, HostKind, KeyFile, Keys, Login, Reason, Refusal, User,
+    host_port, token,
 };
 
 pub(super) const PATHS: &[&str] = &[CA_PATH, LOGIN_PATH, JOIN_PATH, RENEW_PATH, REVOKED_PATH, VIEW_PATH];
@@ -149,7 +149,8 @@ async fn grant(handle: &Handle, user: &User) -> Result<(), Refusal> {
     let attempts = async {
         loop {
             if let Some(master) = handle.0.master.get() {
-                match handle.client().send_request(&host_port(master, MASTER_PORT), &request).await {
+                match handle.client().send_request(&host_port(master, handle.ports().master), &request).await
+                {
                     Ok(response) if !response.status.is_server_error() => return response,
                     Ok(response) => cause = response.message(),
                     Err(error) => cause = error_chain(&error),

@@ -22,7 +22,7 @@ use serving::{HttpFlags, HttpServer, HttpSettings};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::{CLUSTER_PORT, ClusterError, KeyFile, Membership};
+use crate::{ClusterError, KeyFile, Membership};
 
 pub use backend::Backend;
 pub use handle::Handle;
@@ -101,7 +101,7 @@ impl Service {
 }
 
 fn http_settings(config: &ServiceConfig) -> Result<HttpSettings, ClusterError> {
-    let Membership { layout, address, .. } = &config.membership;
+    let Membership { layout, address, view, .. } = &config.membership;
     let mut flags = HttpFlags::default();
     flags.address.http_address.set(address);
     flags.host.hostname.set(address);
@@ -111,6 +111,6 @@ fn http_settings(config: &ServiceConfig) -> Result<HttpSettings, ClusterError> {
         public_paths: host_api::PATHS,
         largest_body: MAX_BODY,
         audit: config.audit.clone(),
-        ..HttpSettings::from_flags(&flags, CLUSTER_PORT, "tepui")?
+        ..HttpSettings::from_flags(&flags, view.settings.ports.cluster, "tepui")?
     })
 }

@@ -88,7 +88,15 @@ mod tests {
             has_started: true,
         };
         let servers = hosts.iter().map(server).collect();
-        ClusterView { id: "c".to_owned(), generation: 1, version: 1, servers, storage, last_backup: None }
+        ClusterView {
+            id: "c".to_owned(),
+            generation: 1,
+            version: 1,
+            servers,
+            storage,
+            last_backup: None,
+            settings: cluster::Settings::default(),
+        }
     }
 
     fn own(ids: [u8; 3], hosts: [u8; 3]) -> Ensemble {
