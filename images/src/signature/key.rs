@@ -4,11 +4,6 @@ use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
 
-/// DER has one encoding for each value, so every `SubjectPublicKeyInfo` with an uncompressed point on P-256 begins with
-/// these bytes.
-const P256_HEADER: &[u8] =
-    b"\x30\x59\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x03\x42\x00";
-
 /// An uncompressed point on P-256.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct PublicKey([u8; 65]);
@@ -21,7 +16,7 @@ impl PublicKey {
         let mut keys = Vec::new();
         for der in SubjectPublicKeyInfoDer::pem_slice_iter(pem.as_bytes()) {
             let der = der.map_err(|_| "it is not valid PEM")?;
-            let point = der.strip_prefix(P256_HEADER).and_then(|point| <[u8; 65]>::try_from(point).ok());
+            let point = x509::p256_point(&der);
             keys.push(PublicKey(point.ok_or("only ECDSA P-256 keys, cosign's default, are supported")?));
         }
         if keys.is_empty() {

@@ -13,6 +13,7 @@ use serde_json::Value;
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("testkit", &[]),
     ("atomic_file", &[]),
+    ("x509", &[]),
     ("wire", &[]),
     ("images", &[]),
     ("runtime", &[]),
@@ -282,8 +283,9 @@ fn crates_depend_only_on_allowed_crates() {
         };
         let dependency = all(&package, "dependencies").filter(|dependency| dependency["kind"] != "dev");
         for dependency in dependency.map(|dependency| text(dependency, "name")) {
-            // Every crate may write files with `atomic_file`.
-            let is_restricted = allowed.contains_key(dependency) && dependency != "atomic_file";
+            // Every crate may write files with `atomic_file`, and read certificates with `x509`.
+            let is_restricted =
+                allowed.contains_key(dependency) && !["atomic_file", "x509"].contains(&dependency);
             if is_restricted && !is_allowed.contains(dependency) {
                 violations.push(format!("{name} uses {dependency}"));
             }

@@ -25,8 +25,6 @@ use crate::{CaError, files};
 const AUTHORITY_LIFETIME: u64 = 20 * 365 * 86_400;
 /// Maximum backdating of a certificate in seconds, to tolerate clock skew.
 const MAX_BACKDATING: u64 = 3600;
-/// Length of a public key in bytes.
-const POINT_LENGTH: usize = 65;
 const MAX_NAMES: usize = 32;
 /// A member's first name is also used as a file name.
 const MAX_NAME_LENGTH: usize = 200;
@@ -158,9 +156,9 @@ impl PublicKey {
         PublicKey(URL_SAFE_NO_PAD.encode(key.der_bytes()))
     }
 
-    /// The key in a `SubjectPublicKeyInfo`, which ends with the point of the curve.
+    /// The key in a `SubjectPublicKeyInfo`.
     pub(crate) fn of_public_key_info(info: &[u8]) -> Option<PublicKey> {
-        info.last_chunk::<POINT_LENGTH>().map(|point| PublicKey(URL_SAFE_NO_PAD.encode(point)))
+        x509::p256_point(info).map(|point| PublicKey(URL_SAFE_NO_PAD.encode(point)))
     }
 
     pub(crate) fn raw(&self) -> impl PublicKeyData {

@@ -10,7 +10,8 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, Error, ServerConfig};
 
-use super::{TlsError, TlsSettings, pem};
+use super::any_server::AnyServer;
+use super::{SERVER_URI, TlsError, TlsSettings, pem};
 
 /// The cryptography provider of all configurations.
 pub(super) fn provider() -> Arc<CryptoProvider> {
@@ -90,12 +91,18 @@ pub(super) fn client(settings: &TlsSettings) -> Result<Arc<ClientConfig>, TlsErr
         ));
     }
     let authorities = Arc::new(pem::authorities(settings)?);
-    let verifier = WebPkiServerVerifier::builder_with_provider(authorities, provider()).build();
+    let verifier = WebPkiServerVerifier::builder_with_provider(authorities.clone(), provider()).build();
     let verifier =
         verifier.map_err(|_| TlsError::Missing("--ssl_ca_file contains no usable CA certificate"))?;
     let builder = ClientConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(unusable)?;
-    let builder = builder.with_webpki_verifier(verifier);
+    let builder = if settings.master_names == [SERVER_URI] {
+        builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(AnyServer { authorities, standard: verifier }))
+    } else {
+        builder.with_webpki_verifier(verifier)
+    };
     let mut config = match settings.pair() {
         None => builder.with_no_client_auth(),
         Some((cert, key)) => {
@@ -111,6 +118,6 @@ fn bad_pair(cert: &Path, key: &Path, why: &Error) -> TlsError {
     TlsError::Pair { cert: cert.to_owned(), key: key.to_owned(), why: why.to_string() }
 }
 
-pub(super) fn unusable(_: Error) -> TlsError {
+fn unusable(_: Error) -> TlsError {
     TlsError::Missing("the TLS library knows no version of the protocol that can be used")
 }

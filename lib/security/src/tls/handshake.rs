@@ -17,7 +17,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 
 use super::names::Certificate;
 use super::revoked::{self, RevokedKeys};
-use super::{SERVER_URI, Stream, TlsError, TlsPeer, TlsSettings, configs, pem, unverified, validity};
+use super::{SERVER_URI, Stream, TlsError, TlsPeer, TlsSettings, configs, pem, validity};
 use crate::hot_reload::{HotReload, await_optional};
 
 /// Timeout for a client's first message. Until then the client costs only a socket.
@@ -187,10 +187,15 @@ impl ClientTls {
         Ok(ClientTls { hot_reload: hot_reload(settings, configs::client)?, master_names })
     }
 
+    /// A client that connects only to hosts that run `tepui server`, under any name or address.
+    pub fn for_any_server(settings: TlsSettings) -> Result<ClientTls, TlsError> {
+        ClientTls::load(TlsSettings { master_names: vec![SERVER_URI.to_owned()], ..settings })
+    }
+
     /// TLS that accepts every certificate. It protects from listeners, but a third server may pretend to be the right one, so
     /// send no secrets.
     pub fn unverified() -> Result<ClientTls, TlsError> {
-        let config = unverified::client()?;
+        let config = x509::unverified_client();
         Ok(ClientTls { hot_reload: HotReload::fixed(config).into(), master_names: Arc::default() })
     }
 

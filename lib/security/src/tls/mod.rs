@@ -1,5 +1,6 @@
 //! TLS of servers and clients: settings from flags, and errors.
 
+mod any_server;
 mod configs;
 pub mod flags;
 mod handshake;
@@ -7,7 +8,6 @@ mod names;
 mod pem;
 mod revoked;
 mod stream;
-mod unverified;
 mod validity;
 
 use std::path::{Path, PathBuf};
@@ -49,6 +49,7 @@ pub struct TlsSettings {
     /// Whether unencrypted connections are accepted, too.
     pub downgrade: bool,
     /// Names of which a master's certificate must have one, besides its host name; empty for no such check.
+    /// [`SERVER_URI`] alone replaces the check of the host name.
     pub master_names: Vec<String>,
 }
 

@@ -6,7 +6,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
-use webpki::{EndEntityCert, Error, KeyUsage};
 
 use super::{TlsError, pem};
 use crate::file::BadFile;
@@ -30,18 +29,8 @@ pub struct Validity {
 impl Validity {
     /// Reads the period; none if the certificate can't be parsed.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Validity> {
-        let certificate = EndEntityCert::try_from(certificate).ok()?;
-        // The library reports a limit only in the error for a time beyond it. It checks the time before the signature.
-        let refusal = |seconds| {
-            let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-            certificate.verify_for_usage(&[], &[], &[], time, KeyUsage::client_auth(), None, None).err()
-        };
-        let Some(Error::CertExpired { not_after, .. }) = refusal(u64::MAX) else { return None };
-        let from = match refusal(0) {
-            Some(Error::CertNotValidYet { not_before, .. }) => not_before.as_secs(),
-            _ => 0,
-        };
-        Some(Validity { from, until: not_after.as_secs() })
+        let (from, until) = x509::Certificate::parse(certificate)?.validity()?.into_inner();
+        Some(Validity { from, until })
     }
 
     /// The problem with the validity at that time, for a warning.

@@ -1,5 +1,5 @@
 //! HTTP client for the ACME server. Unlike the library's own, it keeps the `Retry-After` of errors, and
-//! fetches renewal information (ARI, RFC 9773) without an X.509 parser.
+//! fetches renewal information (ARI, RFC 9773).
 
 use std::path::Path;
 use std::pin::Pin;
@@ -123,13 +123,9 @@ fn read_window(response: &Response<Value>, now: u64) -> Option<RenewalWindow> {
 
 /// The id of a certificate for ARI: its authority key identifier and its serial number.
 pub(super) fn certificate_id(certificate: &CertificateDer<'_>) -> Option<CertificateIdentifier<'static>> {
-    // DER of the extension's OID 2.5.29.35. An octet string with a sequence follows, which begins with the identifier.
-    const OID: &[u8] = b"\x06\x03\x55\x1d\x23";
-    let at = certificate.windows(OID.len()).position(|part| part == OID)?;
-    let [0x04, _, 0x30, _, 0x80, length, rest @ ..] = certificate.get(at + OID.len()..)? else { return None };
-    let key = rest.get(..usize::from(*length))?;
-    let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
-    Some(CertificateIdentifier::new(key.into(), parsed.serial().into()))
+    let parsed = x509::Certificate::parse(certificate)?;
+    let key = parsed.authority_key_id()?;
+    Some(CertificateIdentifier::new(key.as_slice().into(), parsed.serial_number().into()))
 }
 
 #[cfg(test)]
