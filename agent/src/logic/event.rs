@@ -181,6 +181,8 @@ pub enum LaunchFailureKind {
     Failed,
     /// Like `Failed`, because the program is missing or not executable.
     Program,
+    /// Like `Failed`, because the user or a group is unknown or not allowed.
+    User,
     /// The task was killed during its launch: TASK_KILLED.
     Killed,
 }

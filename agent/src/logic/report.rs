@@ -166,6 +166,9 @@ fn to_status(
         limitation,
         healthy: draft.healthy,
         check_status: draft.check_status,
+        labels: draft.cause_label.map(|key| v1::Labels {
+            labels: vec![v1::Label { key: key.to_owned(), value: Some("true".to_owned()) }],
+        }),
         ..Default::default()
     }
 }

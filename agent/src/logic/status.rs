@@ -22,6 +22,8 @@ pub(super) struct StatusDraft {
     pub(super) healthy: Option<bool>,
     /// Result of its other check.
     pub(super) check_status: Option<v1::CheckStatusInfo>,
+    /// Key of a label that tells programs the cause, where Mesos has no reason for it.
+    pub(super) cause_label: Option<&'static str>,
 }
 
 impl StatusDraft {
@@ -35,6 +37,7 @@ impl StatusDraft {
             limitation: Vec::new(),
             healthy: None,
             check_status: None,
+            cause_label: None,
         }
     }
 
@@ -99,6 +102,10 @@ pub(super) fn of_failure(failure: &LaunchFailure) -> StatusDraft {
         LaunchFailureKind::Failed | LaunchFailureKind::Program => {
             StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, message)
         }
+        LaunchFailureKind::User => StatusDraft {
+            cause_label: Some(model::user::UNUSABLE_USER_LABEL),
+            ..StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, message)
+        },
         LaunchFailureKind::Killed => {
             StatusDraft::agent(TaskState::Killed, Reason::TaskKilledDuringLaunch, message)
         }

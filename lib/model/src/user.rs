@@ -1,5 +1,8 @@
 //! Selects the user that runs a task, and recognises names of root.
 
+/// Key of a label in the last status of a task whose container didn't start because of its user or groups.
+pub const UNUSABLE_USER_LABEL: &str = "tepui.unusable_user";
+
 /// The user of a command, or else that of its framework.
 ///
 /// Mesos: the command's user takes precedence even if it is an empty text. No user has that name, so the task fails. Here an

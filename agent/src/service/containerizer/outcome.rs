@@ -35,6 +35,7 @@ pub(super) fn failure_of(failure: &runtime::Failure) -> LaunchFailure {
     let kind = match failure.kind {
         FailureKind::Killed => return killed(),
         FailureKind::ProgramNotFound | FailureKind::ProgramNotExecutable => LaunchFailureKind::Program,
+        FailureKind::User => LaunchFailureKind::User,
         _ => LaunchFailureKind::Failed,
     };
     LaunchFailure { kind, message: format!("Can't start the container: {}", failure.message) }
