@@ -33,6 +33,8 @@ echo "127.0.0.1 localhost" >/etc/hosts
 
 /// Number of lines of each log that a failed test shows.
 const LOG_LINES: usize = 60;
+/// User and group id of the account of [`FreshHost::with_account`].
+const ACCOUNT_ID: u32 = 41000;
 
 /// Dropping it destroys the host: all its processes are killed and its files deleted.
 #[derive(Debug)]
@@ -42,6 +44,8 @@ pub struct FreshHost {
     /// The parent of the host's PID 1.
     holder: Daemon,
     init: u32,
+    /// The account that runs commands, unless it is root.
+    account: Option<String>,
     services: Vec<TestCommand>,
     env: TestEnv,
 }
@@ -63,7 +67,27 @@ impl FreshHost {
         });
         let mut pids = processes_with(&format!("FRESH_HOST={}", env.name())).into_iter().map(|(pid, _)| pid);
         let init = pids.find(|pid| parent(*pid) == Some(holder.pid())).or_fail("the host's PID 1");
-        FreshHost { network, name: name.to_owned(), holder, init, services: Vec::new(), env }
+        FreshHost { network, name: name.to_owned(), holder, init, account: None, services: Vec::new(), env }
+    }
+
+    /// Creates an unprivileged account that only this host has. It runs all further commands.
+    #[must_use]
+    #[track_caller]
+    pub fn with_account(mut self, name: &str) -> FreshHost {
+        // The build directory may be in root's home.
+        self.run(&format!(
+            "set -e; echo {name}:x:{ACCOUNT_ID}:{ACCOUNT_ID}::$HOME:/bin/sh >>/etc/passwd; \
+             echo {name}:x:{ACCOUNT_ID}: >>/etc/group; chown -R {name}: .; \
+             install -D /dev/null /run/bin/tepui; mount --bind '{}' /run/bin/tepui",
+            binary().display()
+        ));
+        self.account = Some(name.to_owned());
+        self
+    }
+
+    /// The host's /var/lib/tepui.
+    pub fn state_dir(&self) -> PathBuf {
+        self.env.dir().join("tepui")
     }
 
     /// A file in the host's home directory. The path is valid on all hosts.
@@ -80,14 +104,24 @@ impl FreshHost {
         command.arg(format!("--chdir={}", self.path("").display()));
         command.arg(format!("HOME={}", self.path("").display()));
         command.arg(format!("PATH={}:{}", programs.display(), std::env::var("PATH").unwrap_or_default()));
-        command.arg(format!("TEPUI_CGROUPS_ROOT={}", self.env.name())).args(["sh", "-c", line]);
+        command.arg(format!("TEPUI_CGROUPS_ROOT={}", self.env.name()));
+        if let Some(name) = &self.account {
+            command.args([&format!("USER={name}"), "PATH=/run/bin:/usr/bin:/bin"]);
+            command.args(["setpriv", "--reuid", name, "--regid", name, "--clear-groups"]);
+        }
+        command.args(["sh", "-c", line]);
         command
+    }
+
+    /// Starts a shell line for which the caller waits later.
+    pub fn spawn(&self, line: &str) -> TestCommand {
+        TestCommand::start(&mut self.command(line), self.env.dir())
     }
 
     /// Runs a shell line until it exits.
     #[track_caller]
     pub fn try_run(&self, line: &str) -> CommandOutput {
-        TestCommand::start(&mut self.command(line), self.env.dir()).wait()
+        self.spawn(line).wait()
     }
 
     /// Runs a shell line, requires success and returns its trimmed output.
@@ -99,7 +133,7 @@ impl FreshHost {
     /// Starts a shell line that runs until the host is destroyed.
     pub fn start(&mut self, line: &str) -> &TestCommand {
         let index = self.services.len();
-        self.services.push(TestCommand::start(&mut self.command(line), self.env.dir()));
+        self.services.push(self.spawn(line));
         &self.services[index]
     }
 

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -171,18 +171,20 @@ impl TestCommand {
 
     /// Waits until it exits, at most twice the default timeout.
     #[track_caller]
-    pub fn wait(mut self) -> CommandOutput {
+    pub fn wait(self) -> CommandOutput {
+        self.wait_within(2 * default_timeout())
+    }
+
+    /// Waits until it exits, at most this long.
+    #[track_caller]
+    pub fn wait_within(mut self, timeout: Duration) -> CommandOutput {
         let start = Instant::now();
         let status = loop {
             if let Some(status) = self.child.try_wait().or_fail("waiting for a child") {
                 break status;
             }
             let (out, err) = (self.stdout(), self.stderr());
-            assert!(
-                start.elapsed() < 2 * default_timeout(),
-                "{} doesn't end; it printed:\n{out}{err}",
-                self.what
-            );
+            assert!(start.elapsed() < timeout, "{} doesn't end; it printed:\n{out}{err}", self.what);
             pause(start);
         };
         let code = status.code().or_else(|| status.signal().map(|n| 128 + n)).or_fail("an exit code");

@@ -23,7 +23,7 @@ pub struct Printed {
 pub struct Site {
     /// The user's machine, which shares its network with the test.
     pub user: FreshHost,
-    network: Network,
+    pub network: Network,
 }
 
 /// Starts a new or restored cluster by this command.
@@ -121,14 +121,27 @@ impl Site {
     /// Takes a backup, destroys all servers, and starts an empty host at the address of host 1 from the file.
     #[track_caller]
     pub fn lose_and_restore(&self, servers: Vec<FreshHost>) -> FreshHost {
-        self.user.run("umask 077; echo 'correct horse battery' >passphrase");
-        self.user.run("tepui backup cluster.backup --passphrase_file=passphrase");
+        self.back_up();
         drop(servers);
-        let mut server = self.host(1);
+        let mut server = self.restore();
+        start_first_server(&mut server, "tepui server");
+        server
+    }
+
+    /// Saves a backup on the user's machine.
+    #[track_caller]
+    pub fn back_up(&self) {
+        self.user.run("umask 077; echo 'correct horse battery' >passphrase");
+        self.user.run("tepui backup cluster.backup --passphrase_file=passphrase --force");
+    }
+
+    /// Restores the last backup on an empty host at the address of host 1, without starting the server.
+    #[track_caller]
+    pub fn restore(&self) -> FreshHost {
+        let server = self.host(1);
         let files = self.user.path("");
         let files = files.display();
         server.run(&format!("tepui restore {files}/cluster.backup --passphrase_file={files}/passphrase"));
-        start_first_server(&mut server, "tepui server");
         server
     }
 }

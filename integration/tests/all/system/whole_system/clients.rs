@@ -1,4 +1,4 @@
-//! Steady clients: one appends numbered lines to the database, and two read from the web app by its VIP and the gateway.
+//! Steady clients: they append numbered lines to the stateful apps, and read from the web app by its VIP and the ingress.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,16 +8,30 @@ use std::time::{Duration, Instant};
 
 use integration::{Host, OrFail};
 
-use super::cluster::{INGRESS, System, WORKERS};
+use super::cluster::{System, WORKERS};
 use super::workloads::{App, Identity};
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A line that the database has acknowledged.
+/// How a client reaches its app.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    Vip,
+    Ingress,
+}
+
+struct Failure {
+    began: Instant,
+    route: Route,
+    error: String,
+}
+
+/// A line that a stateful app has acknowledged.
 #[derive(Clone, Debug)]
 pub struct Acknowledged {
     pub number: u64,
+    pub began: Instant,
     pub writer: Identity,
 }
 
@@ -25,8 +39,7 @@ pub struct Acknowledged {
 struct History {
     is_stopping: AtomicBool,
     acknowledged: Mutex<Vec<Acknowledged>>,
-    /// When each failed request began, and its error.
-    failures: Mutex<Vec<(Instant, String)>>,
+    failures: Mutex<Vec<Failure>>,
 }
 
 /// The clients stop when this is dropped.
@@ -38,42 +51,52 @@ pub struct Clients {
 impl Clients {
     pub fn start(system: &System) -> Clients {
         let history = Arc::new(History::default());
-        let spawn = |host: Host, app: App, to: SocketAddr| {
+        let spawn = |host: Host, app: App, route: Route| {
             let history = Arc::clone(&history);
+            let to = if route == Route::Vip { app.vip() } else { system.ingress() };
             thread::spawn(move || {
                 host.enter();
-                send_requests(&history, app, to);
+                send_requests(&history, app, route, to);
             })
         };
-        let mut threads = Vec::from(App::ALL.map(|app| spawn(system.hosts[WORKERS].clone(), app, app.vip())));
-        threads.push(spawn(system.network.host(0), App::Web, INGRESS));
+        let mut threads =
+            Vec::from(App::ALL.map(|app| spawn(system.agents[WORKERS].network.clone(), app, Route::Vip)));
+        threads.push(spawn(system.member.network.clone(), App::Web, Route::Ingress));
         Clients { history, threads }
     }
 
-    /// All acknowledged lines, oldest first.
-    pub fn acknowledged(&self) -> Vec<Acknowledged> {
-        self.history.acknowledged.lock().or_fail("the history").clone()
+    /// The lines that an app has acknowledged, oldest first.
+    pub fn acknowledged(&self, app: App) -> Vec<Acknowledged> {
+        let lines = self.history.acknowledged.lock().or_fail("the history");
+        lines.iter().filter(|line| line.writer.app == app).cloned().collect()
     }
 
-    /// The errors of the requests that began after this time.
-    pub fn failures_since(&self, start: Instant) -> Vec<String> {
+    /// The errors of the requests on these routes that began after this time.
+    pub fn failures_since(&self, start: Instant, routes: &[Route]) -> Vec<String> {
         let failures = self.history.failures.lock().or_fail("the history");
-        let recent = failures.iter().filter(|(began, _)| *began >= start);
-        recent.map(|(began, error)| format!("after {:?}: {error}", *began - start)).collect()
+        let recent =
+            failures.iter().filter(|failure| failure.began >= start && routes.contains(&failure.route));
+        recent.map(|failure| format!("after {:?}: {}", failure.began - start, failure.error)).collect()
     }
 }
 
-fn send_requests(history: &History, app: App, to: SocketAddr) {
-    let method = if app == App::Database { "POST" } else { "GET" };
+fn send_requests(history: &History, app: App, route: Route, to: SocketAddr) {
+    let method = if app.is_stateful() { "POST" } else { "GET" };
     for number in (0..u64::MAX).take_while(|_| !history.is_stopping.load(Ordering::Relaxed)) {
         let began = Instant::now();
         let path = format!("/{number}");
         match Identity::fetch(&app.request(method, &path).timeout(testkit::timeout(REQUEST_TIMEOUT)), to) {
-            Ok(writer) if app == App::Database => {
-                history.acknowledged.lock().or_fail("the history").push(Acknowledged { number, writer });
+            Ok(writer) if app.is_stateful() => {
+                history.acknowledged.lock().or_fail("the history").push(Acknowledged {
+                    number,
+                    began,
+                    writer,
+                });
             }
             Ok(_) => {}
-            Err(error) => history.failures.lock().or_fail("the history").push((began, error)),
+            Err(error) => {
+                history.failures.lock().or_fail("the history").push(Failure { began, route, error })
+            }
         }
         thread::park_timeout(REQUEST_INTERVAL);
     }

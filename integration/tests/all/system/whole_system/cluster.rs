@@ -1,112 +1,129 @@
-//! The cluster: master, Marathon, DNS and gateway on the test's own host, three workers, and an agent for clients.
+//! The cluster: one server, three workers, an agent for clients, and the machines of an admin and of a team's member.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 
-use integration::client::get;
-use integration::test_env::TestEnv;
-use integration::{Cluster, CommandOutput, Gateway, Host, Marathon, Network, Options, eventually};
+use integration::{FreshHost, eventually};
 use serde_json::Value;
 
-use crate::dns::NameServer;
+use super::workloads::QUOTA_INSTANCES;
+use crate::server::site::{Site, Size, start_first_server};
+use crate::server::traffic::Https;
 
 /// Number of agents that run tasks. One more has no room for tasks, and provides the VIPs for the steady clients.
 pub const WORKERS: usize = 3;
 /// The host ports of each worker. They are few, so that a scan finds all instances quickly.
 pub const PORTS: RangeInclusive<u16> = 31000..=31015;
 pub const MASTER_PORT: u16 = 5050;
-pub const CONSOLE: SocketAddr = local(8079);
-pub const INGRESS: SocketAddr = local(80);
 /// Sending to a VIP needs a route that covers it.
 pub const ADD_DEFAULT_ROUTE: &str = "ip route replace default dev eth0";
-
-const fn local(port: u16) -> SocketAddr {
-    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
-}
+/// Extends partitions to mapped ports, whose packets are forwarded to containers.
+const CUT_FORWARDED: &str = "nft 'add chain ip faults forward { type filter hook forward priority 0; }; \
+     add rule ip faults forward ip saddr @cut drop'";
+/// Precedes the command of a server or an agent, so that it can be killed without its containers.
+const RECORD_PID: &str = "echo $$ >service.pid; exec";
 
 pub struct System {
-    gateway: Option<Gateway>,
-    pub dns: NameServer,
-    pub marathon: Marathon,
-    pub agents: Vec<Cluster>,
-    pub master: Cluster,
-    /// The agents' hosts, with their current addresses.
-    pub hosts: Vec<Host>,
-    pub network: Network,
+    /// The machine of a member of the team `shop`, who is not root there.
+    pub member: FreshHost,
+    pub agents: Vec<FreshHost>,
+    pub server: FreshHost,
+    pub site: Site,
+    admin_token: String,
 }
 
 impl System {
     pub fn start() -> System {
-        let network = Network::with_hosts(WORKERS as u8 + 2);
-        let leader_address = Some(network.host(0).socket(MASTER_PORT));
-        let options = Options { leader_address, ..Options::default() }
-            .short_ping_timeout()
-            .master("--insecure")
-            .master("--virtual_addresses=10.214.0.0/16")
-            .agent("--insecure");
-        let mut master = Cluster::empty(options.clone());
-        master.start_master();
-        let hosts: Vec<Host> = (0..=WORKERS).map(|agent| network.host(1 + agent)).collect();
-        let start_agent = |(number, host): (usize, &Host)| {
-            host.shell(ADD_DEFAULT_ROUTE);
-            let memory = if number < WORKERS { 4096 } else { 1 };
-            let resources =
-                format!("cpus:8;mem:{memory};disk:1024;ports:[{}-{}]", PORTS.start(), PORTS.end());
-            let options = options.clone().agent(&format!("--hostname={}", hostname(number)));
-            let mut agent =
-                Cluster::empty(Options { host: Some(host.clone()), resources: Some(resources), ..options });
-            agent.start_agent();
-            agent
+        let site = Site::new();
+        let mut server = site.host(1);
+        let printed = start_first_server(&mut server, &server_command());
+        site.user.run(&printed.login);
+        let mut system = System {
+            member: site.host(0).with_account("anna"),
+            agents: (0..=WORKERS).map(|agent| site.host(2 + agent)).collect(),
+            admin_token: site.user.run("tepui context token"),
+            server,
+            site,
         };
-        let agents = hosts.iter().enumerate().map(start_agent).collect();
-        let marathon =
-            Marathon::start(&master, &["--drain_delay=1secs".into(), "--ready_delay=0secs".into()]);
-        let dns = start_dns(&master);
-        let mut system = System { gateway: None, dns, marathon, agents, master, hosts, network };
-        system.restart_gateway();
-        system.wait_for_active_agents(WORKERS + 1);
+        for agent in 0..=WORKERS {
+            system.agents[agent].network.shell(&format!("{ADD_DEFAULT_ROUTE}; {CUT_FORWARDED}"));
+            system.start_agent(agent, &printed.agent);
+        }
+        system.site.wait_until_healthy(Size { servers: 1, agents: WORKERS + 1 });
+
+        // The half CPU is for the stateful apps, and for the reservations of volumes that are given up.
+        system
+            .admin()
+            .run(&format!("tepui team create shop --members=anna --quota=cpus:{QUOTA_INSTANCES}.5"));
+        let token = system.admin().run("tepui token create user --name=anna");
+        system.member.run(&format!("tepui login --join={token}"));
         system
     }
 
-    /// Kills the gateway with SIGKILL, and starts another one at its addresses.
-    pub fn restart_gateway(&mut self) {
-        self.gateway = None;
-        let addresses = [CONSOLE, INGRESS, local(443)];
-        self.gateway = Some(Gateway::start_at(addresses, TestEnv::new(), &self.master, &self.marathon, &[]));
+    pub fn admin(&self) -> &FreshHost {
+        &self.site.user
     }
 
-    /// Replaces the DNS server, and kills the old one with SIGKILL.
-    pub fn restart_dns(&mut self) {
-        self.dns = start_dns(&self.master);
+    pub fn ingress(&self) -> SocketAddr {
+        self.server.network.socket(80)
     }
 
-    /// Starts Marathon again after it was killed.
-    pub fn resume_marathon(&mut self) {
-        self.marathon.resume();
-        wait_for_page(self.marathon.address(), "/v2/apps");
+    /// The OCI layout of the apps' image, which all agents can read.
+    pub fn image_dir(&self) -> PathBuf {
+        self.admin().path("image")
     }
 
-    /// Runs `tepui app ARGUMENTS`.
-    pub fn app_command(&self, arguments: &[&str]) -> CommandOutput {
-        let marathon = format!("--marathon=http://{}", self.marathon.address());
-        self.master.tepui(&[&["app"], arguments, &[marathon.as_str()]].concat()).wait()
+    /// Starts the server on its existing state.
+    pub fn start_server(&mut self) {
+        self.server.start(&server_command());
+    }
+
+    /// Starts an agent by `tepui agent`, with or without a token.
+    pub fn start_agent(&mut self, agent: usize, command: &str) {
+        let memory = if agent < WORKERS { 4096 } else { 1 };
+        let resources = format!("cpus:8;mem:{memory};disk:1024;ports:[{}-{}]", PORTS.start(), PORTS.end());
+        let line = format!(
+            "{RECORD_PID} {command} --hostname={} --resources='{resources}' --local_image_dirs={}",
+            hostname(agent),
+            self.admin().path("").display()
+        );
+        self.agents[agent].start(&line);
+    }
+
+    /// Fetches a page from the gateway as the admin.
+    pub fn get(&self, path: &str) -> Result<String, String> {
+        let url = format!("https://{}:8000{path}", self.server.network.ip);
+        let response = Https::get(self.admin(), &url).with("--oauth2-bearer", &self.admin_token).send();
+        if response.status == 200 { Ok(response.text) } else { Err(format!("{path}: {response:?}")) }
+    }
+
+    pub fn get_json(&self, path: &str) -> Result<Value, String> {
+        serde_json::from_str(&self.get(path)?).map_err(|error| format!("{path}: {error}"))
     }
 
     /// The hostnames of the agents that the master lists as registered, and whether each is active.
-    pub fn registered_agents(&self) -> Vec<(String, bool)> {
-        let state = wait_for_page(self.master.master(), "/slaves");
-        let agents = state["slaves"].as_array().into_iter().flatten();
-        agents
-            .map(|agent| (agent["hostname"].as_str().unwrap_or_default().to_owned(), agent["active"] == true))
-            .collect()
+    pub fn registered_agents(&self) -> Result<BTreeMap<String, bool>, String> {
+        let state = self.get_json("/mesos/slaves")?;
+        let entry = |agent: &Value| {
+            (agent["hostname"].as_str().unwrap_or_default().to_owned(), agent["active"] == true)
+        };
+        Ok(state["slaves"].as_array().into_iter().flatten().map(entry).collect())
     }
 
-    #[track_caller]
-    pub fn wait_for_active_agents(&self, count: usize) {
-        eventually(format!("{count} agents are active"), || {
-            let agents = self.registered_agents();
-            (agents.iter().filter(|(_, is_active)| *is_active).count() == count).then_some(())
-        });
+    /// The directories of all persistent and named volumes that are not in the trash.
+    pub fn volume_directories(&self) -> Vec<PathBuf> {
+        let list = |directory: &Path| {
+            fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+        };
+        let mut directories = Vec::new();
+        for volumes in self.agents.iter().map(|agent| agent.state_dir().join("agent/volumes")) {
+            directories.extend(list(&volumes.join("roles")).flat_map(|role| list(&role)));
+            directories.extend(list(&volumes.join("named")).map(|volume| volume.join("data")));
+        }
+        directories
     }
 }
 
@@ -115,13 +132,23 @@ pub fn hostname(agent: usize) -> String {
     format!("agent{agent}")
 }
 
-/// Fetches a JSON page. A server that has just started refuses it until it has recovered.
-fn wait_for_page(server: SocketAddr, path: &str) -> Value {
-    eventually(format!("http://{server}{path} answers"), || {
-        Some(get(server, path)).filter(|reply| reply.status == 200).map(|reply| reply.json())
-    })
+fn server_command() -> String {
+    let interval = testkit::timeout_secs(2).as_secs();
+    format!(
+        "{RECORD_PID} env TEPUI_AGENT_PING_TIMEOUT={interval}secs TEPUI_MAX_AGENT_PING_TIMEOUTS=4 tepui server"
+    )
 }
 
-fn start_dns(master: &Cluster) -> NameServer {
-    NameServer::start(TestEnv::new(), &master.master().to_string(), &["--no-external_on"])
+/// Kills the server or the agent of a host with SIGKILL.
+#[track_caller]
+pub fn kill_service(host: &FreshHost) {
+    host.run("kill -KILL $(cat service.pid)");
+    wait_for_exit(host);
+}
+
+#[track_caller]
+pub fn wait_for_exit(host: &FreshHost) {
+    eventually("the service has exited", || {
+        (host.try_run("kill -0 $(cat service.pid)").code != 0).then_some(())
+    });
 }

@@ -1,29 +1,23 @@
-//! What an operator does to the apps and agents.
+//! What the team's member does to the apps, and the admin to the cluster.
 
-use std::fs;
-use std::process::Command;
-
-use integration::process::check_output;
-use integration::{OrFail, eventually};
-use serde_json::{Value, json};
+use integration::{TestCommand, eventually};
 
 use super::Run;
-use super::cluster::hostname;
-use super::invariants::volume_directories;
-use super::workloads::{App, BROKEN_VERSION, QUOTA_INSTANCES, scan, volume_container};
+use super::cluster::{hostname, kill_service};
+use super::workloads::{App, BROKEN_VERSION, QUOTA_INSTANCES, apply, scan};
 
 impl Run {
-    fn change_web(&self, fields: &Value) {
-        self.system.marathon.send("PUT", "/v2/apps/shop/web?force=true", fields).expect(200);
+    fn apply_expected(&self) {
+        apply(&self.system, &self.expected.version, self.expected.instances).wait().expect(0);
     }
 
     fn roll_back(&self) {
-        self.system.app_command(&["rollback", &App::Web.id()]).expect(0);
+        self.system.member.run("tepui app rollback /shop/web");
     }
 
     pub fn update(&mut self) {
         self.expected.version.push('+');
-        self.change_web(&json!({"env": {"VERSION": self.expected.version}}));
+        self.apply_expected();
     }
 
     pub fn update_and_roll_back(&mut self) {
@@ -36,75 +30,83 @@ impl Run {
 
     /// The old instances keep all traffic until the update is rolled back.
     pub fn update_to_broken_version(&mut self) {
-        self.change_web(&json!({"env": {"VERSION": BROKEN_VERSION}}));
+        let stuck = apply(&self.system, BROKEN_VERSION, self.expected.instances);
         eventually("a broken instance listens", || {
             scan(&self.system).into_iter().find(|instance| instance.identity.version == BROKEN_VERSION)
         });
         self.expected.is_deployment_stuck = true;
         self.converge();
         self.roll_back();
-        self.expected.is_deployment_stuck = false;
+        self.expect_failure(stuck);
     }
 
     pub fn scale(&mut self, instances: usize) {
-        self.change_web(&json!({"instances": instances}));
+        self.system.member.run(&format!("tepui app scale /shop/web {instances}"));
         self.expected.instances = instances;
     }
 
     pub fn exceed_quota(&mut self) {
         let instances = self.expected.instances;
-        self.change_web(&json!({"instances": QUOTA_INSTANCES + 2}));
+        let stuck = apply(&self.system, &self.expected.version, QUOTA_INSTANCES + 2);
         self.expected.instances = QUOTA_INSTANCES;
         self.expected.is_deployment_stuck = true;
         self.converge();
         eventually("`app explain` names the quota", || {
-            self.explain(App::Web).contains("quota").then_some(())
+            self.system.member.run("tepui app explain /shop/web").contains("quota").then_some(())
         });
-        self.scale(instances);
+        self.expected.instances = instances;
+        self.apply_expected();
+        self.expect_failure(stuck);
+    }
+
+    /// Waits for a `tepui apply` whose stuck deployment was replaced.
+    fn expect_failure(&mut self, stuck: TestCommand) {
+        stuck.wait().expect(1);
         self.expected.is_deployment_stuck = false;
     }
 
-    pub fn restart_database(&self) {
-        self.system.marathon.send("POST", "/v2/apps/shop/db/restart", &Value::Null).expect(200);
+    pub fn restart(&self, app: App) {
+        self.system.member.run(&format!("tepui app restart {} --no-wait", app.id()));
     }
 
-    /// The web instances move away. The database can't, and keeps running.
+    /// Deletes the Compose stack and applies it again. The database must find its named volume.
+    pub fn recreate_stack(&self) {
+        self.system.member.run("tepui delete -p shop");
+        eventually("the stack has no instances", || {
+            scan(&self.system).iter().all(|instance| instance.identity.app == App::Archive).then_some(())
+        });
+        self.apply_expected();
+    }
+
+    /// The web instances move away. The stateful apps can't, and keep running.
     pub fn drain(&mut self, agent: usize) {
         let name = hostname(agent);
-        self.system.master.cli(&["agents", "drain", &name]).wait().expect(0);
+        self.system.admin().run(&format!("tepui agents drain {name}"));
         self.expected.drained = Some(agent);
         self.converge();
-        eventually(format!("{name} can be reactivated"), || {
-            (self.system.master.cli(&["agents", "reactivate", &name]).wait().code == 0).then_some(())
-        });
+        self.system.site.wait_for(&format!("tepui agents reactivate {name}"), |output| output.code == 0);
         self.expected.drained = None;
     }
 
-    /// Restores a backup of Marathon's records that lacks the newest app. That app's data must stay.
+    /// Replaces the server's host, and restores a backup that lacks the newest app. That app's data must stay.
     pub fn back_up_and_restore(&mut self) {
-        let records = self.system.marathon.records();
-        let backup = records.with_file_name("backup");
-        self.system.marathon.kill();
-        check_output(Command::new("cp").arg("-a").arg(&records).arg(&backup));
-        self.system.resume_marathon();
-
+        self.system.site.back_up();
         let name = format!("newer{}", self.expected.kept_files.len());
-        let app = json!({
-            "id": name, "cmd": format!("touch data/{name}; exec sleep 3600"), "cpus": 0.01, "mem": 32,
-            "portDefinitions": [], "container": volume_container(),
-        });
-        self.system.marathon.send("POST", "/v2/apps", &app).expect(201);
+        self.system.admin().run(&format!(
+            "tepui app create --id={name} --cpus=0.01 --mem=32 --volume=data:/mnt,10MiB --no-wait \
+             --command='touch /mnt/{name}; exec sleep 3600'"
+        ));
         let file = eventually("the newer app writes to its volume", || {
-            volume_directories(&self.system)
+            self.system
+                .volume_directories()
                 .iter()
                 .map(|volume| volume.join(&name))
                 .find(|file| file.exists())
         });
         self.expected.kept_files.push(file);
 
-        self.system.marathon.kill();
-        fs::remove_dir_all(&records).or_fail("removing Marathon's records");
-        fs::rename(&backup, &records).or_fail("restoring the backup");
-        self.system.resume_marathon();
+        kill_service(&self.system.server);
+        self.system.server = self.system.site.restore();
+        self.system.start_server();
     }
 }

@@ -1,15 +1,16 @@
-//! The steps of a run, generated from a seed.
+//! The steps of a run: a short fixed plan, or a random one from a seed.
 
 use model::random::SeededRng;
 
+use super::clients::Route;
 use super::workloads::App;
 
-/// An agent, relative to the one that has the database when the step begins.
+/// A worker, by what it runs when the step begins.
 #[derive(Clone, Copy, Debug)]
 pub enum Target {
-    Database,
-    Next,
-    Previous,
+    HostOf(App),
+    /// One without a stateful app.
+    Stateless,
 }
 
 /// An operation or a fault. Each fault is repaired within its step.
@@ -20,43 +21,51 @@ pub enum Step {
     Rollback,
     Scale(usize),
     ExceedQuota,
-    RestartDatabase,
+    Restart(App),
+    RecreateStack,
     Drain(Target),
     BackupAndRestore,
-    KillMaster,
-    KillMarathon,
-    KillGateway,
-    KillDns,
+    KillServer,
     KillAgent(Target),
     KillInstance(App),
     ShortPartition(Target),
     LongPartition(Target),
     MasterPartition,
-    MarkGone(Target),
+    RemoveAgent(Target),
     ChangeAddress(Target),
 }
 
 impl Step {
-    /// Whether no request may fail: the step stops no instance that serves, and cuts no path that clients use.
-    pub fn is_hitless(self) -> bool {
-        matches!(
-            self,
-            Step::BrokenUpdate
-                | Step::BackupAndRestore
-                | Step::KillMaster
-                | Step::KillMarathon
-                | Step::KillDns
-                | Step::KillAgent(_)
-                | Step::MasterPartition
-        )
+    /// The routes on which no request may fail: the step stops no instance that serves, and doesn't cut them.
+    pub fn hitless_routes(self) -> &'static [Route] {
+        match self {
+            Step::BrokenUpdate | Step::KillAgent(_) | Step::MasterPartition => &[Route::Vip, Route::Ingress],
+            Step::BackupAndRestore | Step::KillServer => &[Route::Vip],
+            _ => &[],
+        }
     }
 }
 
-/// Generates a plan. In every plan the database's agent returns from being unreachable, and rejoins after it was marked
-/// gone. No other kind of step repeats until all have occurred.
+/// The plan of CI. Both stateful apps start on one agent, so its faults hit both kinds of volume.
+pub const SHORT: &[Step] = &[
+    Step::Update,
+    Step::KillAgent(Target::HostOf(App::Database)),
+    Step::LongPartition(Target::HostOf(App::Database)),
+    Step::KillServer,
+    Step::ChangeAddress(Target::HostOf(App::Database)),
+    Step::RemoveAgent(Target::HostOf(App::Archive)),
+    Step::RecreateStack,
+    Step::BackupAndRestore,
+];
+
+/// Generates a plan. In every plan an agent with data returns from being unreachable, and one rejoins after it was
+/// removed. No other kind of step repeats until all have occurred.
 pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     let mut random = SeededRng::new(seed);
-    let mut steps = vec![Step::LongPartition(Target::Database), Step::MarkGone(Target::Database)];
+    let mut steps = vec![
+        Step::LongPartition(Target::HostOf(App::Database)),
+        Step::RemoveAgent(Target::HostOf(App::Archive)),
+    ];
     while steps.len() < count {
         steps.extend(shuffled_deck(&mut random));
     }
@@ -77,27 +86,23 @@ fn shuffled_deck(random: &mut SeededRng) -> Vec<Step> {
         Step::Rollback,
         Step::Scale(pick(random, [1, 2, 4])),
         Step::ExceedQuota,
-        Step::RestartDatabase,
+        Step::RecreateStack,
         Step::BackupAndRestore,
-        Step::KillMaster,
-        Step::KillMarathon,
-        Step::KillGateway,
-        Step::KillDns,
-        Step::KillInstance(App::Web),
-        Step::KillInstance(App::Database),
+        Step::KillServer,
         Step::MasterPartition,
     ];
+    deck.extend(App::STATEFUL.map(Step::Restart));
+    deck.extend(App::ALL.map(Step::KillInstance));
     let on_one_agent: [fn(Target) -> Step; 6] = [
         Step::Drain,
         Step::KillAgent,
         Step::ShortPartition,
         Step::LongPartition,
-        Step::MarkGone,
+        Step::RemoveAgent,
         Step::ChangeAddress,
     ];
-    deck.extend(
-        on_one_agent.map(|step| step(pick(random, [Target::Database, Target::Next, Target::Previous]))),
-    );
+    let targets = [Target::HostOf(App::Database), Target::HostOf(App::Archive), Target::Stateless];
+    deck.extend(on_one_agent.map(|step| step(pick(random, targets))));
     random.shuffle(&mut deck);
     deck
 }

@@ -1,14 +1,15 @@
-//! The two apps and their quota, and a port scan that finds their instances without asking the cluster.
+//! The team's apps, and a port scan that finds their instances without asking the cluster.
 
+use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use integration::client::Request;
-use integration::third_party::script;
-use integration::{OrFail, eventually};
-use serde_json::{Value, json};
+use integration::images::{Layer, Packing, busybox};
+use integration::{OrFail, TestCommand, eventually};
+use serde_json::Value;
 
-use super::cluster::{PORTS, System, WORKERS};
+use super::cluster::{PORTS, System, WORKERS, hostname};
 
 pub const INITIAL_INSTANCES: usize = 3;
 pub const INITIAL_VERSION: &str = "0";
@@ -19,19 +20,29 @@ pub const QUOTA_INSTANCES: usize = 5;
 /// Timeout of requests that are repeated if they fail.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum App {
+    /// A stateless service of the Compose stack.
     Web,
+    /// A service of the Compose stack with a named volume.
     Database,
+    /// A native app with a persistent volume.
+    Archive,
 }
 
 impl App {
-    pub const ALL: [App; 2] = [App::Web, App::Database];
+    pub const ALL: [App; 3] = [App::Web, App::Database, App::Archive];
+    pub const STATEFUL: [App; 2] = [App::Database, App::Archive];
+
+    pub fn is_stateful(self) -> bool {
+        App::STATEFUL.contains(&self)
+    }
 
     pub fn name(self) -> &'static str {
         match self {
             App::Web => "web",
             App::Database => "db",
+            App::Archive => "archive",
         }
     }
 
@@ -39,29 +50,15 @@ impl App {
         format!("/shop/{}", self.name())
     }
 
+    /// As in its definition.
     pub fn vip(self) -> SocketAddr {
-        SocketAddr::from(([10, 214, 9, 1 + self as u8], 80))
+        SocketAddr::from(([11, 0, 9, 1 + self as u8], 80))
     }
 
     /// A request for the app, through its VIP or the gateway.
     pub fn request<'a>(self, method: &'a str, path: &'a str) -> Request<'a> {
         let request = Request::new(method, path).header("Host", format!("{}.example", self.name()));
         request.timeout(testkit::timeout(PROBE_TIMEOUT))
-    }
-
-    fn definition(self) -> Value {
-        json!({
-            "id": self.id(),
-            "cmd": format!("exec python3 -S {} {}", script("python/ledger_server.py").display(), self.name()),
-            "mem": 64,
-            "portDefinitions": [{"port": 0, "labels": {"VIP_0": self.vip().to_string()}}],
-            "labels": {"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": format!("{}.example", self.name())},
-            "healthChecks": [{
-                "protocol": "MESOS_HTTP", "path": "/", "delaySeconds": 0, "intervalSeconds": 1,
-                "gracePeriodSeconds": 600, "maxConsecutiveFailures": 600,
-            }],
-            "backoffFactor": 1,
-        })
     }
 }
 
@@ -71,7 +68,9 @@ pub struct Identity {
     pub app: App,
     pub task: String,
     pub version: String,
-    /// The name of the database's volume.
+    /// Its address in the team's overlay network.
+    pub ip: String,
+    /// The name of its volume, if it is stateful.
     pub volume: String,
 }
 
@@ -80,7 +79,13 @@ impl Identity {
         let body: Value = serde_json::from_slice(body).ok()?;
         let text = |key: &str| body[key].as_str().unwrap_or_default().to_owned();
         let app = App::ALL.into_iter().find(|app| body["app"] == app.name())?;
-        Some(Identity { app, task: text("task"), version: text("version"), volume: text("volume") })
+        Some(Identity {
+            app,
+            task: text("task"),
+            version: text("version"),
+            ip: text("ip"),
+            volume: text("volume"),
+        })
     }
 
     /// Sends a request, and returns the instance that served it successfully.
@@ -103,7 +108,7 @@ pub struct Instance {
 pub fn scan(system: &System) -> Vec<Instance> {
     let request = App::Web.request("GET", "/");
     let scan_host = |agent: usize| {
-        let host = &system.hosts[agent];
+        let host = &system.agents[agent].network;
         let probe = |address| {
             Some(Instance { agent, address, identity: Identity::parse(&request.send(address).ok()?.body)? })
         };
@@ -120,31 +125,32 @@ pub fn find_instance(system: &System, app: App) -> Instance {
     })
 }
 
-pub fn volume_container() -> Value {
-    json!({"type": "MESOS", "volumes": [{"containerPath": "data", "mode": "RW", "persistent": {"size": 10}}]})
+/// Starts `tepui apply` of the Compose stack, with these settings of the web app.
+pub fn apply(system: &System, version: &str, instances: usize) -> TestCommand {
+    let image = system.image_dir();
+    let variables = format!("IMAGE=oci:{} VERSION={version} REPLICAS={instances}", image.display());
+    system.member.spawn(&format!("{variables} tepui apply --strict"))
 }
 
-/// Sets the quota and creates both apps.
+/// Creates all apps as the team's member, with both stateful ones on the same agent.
 pub fn deploy(system: &System) {
-    // The half CPU is for the database, and for the reservations of volumes that it gives up.
-    system
-        .master
-        .cli(&["quota", "set", "shop", &format!("--limit=cpus:{QUOTA_INSTANCES}.5")])
-        .wait()
-        .expect(0);
-    system.marathon.send("POST", "/v2/groups", &json!({"id": "/shop", "enforceRole": true})).expect(201);
-    let web = json!({
-        "cpus": 1, "instances": INITIAL_INSTANCES, "env": {"VERSION": INITIAL_VERSION},
-        "constraints": [["hostname", "MAX_PER", "2"]],
-        // Instances outlast a partition, so they must return to the rotation.
-        "unreachableStrategy": {"inactiveAfterSeconds": 3600, "expungeAfterSeconds": 7200},
-    });
-    let database = json!({"cpus": 0.02, "container": volume_container()});
-    for (app, fields) in [(App::Web, web), (App::Database, database)] {
-        let mut definition = app.definition();
-        for (key, value) in fields.as_object().or_fail("an object") {
-            definition[key] = value.clone();
-        }
-        system.marathon.send("POST", "/v2/apps?force=true", &definition).expect(201);
+    let program = env!("CARGO_BIN_EXE_ledger");
+    let layer = Layer::new().packed(Packing::Plain).host_programs(program).link("bin/ledger", program);
+    busybox().layer(layer).write(&system.image_dir());
+    let archive =
+        include_str!("archive.yaml").replace("IMAGE", &format!("oci:{}", system.image_dir().display()));
+    for (name, content) in [("compose.yaml", include_str!("compose.yaml")), ("archive.yaml", &archive)] {
+        fs::write(system.member.path(name), content).or_fail(name);
     }
+    apply(system, INITIAL_VERSION, INITIAL_INSTANCES).wait().expect(0);
+
+    let home = find_instance(system, App::Database).agent;
+    let on_other_workers = |verb: &str| {
+        for agent in (0..WORKERS).filter(|agent| *agent != home) {
+            system.admin().run(&format!("tepui agents {verb} {}", hostname(agent)));
+        }
+    };
+    on_other_workers("deactivate");
+    system.member.run("tepui apply -f archive.yaml -p shop/native");
+    on_other_workers("reactivate");
 }

@@ -1,0 +1,58 @@
+//! The state that the steps so far must lead to.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use super::cluster::WORKERS;
+use super::workloads::{App, INITIAL_INSTANCES, INITIAL_VERSION};
+
+#[derive(Default)]
+pub struct Expected {
+    /// Number of web instances.
+    pub instances: usize,
+    /// Version of the web instances.
+    pub version: String,
+    pub is_deployment_stuck: bool,
+    /// An agent without web instances.
+    pub drained: Option<usize>,
+    /// An agent whose host reaches no other host.
+    pub isolated: Option<usize>,
+    /// An agent that was removed and has not rejoined.
+    pub removed: Option<usize>,
+    /// An app that must not run, since the host of its volume is away.
+    pub waiting: Option<App>,
+    pub is_master_isolated: bool,
+    /// The volume of each stateful app; none while it may start on a new one.
+    pub volumes: BTreeMap<App, String>,
+    /// The earlier volumes of each app, oldest first.
+    given_up_volumes: BTreeMap<App, Vec<String>>,
+    /// Files in the volumes of other apps.
+    pub kept_files: Vec<PathBuf>,
+}
+
+impl Expected {
+    pub fn initial() -> Expected {
+        Expected { instances: INITIAL_INSTANCES, version: INITIAL_VERSION.to_owned(), ..Expected::default() }
+    }
+
+    /// The version of each instance that an app must have.
+    pub fn versions(&self, app: App) -> Vec<&str> {
+        match app {
+            _ if self.waiting == Some(app) => Vec::new(),
+            App::Web => vec![&self.version; self.instances],
+            App::Database | App::Archive => vec![""],
+        }
+    }
+
+    pub fn connected_agents(&self) -> impl Iterator<Item = usize> {
+        (0..=WORKERS).filter(|agent| ![self.isolated, self.removed].contains(&Some(*agent)))
+    }
+
+    pub fn give_up_volume(&mut self, app: App) {
+        self.given_up_volumes.entry(app).or_default().extend(self.volumes.remove(&app));
+    }
+
+    pub fn given_up_volumes(&self, app: App) -> &[String] {
+        self.given_up_volumes.get(&app).map_or(&[], Vec::as_slice)
+    }
+}
