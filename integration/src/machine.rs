@@ -1,15 +1,31 @@
-//! Runs a virtual machine under software emulation. The scripts in `vm/` build it; it reports results as lines `RESULT
-//! name value`.
+//! Runs a virtual machine under software emulation. The scripts in `vm/` build it. It either runs a script that reports
+//! lines `RESULT name value`, or takes commands from the test as a [`Machine`].
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use crate::OrFail;
+use rustix::process::Signal;
+
 use crate::cluster::binary;
+use crate::process::pdeathsig_command;
+use crate::{Daemon, Host, OrFail, within};
 
+/// The private addresses of a [`Machine`], as in `vm/guest.sh`. Ports are forwarded to the first.
+pub const ADDRESSES: [&str; 2] = ["10.0.0.1", "10.0.0.2"];
+/// The address at which a [`Machine`] reaches 127.0.0.1 of its router.
+pub const ROUTER_ADDRESS: &str = "10.0.0.254";
+/// Timeout of one command or wait that involves a [`Machine`].
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(180);
+/// Port of the root shell, in the machine and on its router's loopback interface.
+const SHELL_PORT: u16 = 23;
+/// Precedes a command's exit code in the shell's output.
+const EXIT_MARK: &str = "--- exit code ";
 /// Files that are downloaded once for all machines, with the script that downloads them.
 const DOWNLOADS: [(&str, &str); 2] = [("kernel", "kernel.sh"), ("debian", "debian.sh")];
 /// Time limit of one boot. Under emulation everything takes some ten times longer.
@@ -29,7 +45,7 @@ pub fn build_dir() -> PathBuf {
 }
 
 fn script(name: &str) -> Command {
-    Command::new(workspace().join("integration/vm").join(name))
+    pdeathsig_command(workspace().join("integration/vm").join(name))
 }
 
 #[track_caller]
@@ -65,18 +81,15 @@ fn image(dir: &Path) -> PathBuf {
 pub struct Scenario<'a> {
     /// Its name in `vm/guest.sh`.
     pub name: &'a str,
-    /// How often the machine is booted, with the same disk.
-    pub boots: u32,
     /// Additional programs: the path here, and the path in the machine.
     pub programs: &'a [(&'a Path, &'a Path)],
     /// Tests of the program /runtime-tests.
     pub runtime_tests: &'a [&'a str],
 }
 
-/// Builds a machine with the binary under test, and runs a scenario in it.
+/// Builds a machine with the binary under test, and returns its directory.
 #[track_caller]
-pub fn run(scenario: &Scenario<'_>) -> Results {
-    let seconds = testkit::timeout_secs(BOOT_TIMEOUT_SECONDS).as_secs();
+fn build(scenario: &Scenario<'_>) -> PathBuf {
     let dir = build_dir().join("vm").join(scenario.name);
     fs::create_dir_all(&dir).or_fail(dir.display());
     let shared = workspace().join("target/vm");
@@ -94,18 +107,17 @@ pub fn run(scenario: &Scenario<'_>) -> Results {
     check_status(
         build.env("SCENARIO", scenario.name).env("RUNTIME_TESTS", scenario.runtime_tests.join("\n")),
     );
-    let mut console = String::new();
-    for _ in 0..scenario.boots {
-        let mut machine = script("run.sh");
-        let output = machine.arg(&dir).arg(seconds.to_string()).stdin(Stdio::null()).output();
-        let output = output.or_fail("running the machine");
-        let text = String::from_utf8_lossy(&output.stdout);
-        println!("{text}");
-        console.push_str(&text);
-        if !output.status.success() {
-            break;
-        }
-    }
+    dir
+}
+
+/// Builds a machine, and runs a scenario in it.
+#[track_caller]
+pub fn run(scenario: &Scenario<'_>) -> Results {
+    let seconds = testkit::timeout_secs(BOOT_TIMEOUT_SECONDS).as_secs();
+    let output = script("run.sh").arg(build(scenario)).arg(seconds.to_string()).stdin(Stdio::null()).output();
+    let output = output.or_fail("running the machine");
+    let console = String::from_utf8_lossy(&output.stdout);
+    println!("{console}");
     let lines = console.lines().filter_map(|line| line.trim_end().split_once("RESULT ")?.1.split_once(' '));
     Results {
         values: lines.map(|(name, value)| (name.to_owned(), value.trim().to_owned())).collect(),
@@ -126,5 +138,94 @@ impl Results {
     pub fn value(&self, name: &str) -> &str {
         let value = self.values.get(name);
         value.or_fail(format!("'{name}', printed by the machine within {} s (see above)", self.seconds))
+    }
+}
+
+/// A port of the router that leads into the machine.
+#[derive(Clone, Copy, Debug)]
+pub struct Forward {
+    pub public: u16,
+    pub private: u16,
+}
+
+/// A running machine behind NAT. Its package is in /packages, and not installed yet.
+#[derive(Debug)]
+pub struct Machine {
+    qemu: Daemon,
+    command: Command,
+    console: PathBuf,
+    router: Host,
+}
+
+impl Machine {
+    /// Builds and boots a machine, with qemu's user networking on the host `router`.
+    #[track_caller]
+    pub fn boot(router: Host, forwards: &[Forward]) -> Machine {
+        let dir = build(&Scenario { name: "shell", programs: &[], runtime_tests: &[] });
+        let console = dir.join("console.log");
+        fs::write(&console, "").or_fail(console.display());
+        let mut nic = format!("user,model=virtio-net-pci,ipv6=off,net=10.0.0.0/24,host={ROUTER_ADDRESS}");
+        let mut forward =
+            |from: SocketAddr, to| nic.push_str(&format!(",hostfwd=tcp:{from}-{}:{to}", ADDRESSES[0]));
+        forward((Ipv4Addr::LOCALHOST, SHELL_PORT).into(), SHELL_PORT);
+        forwards.iter().for_each(|port| forward(router.socket(port.public), port.private));
+        let mut command = router.command(workspace().join("integration/vm/run.sh"));
+        command.arg(dir).arg(testkit::timeout_secs(BOOT_TIMEOUT_SECONDS).as_secs().to_string()).arg(nic);
+        let mut machine =
+            Machine { qemu: Daemon::start("qemu", &mut command, &console), command, console, router };
+        machine.wait_for_shell();
+        machine
+    }
+
+    /// Cuts the power once the page cache is written, and boots again.
+    #[track_caller]
+    pub fn power_cycle(&mut self) {
+        self.run("sync");
+        self.qemu.signal(Signal::TERM);
+        self.qemu.wait();
+        fs::write(&self.console, "").or_fail(self.console.display());
+        self.qemu = Daemon::start("qemu", &mut self.command, &self.console);
+        self.wait_for_shell();
+    }
+
+    #[track_caller]
+    fn wait_for_shell(&mut self) {
+        within(STEP_TIMEOUT, "the machine has booted", || {
+            assert!(self.qemu.runs(), "qemu has exited");
+            // qemu accepts connections before the machine has a network.
+            self.qemu.log().contains("--- the shell").then(|| self.try_run("true").ok())?
+        });
+    }
+
+    /// Runs a shell line as root, requires success and returns its trimmed output, including standard error.
+    #[track_caller]
+    pub fn run(&self, line: &str) -> String {
+        self.try_run(line).unwrap_or_else(|error| panic!("{line}: {error}"))
+    }
+
+    fn try_run(&self, line: &str) -> io::Result<String> {
+        let mut shell = self.router.run(|| TcpStream::connect((Ipv4Addr::LOCALHOST, SHELL_PORT)))?;
+        shell.set_read_timeout(Some(testkit::timeout(STEP_TIMEOUT)))?;
+        shell.write_all(format!("({line}) </dev/null 2>&1; printf '\\n{EXIT_MARK}%s\\n' $?\n").as_bytes())?;
+        let mut output = String::new();
+        for text in BufReader::new(shell).lines() {
+            let text = text?;
+            match text.strip_prefix(EXIT_MARK) {
+                Some("0") => return Ok(output.trim().to_owned()),
+                Some(code) => return Err(io::Error::other(format!("exit code {code}\n{output}"))),
+                None => output.extend([&text, "\n"]),
+            }
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let journal =
+                self.try_run("journalctl -u 'tepui-*' --no-pager -o cat -n 100").unwrap_or_default();
+            eprintln!("--- console\n{}\n--- journal\n{journal}", self.qemu.log());
+        }
     }
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the virtual machine's initramfs and root disk: Debian with systemd, packages of the binary under test, an image,
 # and the test scripts. Nothing is mounted or installed on the host.
-# Usage: SCENARIO=cgroups|units|server build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/ and debian/; PATH is where a program goes)
+# Usage: SCENARIO=cgroups|units|shell build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/ and debian/; PATH is where a program goes)
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$(cd "$1" && pwd)
@@ -16,28 +16,33 @@ cp -a "$dir/debian/." "$root"
 add_program() {
     mkdir -p "$root$(dirname "$2")" && strip -o "$root$2" "$1"
 }
-# The machine installs the first package. The scenario `units` upgrades to the second.
 echo "$SCENARIO" >"$root/scenario"
 echo "${TEST_TIMEOUT_SCALE:-1}" >"$root/timeout-scale"
-strip -o "$dir/tepui" "$tepui"
-for version in 1 2; do
-    COMPRESSION=none ONLY_PACKAGE=1 "$here/../../tools/scripts/packages.sh" "$dir/tepui" "$root/packages" "$version"
-    [ "$SCENARIO" = units ] || break
-done
-rm "$dir/tepui"
+add_package() {
+    COMPRESSION=none ONLY_PACKAGE=1 "$here/../../tools/scripts/packages.sh" "$tepui" "$root/packages" "$1"
+}
+case $SCENARIO in
+# dpkg is slow under emulation, and this scenario needs no units.
+cgroups) add_program "$tepui" /usr/bin/tepui ;;
+units) for version in 1 2; do add_package "$version"; done ;;
+shell) add_package 1 ;;
+esac
 while [ $# -ge 2 ]; do
     add_program "$1" "$2"
     shift 2
 done
-cp "$here"/{guest,cluster,gpus,units,network,server}.sh "$root/"
+cp "$here"/{guest,cluster,gpus,units}.sh "$root/"
 printf '%s\n' "${RUNTIME_TESTS:-}" | sed '/^$/d' >"$root/runtime-tests.list"
 cp -r "$layout" "$root/image"
 [ -z "${SOAK:-}" ] || touch "$root/soak"
 
-mkdir -p "$root/etc/tepui/agent" "$root/etc/tepui/master"
-echo 127.0.0.1 >"$root/etc/tepui/agent/ip"
-echo 'cpus:2;mem:1000' >"$root/etc/tepui/agent/resources"
-echo 127.0.0.1 >"$root/etc/tepui/master/ip"
+if [ "$SCENARIO" = units ]; then
+    mkdir -p "$root/etc/tepui/agent" "$root/etc/tepui/master"
+    echo 127.0.0.1 >"$root/etc/tepui/agent/ip"
+    echo 'cpus:2;mem:1000' >"$root/etc/tepui/agent/resources"
+    echo 127.0.0.1 >"$root/etc/tepui/master/ip"
+fi
+install -m 644 /dev/null "$root/etc/resolv.conf"
 echo vm >"$root/etc/hostname"
 printf '127.0.0.1 localhost vm\n' >"$root/etc/hosts"
 printf '/dev/vda / ext4 defaults 0 0\n' >"$root/etc/fstab"
@@ -66,12 +71,12 @@ ln -sf tepui-test.target "$root/etc/systemd/system/default.target"
 # Masks units that no test needs. They would take long under emulation.
 for unit in systemd-{udevd,udev-trigger,udev-settle,timesyncd,networkd,resolved,network-generator,hwdb-update}.service \
     systemd-{binfmt,firstboot,journal-catalog-update,journal-flush,sysusers,sysctl,modules-load}.service \
-    systemd-{tmpfiles-setup,tmpfiles-setup-dev,random-seed,update-utmp,machine-id-commit}.service \
+    systemd-{tmpfiles-setup,tmpfiles-setup-dev,random-seed,update-utmp,machine-id-commit,logind}.service \
     systemd-{networkd,initctl}.socket systemd-tmpfiles-clean.timer systemd-ask-password-console.path \
     sys-kernel-{debug,tracing,config}.mount dev-{hugepages,mqueue}.mount proc-sys-fs-binfmt_misc.automount \
-    {cryptsetup,integritysetup,veritysetup}.target {fstrim,apt-daily,apt-daily-upgrade,dpkg-db-backup}.timer; do
+    {cryptsetup,integritysetup,veritysetup,getty}.target {fstrim,apt-daily,apt-daily-upgrade,dpkg-db-backup}.timer; do
     ln -sf /dev/null "$root/etc/systemd/system/$unit"
 done
 rm -f "$dir/root.img"
-mke2fs -q -t ext4 -O ^has_journal -d "$root" "$dir/root.img" 1200M
+mke2fs -q -t ext4 -d "$root" "$dir/root.img" 1200M
 rm -rf "$root"

@@ -10,8 +10,8 @@ initrd="$dir/initrd"
 rm -rf "$initrd" && mkdir -p "$initrd"/{bin,proc,sys,dev,newroot,modules}
 cp /bin/busybox "$initrd/bin/busybox"
 order=""
-networks='veth bridge vxlan nft_ct nft_nat nft_masq nft_fib_inet nft_chain_nat nft_reject_inet nf_conntrack_netlink'
-for module in virtio_pci virtio_blk ext4 overlay $networks; do
+networks='veth bridge vxlan nft_ct nft_nat nft_masq nft_numgen nft_fib_inet nft_chain_nat nft_reject_inet nf_conntrack_netlink'
+for module in virtio_pci virtio_blk virtio_net ext4 overlay $networks; do
     while read -r verb path _; do
         [ "$verb" = insmod ] || continue
         name=$(basename "$path")

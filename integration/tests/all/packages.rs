@@ -1,5 +1,5 @@
 //! The contents of the packages that `make packages` builds, here with the binary under test. The virtual machine
-//! installs the package (vm.rs).
+//! installs the package (`system::vm`).
 
 use std::fs;
 use std::path::{Path, PathBuf};

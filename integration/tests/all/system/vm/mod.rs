@@ -1,13 +1,13 @@
 //! Tests in a virtual machine with systemd and cgroup v2 alone, under software emulation: the package, with the agent
 //! as a unit whose restarts, upgrade, crash and stop don't affect running tasks; a cluster's limits, devices, GPUs and a
-//! fork bomb; the tests of the runtime that depend on the version of cgroups; `tepui server --install`; and an app in an
-//! overlay network and one with a persistent volume, before and after the power fails.
+//! fork bomb; and the tests of the runtime that depend on the version of cgroups.
+
+mod readme;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration::cluster::binary;
 use integration::machine::{Results, Scenario, build_dir, run};
 use integration::{OrFail, needs};
 
@@ -56,11 +56,11 @@ fn runtime_tests() -> PathBuf {
 #[ignore = "needs root, Debian, x86-64"]
 fn pure_cgroup_v2() {
     needs!("qemu-system-x86_64", "mmdebstrap", "umoci");
-    let (tests, probe) = (runtime_tests(), binary().with_file_name("keeper-probe"));
+    let tests = runtime_tests();
+    let probe = build_dir().join("keeper-probe");
     // The path of the keeper's program is compiled into the tests.
     let programs = [(tests.as_path(), Path::new("/runtime-tests")), (&probe, &probe)];
-    let results =
-        run(&Scenario { name: "cgroups", boots: 1, programs: &programs, runtime_tests: &RUNTIME_TESTS });
+    let results = run(&Scenario { name: "cgroups", programs: &programs, runtime_tests: &RUNTIME_TESTS });
     check_cluster_limits(&results);
     check_gpus(&results);
     for test in RUNTIME_TESTS {
@@ -70,24 +70,10 @@ fn pure_cgroup_v2() {
 
 #[test]
 #[ignore = "needs root, Debian, x86-64"]
-fn systemd_units_and_a_power_failure() {
+fn tasks_survive_restarts_and_upgrades_of_systemd_units() {
     needs!("qemu-system-x86_64", "mmdebstrap", "umoci");
-    let results = run(&Scenario { name: "units", boots: 2, programs: &[], runtime_tests: &[] });
+    let results = run(&Scenario { name: "units", programs: &[], runtime_tests: &[] });
     check_units(&results);
-    check_network(&results);
-    check_volume(&results);
-}
-
-#[test]
-#[ignore = "needs root, Debian, x86-64"]
-fn an_installed_service_survives_a_restart_and_a_power_failure() {
-    needs!("qemu-system-x86_64", "mmdebstrap", "umoci");
-    let results = run(&Scenario { name: "server", boots: 2, programs: &[], runtime_tests: &[] });
-    let value = |name: &str| results.value(&format!("server::{name}"));
-    assert_eq!(value("installed"), "0 enabled");
-    // One line for each start of the task: none for the restart of the service.
-    assert_eq!((value("data_before"), value("data_after")), ("start", "start start"));
-    assert_eq!((value("status_before"), value("status_after")), ("0", "0"));
 }
 
 fn check_gpus(results: &Results) {
@@ -97,25 +83,6 @@ fn check_gpus(results: &Results) {
         ["GPUs: 0", "GPUs: 1", "GPUs: 0", "GPUs: 0"]
     );
     assert_eq!(["third_waits", "released"].map(value), ["yes", "yes"]);
-}
-
-fn check_network(results: &Results) {
-    let value = |name: &str| results.value(&format!("network::{name}"));
-    assert_eq!((value("before_start"), value("before")), ("lo", "up"));
-    assert_eq!(value("after_start"), "lo", "network devices after the power failed");
-    assert_eq!(value("after"), "up", "the app runs again, with the address that it chose");
-    let devices: Vec<&str> = value("devices").split(' ').collect();
-    assert_eq!(devices[0], devices[1], "network devices after and before the power failed");
-    assert_eq!(value("end"), "lo", "network devices after the end of app and agent");
-}
-
-fn check_volume(results: &Results) {
-    let value = |name: &str| results.value(&format!("network::{name}"));
-    assert_eq!((value("data_before"), value("data_after")), ("start", "start start"));
-    let volumes = value("tasks_before");
-    assert_eq!(volumes.matches("db#data#").count(), 1, "one instance: {volumes}");
-    assert_eq!(value("tasks_after"), volumes, "one instance, with the same volume");
-    assert_eq!(value("released"), "yes");
 }
 
 fn check_cluster_limits(results: &Results) {
