@@ -7,24 +7,16 @@
 // These macros panic if the reader has closed the stream; the functions of `print` don't.
 #![warn(clippy::print_stderr, clippy::print_stdout)]
 
-mod api;
-mod cluster_context;
-mod commands;
-mod console;
-mod container_io;
-mod context;
-mod flags;
-mod legacy_arguments;
-mod logging;
-mod names;
-mod print;
-mod signals;
+mod completion;
+mod dispatch;
+mod docker_syntax;
 mod tips;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use context::{CommandError, Invocation};
+use command_line::invocation::{CommandError, Invocation};
+use command_line::{flags, print};
 
 /// The C library's allocator locks across threads: the master's main loop frees what connection threads allocated, and
 /// would wait for milliseconds while such a thread is preempted. mimalloc has no such locks.
@@ -34,11 +26,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     if arguments.get(1).is_some_and(|word| word == "supervise") {
-        commands::forbid_core_files();
+        command_line::process::forbid_core_files();
         network::supervise_main();
     }
     serving::version::set_commit(env!("TEPUI_COMMIT"));
-    match commands::run(&Invocation::read(arguments)) {
+    match dispatch::run(&Invocation::read(arguments)) {
         Ok(code) => code,
         Err(error) => report(&error),
     }

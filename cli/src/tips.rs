@@ -4,9 +4,8 @@
 use clap::Command;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use command_line::names::SHORT;
 use model::text::nearest;
-
-use crate::names::SHORT;
 
 /// Commands of other tools, and subcommands that our groups lack, each with the equivalent.
 const EQUIVALENTS: &[(&str, &str)] = &[
@@ -147,7 +146,7 @@ fn command_of<'a>(program: &'a Command, words: &[String]) -> (&'a Command, Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::tepui;
+    use crate::dispatch::tepui;
 
     fn tip(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();

@@ -435,10 +435,21 @@ fn anchor(line: &str) -> String {
 /// The source code of the product, with multi-line strings joined.
 fn sources() -> String {
     let root = repository();
-    let mut directories: Vec<_> =
-        ["cli", "master", "agent", "images", "runtime", "network", "lib", "frameworks", "services"]
-            .map(|name| root.join(name))
-            .into();
+    let mut directories: Vec<_> = [
+        "cli",
+        "commands",
+        "server",
+        "master",
+        "agent",
+        "images",
+        "runtime",
+        "network",
+        "lib",
+        "frameworks",
+        "services",
+    ]
+    .map(|name| root.join(name))
+    .into();
     let mut text = String::new();
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(&directory).or_fail(directory.display()) {

@@ -36,10 +36,19 @@ const OF_OTHERS: [&str; 14] = [
 fn keys() -> BTreeMap<String, String> {
     const VALUES: [&str; 6] = ["true", "host", "unconfined", "/", "0", r#"{"privileged":true}"#];
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let mut waiting: Vec<_> =
-        ["agent", "images", "runtime", "master", "lib/model", "lib/serving", "lib/wire", "cli"]
-            .map(|name| top.join(name).join("src"))
-            .into();
+    let mut waiting: Vec<_> = [
+        "agent",
+        "images",
+        "runtime",
+        "master",
+        "lib/model",
+        "lib/serving",
+        "lib/wire",
+        "server",
+        "commands",
+    ]
+    .map(|name| top.join(name).join("src"))
+    .into();
     let mut keys: Vec<String> = OF_OTHERS.map(str::to_owned).into();
     while let Some(path) = waiting.pop() {
         if path.is_dir() {

@@ -1,0 +1,150 @@
+//! Finds the completion candidates for a command line. Pure.
+
+use clap::{Arg, Command};
+use command_line::names::SHORT;
+
+/// Candidates for the last word.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Candidates {
+    /// These words, not yet filtered by what was typed.
+    Words(Vec<String>),
+    Tasks,
+    Apps,
+    Jobs,
+    Networks,
+    /// Candidates that only the shell knows, such as files.
+    Files,
+}
+
+/// The candidates for the last of `words`, which follow the program's name.
+pub fn candidates(program: &Command, words: &[String]) -> Candidates {
+    let Some((typed, before)) = words.split_last() else { return Candidates::Files };
+    let mut before: Vec<&str> = before.iter().map(String::as_str).collect();
+    if let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| before.first() == Some(short)) {
+        before[0] = "task";
+        before.insert(1, subcommand);
+    }
+    let (mut command, mut positions, mut is_value) = (program, 0, false);
+    for word in before {
+        if is_value {
+            is_value = false;
+        } else if word == "--" {
+            return Candidates::Files;
+        } else if word.len() > 1 && word.starts_with('-') {
+            is_value = flag(command, word).is_some_and(takes_next_word);
+        } else if let Some(subcommand) = command.find_subcommand(word).filter(|_| positions == 0) {
+            command = subcommand;
+        } else {
+            positions += 1;
+        }
+    }
+    if is_value {
+        return Candidates::Files;
+    }
+    let mut places = command.get_positionals();
+    let place = places.nth(positions).or_else(|| command.get_positionals().last());
+    // Arguments of a command to run.
+    if place.is_some_and(Arg::is_trailing_var_arg_set) && positions > 0 {
+        return Candidates::Files;
+    }
+    if typed.starts_with('-') {
+        return Candidates::Words(flags(command, typed.trim_start_matches('-').contains('-')));
+    }
+    if command.has_subcommands() {
+        let shown = command.get_subcommands().filter(|one| !one.is_hide_set());
+        let mut names: Vec<String> = shown.map(|one| one.get_name().to_owned()).collect();
+        if std::ptr::eq(command, program) {
+            names.extend(SHORT.iter().map(|(short, _)| (*short).to_owned()));
+        }
+        return Candidates::Words(names);
+    }
+    let named = place.and_then(|place| place.get_value_names()?.first().map(|name| name.as_str()));
+    match named {
+        Some("TASK") => Candidates::Tasks,
+        Some("APP") => Candidates::Apps,
+        Some("JOB") => Candidates::Jobs,
+        Some("NETWORK") => Candidates::Networks,
+        _ => Candidates::Files,
+    }
+}
+
+/// The flag that a word such as `--work-dir` names, or the one with a value at the end of a word such as `-itm`. Its
+/// value may be the next word.
+pub fn flag<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
+    if let Some(name) = word.strip_prefix("--") {
+        let name = name.replace('-', "_");
+        return command.get_arguments().find(|flag| flag.get_long() == Some(&*name));
+    }
+    let mut letters = word.chars().skip(1);
+    let with_value = letters.find_map(|letter| {
+        command.get_arguments().find(|flag| flag.get_short() == Some(letter) && takes_next_word(flag))
+    });
+    // The value of `-m512m` is in the same word.
+    with_value.filter(|_| letters.next().is_none())
+}
+
+/// Whether a flag's value is the next word.
+pub fn takes_next_word(flag: &Arg) -> bool {
+    flag.get_action().takes_values() && !flag.is_require_equals_set()
+}
+
+/// The flags of a command; those that take a value end with `=`. With `has_dashes`, names are written with dashes.
+fn flags(command: &Command, has_dashes: bool) -> Vec<String> {
+    let shown = command.get_arguments().filter(|flag| !flag.is_hide_set());
+    let named = shown.filter_map(|flag| {
+        let name = flag.get_long()?;
+        let name = if has_dashes { name.replace('_', "-") } else { name.to_owned() };
+        Some(format!("--{name}{}", if takes_next_word(flag) { "=" } else { "" }))
+    });
+    named.chain(["--help".to_owned()]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dispatch::tepui;
+
+    fn of(line: &str) -> Candidates {
+        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        match candidates(&tepui(), &words) {
+            Candidates::Words(all) => {
+                let typed = words.last().unwrap();
+                Candidates::Words(all.into_iter().filter(|one| one.starts_with(typed.as_str())).collect())
+            }
+            other => other,
+        }
+    }
+
+    #[test]
+    fn words_become_commands_flags_and_names() {
+        let words = |words: &[&str]| Candidates::Words(words.iter().map(|word| (*word).to_owned()).collect());
+        for (line, expected) in [
+            ("ta", words(&["task"])),
+            ("l", words(&["login", "logs"])),
+            ("supe", words(&[])),
+            ("task lo", words(&["logs"])),
+            ("tasks --mas", words(&[])),
+            ("task list --al", words(&["--all"])),
+            ("ps --mas", words(&["--master="])),
+            ("dev --work_d", words(&["--work_dir="])),
+            ("dev --work-d", words(&["--work-dir="])),
+            ("logs -f ", Candidates::Tasks),
+            ("logs --tail 3 we", Candidates::Tasks),
+            ("logs --tail ", Candidates::Files),
+            ("app show ", Candidates::Apps),
+            ("app scale web ", Candidates::Files),
+            ("job run ", Candidates::Jobs),
+            ("jobs history ba", Candidates::Jobs),
+            ("network rm ", Candidates::Networks),
+            ("job run backup -- ", Candidates::Files),
+            ("run alpine --na", Candidates::Files),
+            ("run --na", words(&["--name="])),
+            ("run -it --name web --pu", words(&["--pull", "--publish=", "--pull_secret="])),
+            ("exec web -", Candidates::Files),
+            ("exec -it ", Candidates::Tasks),
+            ("run -- ", Candidates::Files),
+        ] {
+            assert_eq!(of(line), expected, "{line}");
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! `tepui access …`: manages permissions, one file for each command.
+
+mod check;
+mod grant;
+mod list;
+mod revoke;
+mod team;
+mod token;
+
+use std::process::ExitCode;
+use std::str::FromStr;
+
+use anyhow::{Context as _, bail};
+use clap::{Arg, ArgMatches, Command};
+use client::{json_request, view};
+use command_line::connection::with_master;
+use command_line::flags::Flags;
+use command_line::group::{self, Member, members};
+use command_line::invocation::{CommandError, CommandResult, Invocation, failed, usage};
+use command_line::print::{self, visible};
+use http::StatusCode;
+use sdk::http::HttpRequest;
+use security::access::{AccessRecord, Change, Path};
+use serde_json::{Value, json};
+
+const COMMANDS: &[Member] = members![list, grant, revoke, check, team, token];
+
+model::flags! {
+    /// `--force` of the commands that change grants.
+    pub struct ForceFlag {
+        /// Make the change even if subscribed frameworks lose their rights.
+        force: bool,
+    }
+}
+
+pub fn describe(command: Command) -> Command {
+    group::describe(command, "Grant roles to people, teams and tokens, and check permissions", COMMANDS)
+        .after_help(
+            "A role holds at a path of apps, jobs and Mesos roles, and below it; / is the whole cluster.\n  \
+         view   see apps, jobs, tasks, files and logs\n  \
+         edit   also change and stop them, and open shells\n  \
+         admin  also grant roles; at / also manage agents, quotas and servers\n\n\
+         A cluster begins with the grant 'everyone admin /'. Roles have no effect until it is revoked.",
+        )
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+fn who_argument() -> Arg {
+    Arg::new("who").required(true).value_name("WHO").help("Name of a user or token, team:NAME, or everyone")
+}
+
+fn role_argument() -> Arg {
+    Arg::new("role").required(true).value_name("ROLE").help("view, edit or admin")
+}
+
+fn path_argument() -> Arg {
+    Arg::new("path").value_name("PATH").help("Path such as /shop. Default: /, the whole cluster")
+}
+
+/// Parses a required argument.
+fn parsed<T: FromStr<Err = String>>(matches: &ArgMatches, name: &str) -> Result<T, CommandError> {
+    matches.get_one::<String>(name).map_or("", |text| text.trim()).parse().map_err(usage)
+}
+
+pub(super) fn path_of(matches: &ArgMatches) -> Result<Path, CommandError> {
+    match matches.get_one::<String>("path").map(|text| text.trim()) {
+        // An unset variable of a script must not stand for the whole cluster.
+        Some("") => Err(usage("the path is empty; the whole cluster is /")),
+        text => Path::parse(text.unwrap_or("/")).map_err(usage),
+    }
+}
+
+/// Sends a request to the master. If it refuses, the error is its own message.
+fn send(flags: &Flags, request: &HttpRequest) -> Result<Value, CommandError> {
+    with_master(flags, async |master| {
+        let answer = master.request(request).await?;
+        let (from, message) = (&answer.from, visible(&answer.message()));
+        match answer.status {
+            StatusCode::OK => {
+                serde_json::from_slice(&answer.body).with_context(|| format!("{from}: not JSON"))
+            }
+            StatusCode::NOT_FOUND => {
+                bail!("the master at {from} is older than this command and has no grants")
+            }
+            StatusCode::UNAUTHORIZED => bail!("{from}: {message}; give --credential or --token_file"),
+            StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::CONFLICT => bail!("{message}"),
+            status => bail!("{} at {from}: {status} {message}", request.path),
+        }
+    })
+}
+
+fn apply(flags: &Flags, change: &Change, done: &str) -> CommandResult {
+    let own: ForceFlag = flags.typed();
+    let (force, as_json) = (own.force.get()?, flags.json()?);
+    let grants = send(flags, &json_request(&format!("/access?force={force}"), &json!(change)))?;
+    print::result(as_json, &grants, &visible(done)).map_err(failed)?;
+    note_if_open(&view(&grants));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Notes that the grants restrict nothing yet, if there are others besides the first.
+fn note_if_open(grants: &AccessRecord) {
+    if grants.rows.len() > 1 && grants.is_open() {
+        print::note(
+            "everyone is still admin of the whole cluster; end that with: tepui access revoke everyone",
+        );
+    }
+}

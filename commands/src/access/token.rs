@@ -1,0 +1,49 @@
+//! `tepui access token`: makes a token for a program, with a role at a path.
+
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Command};
+use client::{NewToken, view};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, finish};
+use command_line::{connection, print};
+use security::access::{Role, Who};
+use serde_json::json;
+
+use super::{parsed, path_argument, path_of, role_argument, send};
+
+const DEFAULT_VALID: Duration = Duration::from_secs(90 * 24 * 3600);
+
+model::flags! {
+    pub struct TokenFlags {
+        master: connection::MasterFlag,
+        /// How long the token is valid. Default: 90days.
+        valid: Option<Duration>,
+        json: connection::JsonFlag,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<TokenFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    let name = Arg::new("who").required(true).value_name("NAME").help("Name of the token, which no user has");
+    command
+        .about("Grant a role to a new name, and print a token for it")
+        .args([name, role_argument(), path_argument()])
+        .after_help(
+            "The master needs --jwt_secret_key. Commands take the token by --token_file, other clients in the header \
+             'Authorization: Bearer TOKEN'. `tepui access revoke NAME PATH` revokes its permissions.\n\n\
+             Example: tepui access token ci edit /shop --valid=30days >ci.token",
+        )
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: TokenFlags = flags.typed();
+    let (name, role): (Who, Role) = (parsed(matches, "who")?, parsed(matches, "role")?);
+    let (valid, as_json) = (own.valid.get()?.unwrap_or(DEFAULT_VALID), flags.json()?);
+    let request =
+        json!({ "name": name, "role": role, "path": path_of(matches)?, "valid_seconds": valid.as_secs() });
+    let answer = send(flags, &client::json_request("/access/tokens", &request))?;
+    finish(print::result(as_json, &answer, &view::<NewToken>(&answer).token))
+}

@@ -1,0 +1,148 @@
+//! `tepui agents …`: lists, drains, deactivates, reactivates and removes agents, one file for each command.
+
+mod deactivate;
+mod drain;
+mod list;
+mod progress;
+mod reactivate;
+mod remove;
+
+use anyhow::bail;
+use clap::{Arg, ArgMatches, Command};
+use client::{Master, escape, json_request, needs_credentials};
+use command_line::group::{self, Member, members};
+use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
+use command_line::print::{self, visible};
+use http::StatusCode;
+use model::overview::{Agent, Agents};
+use sdk::http::HttpResponse;
+use serde_json::{Value, json};
+
+const COMMANDS: &[Member] = members![list, drain, deactivate, reactivate, remove];
+
+pub fn describe(command: Command) -> Command {
+    group::describe(command, "List agents, and take them out of service and back in", COMMANDS)
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+pub(super) fn agent_argument() -> Arg {
+    Arg::new("agent").required(true).value_name("AGENT").help(
+        "Hostname, IP address or ip:port of the agent; or its id, of which the end such as S3 is enough",
+    )
+}
+
+pub(super) fn agent_of(matches: &ArgMatches) -> Result<&str, CommandError> {
+    let name = matches.get_one::<String>("agent").map(|name| name.trim());
+    name.filter(|name| !name.is_empty()).ok_or_else(|| usage("the name of the agent is empty"))
+}
+
+/// Fetches the agents that match a query of `/overview/agents`.
+async fn fetch(master: &Master, query: &str) -> anyhow::Result<Vec<Agent>> {
+    Ok(master.get::<Agents>(&format!("/overview/agents?{query}")).await?.agents)
+}
+
+pub(super) async fn find(master: &Master, name: &str) -> anyhow::Result<Agent> {
+    choose(search(master, name).await?, name)
+}
+
+/// Fetches all agents that match a search text.
+async fn search(master: &Master, text: &str) -> anyhow::Result<Vec<Agent>> {
+    let mut all: Vec<Agent> = Vec::new();
+    loop {
+        let page = fetch(master, &format!("q={}&offset={}&limit={PAGE}", escape(text), all.len())).await?;
+        let is_last = page.len() < PAGE || all.first().map(|one| &one.id) == page.first().map(|one| &one.id);
+        all.extend(page);
+        if is_last {
+            return Ok(all);
+        }
+    }
+}
+
+/// Number of agents per page.
+const PAGE: usize = 1000;
+
+fn choose(mut agents: Vec<Agent>, name: &str) -> anyhow::Result<Agent> {
+    agents.retain(|agent| {
+        let ip = agent.address.rsplit_once(':').map(|(ip, _)| ip.trim_matches(['[', ']']));
+        let end = agent.id.rsplit('-').next();
+        let names = [Some(&*agent.id), Some(&*agent.hostname), Some(&*agent.address), ip, end];
+        names.into_iter().flatten().any(|own| own.eq_ignore_ascii_case(name))
+    });
+    agents.sort_by(|a, b| a.id.cmp(&b.id));
+    agents.dedup_by(|a, b| a.id == b.id);
+    // A host keeps its name when its agent is lost and another one takes its place.
+    if agents.iter().any(|agent| agent.registration.is_some()) {
+        agents.retain(|agent| agent.registration.is_some());
+    }
+    match agents.len() {
+        0 => bail!("there is no agent '{}'; `tepui agents list` shows all", visible(name)),
+        1 => Ok(agents.remove(0)),
+        count => {
+            let some = agents.iter().take(5).map(|agent| format!("{} at {}", agent.id, agent.address));
+            let some = visible(&some.collect::<Vec<_>>().join(", "));
+            bail!("{count} agents are named '{}', such as {some}; give an id or ip:port", visible(name))
+        }
+    }
+}
+
+/// Sends an operator call about an agent to the master. `fields` are those beside the agent's id.
+async fn call(
+    master: &Master,
+    kind: &str,
+    query: &str,
+    agent: &Agent,
+    mut fields: Value,
+) -> anyhow::Result<HttpResponse> {
+    fields["agent_id"] = json!({"value": agent.id});
+    let body = json!({"type": kind, kind.to_ascii_lowercase(): fields});
+    master.request(&json_request(&format!("/api/v1{query}"), &body)).await
+}
+
+fn check(answer: &HttpResponse) -> anyhow::Result<()> {
+    let (from, message) = (&answer.from, visible(&answer.message()));
+    match answer.status {
+        status if status.is_success() => Ok(()),
+        StatusCode::NOT_IMPLEMENTED => {
+            bail!("the master at {from} is older than this command and can't drain agents; upgrade it")
+        }
+        StatusCode::UNAUTHORIZED => bail!("{}", needs_credentials("the master")),
+        status => bail!("the master at {from} refuses: {status} {message}"),
+    }
+}
+
+fn print_state(as_json: bool, agent: &Agent, state: &str, remark: &str) -> anyhow::Result<()> {
+    let json = json!({"id": agent.id, "hostname": agent.hostname, "state": state});
+    Ok(print::result(as_json, &json, &format!("{}: {state}{remark}", visible(&agent.hostname)))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_must_fit_one_agent_as_a_whole() {
+        let agent = |id: &str, hostname: &str, address: &str| Agent {
+            id: id.to_owned(),
+            hostname: hostname.to_owned(),
+            address: address.to_owned(),
+            registration: (id != "m-S0").then(Default::default),
+            ..Agent::default()
+        };
+        let all = [
+            agent("m-S0", "a1", "10.0.0.1:5051"),
+            agent("m-S1", "a1", "10.0.0.1:5051"),
+            agent("m-S10", "a10", "10.0.0.10:5051"),
+            agent("m-S11", "a10", "10.0.0.10:5052"),
+        ];
+        let found = |name| choose(all.to_vec(), name).map_or_else(|why| why.to_string(), |agent| agent.id);
+        for (name, id) in [("A1", "m-S1"), ("10.0.0.1", "m-S1"), ("S1", "m-S1"), ("m-S0", "m-S0")] {
+            assert_eq!(found(name), id);
+        }
+        assert_eq!(found("10.0.0.10:5052"), "m-S11");
+        assert!(found("a10").starts_with("2 agents are named 'a10', such as m-S10 at 10.0.0.10:5051, "));
+        assert!(found("a").starts_with("there is no agent 'a'"));
+    }
+}

@@ -1,0 +1,247 @@
+//! `tepui agents remove`: marks an agent gone and revokes the certificate of its host.
+//!
+//! The agent comes first, since it can be told to kill its tasks only while its certificate is valid. If the second step
+//! fails, repeating the command completes it.
+
+use std::net::SocketAddr;
+use std::process::ExitCode;
+
+use anyhow::{bail, ensure};
+use clap::{ArgMatches, Command};
+use client::{Marathon, Master, Volumes};
+use cluster::{HostInfo, HostKind};
+use command_line::cluster_api::ClusterApi;
+use command_line::connection::{self, Connection, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::CommandResult;
+use command_line::print::{self, visible};
+use model::overview::Agent;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{agent_argument, agent_of, call, check, choose, search};
+use crate::{reservation, volume};
+
+model::flags! {
+    pub struct RemoveFlags {
+        master: connection::MasterFlag,
+        marathon: connection::MarathonFlag,
+        /// Remove the agent even if it has tasks or volumes. The tasks are killed, and apps continue elsewhere
+        /// with empty volumes.
+        force: bool,
+        json: connection::JsonFlag,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RemoveFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Remove an agent permanently, and revoke the certificate that its host got by --join")
+        .arg(agent_argument())
+}
+
+/// What is removed. At least one part is present.
+#[derive(Debug)]
+struct Target {
+    agent: Option<Agent>,
+    host: Option<HostInfo>,
+}
+
+#[derive(Debug, Serialize)]
+struct Volume {
+    /// The persistence id, or the path of a named volume.
+    volume: String,
+    app: Option<String>,
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let name = agent_of(matches)?;
+    let is_forced = flags.typed::<RemoveFlags>().force.get()?;
+    let as_json = flags.json()?;
+    let marathon = Connection::new(flags).marathon()?;
+    let membership = flags.context.as_ref().map(|_| ClusterApi::connect(flags)).transpose()?;
+    with_master(flags, async |master| {
+        let hosts: Vec<HostInfo> = match &membership {
+            Some(cluster) => cluster.get("/cluster/hosts").await?,
+            None => Vec::new(),
+        };
+        let Target { agent, host } = select(&search(&master, "").await?, &hosts, name)?;
+        let mut volumes = Vec::new();
+        if let Some(agent) = &agent {
+            volumes = fetch_volumes(&master, &marathon, agent, is_forced).await?;
+            if !is_forced {
+                check_empty(agent, &volumes)?;
+            }
+            check(&call(&master, "MARK_AGENT_GONE", "", agent, json!({})).await?)?;
+        }
+        if let Some((cluster, host)) = membership.as_ref().zip(host.as_ref()) {
+            cluster.delete::<HostInfo>(&format!("/cluster/hosts/{}?kind=agent", host.address)).await?;
+        }
+        let mut text = format!("{}: removed", visible(name));
+        if !volumes.is_empty() {
+            text += &format!("; the data of these volumes remains on its disk:{}", list(&volumes));
+        }
+        let id = agent.map(|agent| agent.id);
+        let result = json!({"id": id, "host": host, "state": "removed", "volumes": volumes});
+        Ok(print::result(as_json, &result, &text)?)
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn is_on(agent: &Agent, host: &HostInfo) -> bool {
+    match agent.address.parse::<SocketAddr>() {
+        Ok(address) => address.ip() == host.address,
+        // After a failover the master has only the host name of an agent that is not back yet.
+        Err(_) => agent.hostname.eq_ignore_ascii_case(&host.name),
+    }
+}
+
+/// Finds the agent with this name, or else the joined host, whose agent may never have registered.
+fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Target> {
+    let agent = match choose(agents.to_vec(), name) {
+        Ok(agent) => agent,
+        Err(error) => {
+            let is_named = |host: &&HostInfo| {
+                host.kind == HostKind::Agent
+                    && (name.parse() == Ok(host.address) || host.name.eq_ignore_ascii_case(name))
+            };
+            let [host] = hosts.iter().filter(is_named).collect::<Vec<_>>()[..] else { return Err(error) };
+            match agents.iter().filter(|agent| is_on(agent, host)).collect::<Vec<_>>()[..] {
+                [] => return Ok(Target { agent: None, host: Some(host.clone()) }),
+                [agent] => agent.clone(),
+                _ => bail!("{} has several agents; give an id from `tepui agents list`", host.address),
+            }
+        }
+    };
+    let host = hosts.iter().find(|host| is_on(&agent, host));
+    ensure!(
+        agent.state != "active" || host.is_none_or(|host| host.kind == HostKind::Agent),
+        "{} is part of a server; drain it, and restart `tepui server` there without --agent first",
+        visible(name)
+    );
+    // The host stays a member if it is a server, or if it has another agent, such as the successor of a lost one.
+    let host = host.filter(|host| {
+        host.kind == HostKind::Agent && !agents.iter().any(|other| other.id != agent.id && is_on(other, host))
+    });
+    Ok(Target { agent: Some(agent), host: host.cloned() })
+}
+
+/// The master knows the volumes of registered agents, and Marathon those of its apps, even on a lost agent. Only
+/// the agent itself knows its named volumes.
+async fn fetch_volumes(
+    master: &Master,
+    marathon: &Marathon,
+    agent: &Agent,
+    is_forced: bool,
+) -> anyhow::Result<Vec<Volume>> {
+    let known = match marathon.get::<Volumes>("/v2/volumes").await {
+        Err(error) if agent.registration.is_none() && !is_forced => {
+            bail!("the volumes of this lost agent are unknown ({error:#}); give --force to remove it anyway")
+        }
+        known => known.unwrap_or_default(),
+    };
+    let mut volumes = Vec::new();
+    for app in known.apps {
+        let own = app.volumes.into_iter().filter(|row| row.agent_id == agent.id);
+        volumes.extend(own.map(|row| Volume { volume: row.persistence_id, app: Some(app.id.clone()) }));
+    }
+    for volume in
+        reservation::fetch(master, "agent_id", &agent.id).await?.into_iter().filter_map(|row| row.volume)
+    {
+        if volumes.iter().all(|known| known.volume != volume) {
+            volumes.push(Volume { volume, app: None });
+        }
+    }
+    if agent.registration.is_some() {
+        match async { volume::paths_on(&master.agent(&agent.id).await?).await }.await {
+            Ok(paths) => volumes.extend(paths.into_iter().map(|volume| Volume { volume, app: None })),
+            Err(error) => print::note(visible(&format!("the agent's named volumes are unknown: {error:#}"))),
+        }
+    }
+    Ok(volumes)
+}
+
+/// The tasks of a lost agent are no obstacle, since they can't be drained.
+fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
+    let name = visible(&agent.hostname);
+    ensure!(
+        volumes.is_empty(),
+        "{name} has volumes; copy their data, then give --force to abandon them:{}",
+        list(volumes)
+    );
+    ensure!(
+        agent.tasks == 0 || agent.state != "active",
+        "{name} still has tasks; move them with `tepui agents drain {name} --wait`, or kill them with --force"
+    );
+    Ok(())
+}
+
+fn list(volumes: &[Volume]) -> String {
+    let line = |Volume { volume, app }: &Volume| match app {
+        Some(app) => format!("\n  {} (app {})", visible(volume), visible(app)),
+        None => format!("\n  {}", visible(volume)),
+    };
+    volumes.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn agent(id: &str, number: u8, state: &str) -> Agent {
+        Agent {
+            id: id.to_owned(),
+            hostname: format!("10.0.0.{number}"),
+            address: format!("10.0.0.{number}:5051"),
+            state: state.to_owned(),
+            registration: (state == "active").then(Default::default),
+            tasks: 1,
+            ..Agent::default()
+        }
+    }
+
+    #[test]
+    fn a_host_is_removed_only_with_its_last_agent() {
+        let agents = [
+            agent("S1", 1, "active"),
+            agent("S2", 2, "unreachable"),
+            agent("S3", 3, "active"),
+            agent("S4", 4, "unreachable"),
+            agent("S5", 4, "active"),
+        ];
+        let hosts = [1, 2, 3, 4, 5].map(|number: u8| HostInfo {
+            address: [10, 0, 0, number].into(),
+            name: format!("h{number}"),
+            kind: if number < 3 { HostKind::Server } else { HostKind::Agent },
+            joined: 0,
+            certificate_until: 0,
+        });
+        for (name, expected) in [
+            ("S1", "is part of a server"),
+            ("S2", r#"Some("S2") None"#),
+            ("S3", r#"Some("S3") Some("h3")"#),
+            ("H3", r#"Some("S3") Some("h3")"#),
+            ("S4", r#"Some("S4") None"#),
+            ("h4", "has several agents"),
+            ("10.0.0.5", r#"None Some("h5")"#),
+            ("h6", "there is no agent"),
+        ] {
+            let found = match select(&agents, &hosts, name) {
+                Ok(Target { agent, host }) => format!("{:?} {:?}", agent.map(|a| a.id), host.map(|h| h.name)),
+                Err(error) => error.to_string(),
+            };
+            assert!(found.contains(expected), "{name}: {found}");
+        }
+    }
+
+    #[test]
+    fn volumes_and_running_tasks_need_force() {
+        let lost = agent("S1", 1, "unreachable");
+        assert!(check_empty(&lost, &[]).is_ok());
+        assert!(check_empty(&agent("S1", 1, "active"), &[]).is_err());
+        let volume = Volume { volume: "db#data#1".to_owned(), app: Some("/db".to_owned()) };
+        assert!(check_empty(&lost, &[volume]).unwrap_err().to_string().ends_with("\n  db#data#1 (app /db)"));
+    }
+}

@@ -1,0 +1,123 @@
+//! `tepui app create`: an app from a file or from flags, or a pod or a group of apps from a file.
+
+use api::PathId;
+use api::fields::{APP, GROUP, POD};
+use clap::{ArgMatches, Command};
+use client::{IdOnly, group_path, view};
+use command_line::connection::{self, Connection, MarathonFlag};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandError, CommandResult, run_async, usage};
+use http::Method;
+use serde_json::{Map, Value, json};
+
+use super::definition::{self, Changes, DefinitionFlags};
+use super::deployment::{Change, ChangeFlags, ChangeOptions};
+use super::group_file::defines_group;
+use super::pods::defines_pod;
+use super::ports::ImpliedNetwork;
+use crate::scheduler::definition::{file_argument, read_file, refuse_unknown};
+
+model::flags! {
+    pub struct CreateFlags {
+        marathon: MarathonFlag,
+        /// Id of the app, such as web or /shop/web.
+        id: Option<String>,
+        definition: DefinitionFlags,
+        change: ChangeFlags,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<CreateFlags>();
+/// CPUs of an app that is defined by flags only. Marathon's default of 1 is much for a small machine.
+const CPUS: f64 = 0.1;
+
+pub(super) fn describe(command: Command) -> Command {
+    let file = "Definition in Marathon's JSON, of an app, a pod or a group of apps; `-` is standard input. Flags are \
+                put over an app's.";
+    definition::describe(command.arg(file_argument(file)))
+        .about("Create an app, and wait until its instances run")
+        .after_help(
+            "Without FILE an app has one instance with 0.1 CPUs and 128 MiB unless flags say otherwise. Ctrl-C stops only \
+             the waiting.\n\nExample: tepui app create --id=web --image=busybox --command='exec httpd -f -p $PORT' \
+             --expose=web.example",
+        )
+}
+
+enum New {
+    App { app: Value, implied: Option<ImpliedNetwork> },
+    Pod(Value),
+    Group(Value, PathId),
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let marathon = Connection::new(flags).marathon()?;
+    let options = ChangeOptions::read(flags)?;
+    let new = read(flags, matches)?;
+    run_async(async {
+        let query = options.query();
+        let (apps, answer) = match new {
+            New::App { mut app, implied } => {
+                let IdOnly { id } = view(&app);
+                if let (Some(implied), Some(fields)) = (implied, app.as_object_mut()) {
+                    implied.defer_to_policy(&marathon, fields, &id).await;
+                }
+                let answer = marathon.send(Method::POST, &format!("/v2/apps{query}"), Some(&app)).await?;
+                (vec![PathId::new(&answer.id)], answer)
+            }
+            New::Pod(pod) => {
+                let answer = marathon.send(Method::POST, &format!("/v2/pods{query}"), Some(&pod)).await?;
+                (vec![PathId::new(&answer.id)], answer)
+            }
+            New::Group(group, id) => {
+                let answer = marathon.send(Method::POST, &format!("/v2/groups{query}"), Some(&group)).await?;
+                let apps: Vec<IdOnly> = marathon.get(&format!("{}/apps", group_path(&id))).await?;
+                (apps.iter().map(|app| PathId::new(&app.id)).collect(), answer)
+            }
+        };
+        Change::of(answer).finish_apps(&marathon, options, &apps).await
+    })
+}
+
+fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
+    let own: CreateFlags = flags.typed();
+    let changes = Changes::read(flags, matches)?;
+    let id = own.id.text();
+    let Some(given) = read_file(matches)? else {
+        if !changes.has_program() {
+            return Err(usage(
+                "nothing to run: give FILE, --image=IMAGE, --command=LINE or `-- program arguments`",
+            ));
+        }
+        let id = id.ok_or_else(|| usage("--id is missing: the app needs a name, such as --id=web"))?;
+        let mut app = Map::from_iter([("cpus".to_owned(), json!(CPUS))]);
+        let implied = changes.apply(&mut app, &Value::Null)?;
+        app.insert("id".to_owned(), json!(id));
+        return Ok(New::App { app: Value::Object(app), implied });
+    };
+    if defines_pod(&given) {
+        if id.is_some() || !changes.is_empty() {
+            return Err(usage("FILE defines a pod, to which flags such as --id don't apply"));
+        }
+        refuse_unknown(&given, &POD)?;
+        return Ok(New::Pod(given));
+    }
+    if defines_group(&given) {
+        if id.is_some() || !changes.is_empty() {
+            return Err(usage("FILE defines a group of apps, to which flags such as --id don't apply"));
+        }
+        let id = PathId::new(&view::<IdOnly>(&given).id);
+        // Without an id this would replace the root group, and delete all apps that FILE doesn't have.
+        if id.is_root() {
+            return Err(usage("FILE defines a group of apps without an 'id', such as \"/shop\""));
+        }
+        refuse_unknown(&given, &GROUP)?;
+        return Ok(New::Group(given, id));
+    }
+    refuse_unknown(&given, &APP)?;
+    // Marathon reports the error in anything else.
+    let Value::Object(mut app) = given else { return Ok(New::App { app: given, implied: None }) };
+    let implied = changes.apply(&mut app, &Value::Null)?;
+    app.extend(id.map(|id| ("id".to_owned(), json!(id))));
+    Ok(New::App { app: Value::Object(app), implied })
+}

@@ -1,0 +1,264 @@
+//! Definitions of apps, from files and from flags for the common fields.
+
+use api::Count;
+use clap::{ArgMatches, Command};
+use command_line::flags::{Flags, all_values, repeatable};
+use command_line::invocation::{CommandError, usage};
+use model::flags::{BadFlag, invalid_flag};
+use model::secrets::SecretUse;
+use model::text::shell_word;
+use serde_json::{Map, Value, json};
+
+use super::expose::{self, HostNames};
+use super::health::{HealthChange, HealthFlags};
+use super::ports::{self, ImpliedNetwork, Ports};
+use super::volumes::{self, Volume};
+use crate::run::options::{ArgumentsFlag, CommandFlag, ImageFlag};
+use crate::scheduler::definition::{amount, program_arguments, variables};
+use crate::scheduler::mounts::Mount;
+use crate::secret::uses;
+
+model::flags! {
+    /// Flags that set fields of an app.
+    pub struct DefinitionFlags {
+        image: ImageFlag,
+        command: CommandFlag,
+        arguments: ArgumentsFlag,
+        /// Number of instances; 'all' means one on each agent.
+        instances: Option<String>,
+        /// CPUs to request for each instance.
+        cpus: Option<String>,
+        /// Memory to request for each instance in MB, or as 512M or 2G.
+        mem | memory: Option<String>,
+        /// Comma-separated ports of the host that each instance needs, such as 8080; 0 means any. The command finds
+        /// them in $PORT0, $PORT1 and so on. HOST:CONTAINER maps a port of the host to one of a container with a
+        /// network of its own.
+        ports: Option<String>,
+        /// Names of the networks that each instance joins, separated by commas; `tepui network list` shows them. Also
+        /// host, or bridge for a network of its own.
+        network | networks: Option<String>,
+        /// Let Marathon roll back this and each later change of the app by itself, once three launches have failed.
+        auto_rollback: bool,
+        health: HealthFlags,
+    }
+}
+
+/// Label that `--auto_rollback` sets: Marathon rolls a change back after more failed launches than this.
+const FAILURES_LABEL: (&str, &str) = ("TEPUI_DEPLOYMENT_FAILURES", "2");
+
+/// Adds the arguments that aren't flags with one value.
+pub fn describe(command: Command) -> Command {
+    program_arguments(command, "Environment variable of the instances; repeatable.")
+        .mut_arg("mem", |mem| mem.short('m'))
+        .arg(repeatable("expose", "HOST", expose::HELP))
+        .arg(repeatable("volume", volumes::FORM, volumes::HELP).short('v'))
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Program {
+    /// A command line for the shell.
+    Line(String),
+    /// Arguments of the image's entrypoint.
+    Arguments(Vec<String>),
+}
+
+/// Fields of an app that flags set. All other fields keep their values.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub struct Changes {
+    image: Option<String>,
+    program: Option<Program>,
+    env: Vec<(String, String)>,
+    secrets: Vec<SecretUse>,
+    instances: Option<Value>,
+    cpus: Option<f64>,
+    mem: Option<f64>,
+    networks: Option<Value>,
+    ports: Option<Ports>,
+    host_names: Option<HostNames>,
+    volumes: Vec<Volume>,
+    mounts: Vec<Mount>,
+    health: HealthChange,
+    auto_rollback: bool,
+}
+
+impl Changes {
+    pub fn read(flags: &Flags, matches: &ArgMatches) -> Result<Changes, CommandError> {
+        let own: DefinitionFlags = flags.typed();
+        let (networks, ports) = (own.network.non_empty().map(ports::networks), own.ports.text());
+        let ports = ports.map(Ports::parse).transpose()?;
+        if networks.as_ref().is_some_and(ports::are_own) && matches!(ports, Some(Ports::Host(_))) {
+            return Err(usage("--ports: with --network=NAME give pairs such as 8080:80 or 0:80"));
+        }
+        // Only a persistent volume has a size.
+        let volumes = all_values(matches, "volume").into_iter();
+        let (sized, mounts): (Vec<_>, Vec<_>) =
+            volumes.partition(|text| text.contains(',') || !text.contains(':'));
+        Ok(Changes {
+            image: own.image.text().map(|image| image.trim().to_owned()),
+            program: program(own.command.text(), all_values(matches, "argv"), own.arguments.get()?)?,
+            env: variables(matches)?,
+            secrets: uses::read(matches)?,
+            instances: own.instances.text().map(|text| count("instances", text)).transpose()?,
+            cpus: amount(&own.cpus)?,
+            mem: amount(&own.mem)?,
+            networks,
+            ports,
+            host_names: HostNames::read(&all_values(matches, "expose"))?,
+            volumes: sized.iter().map(|text| Volume::parse(text)).collect::<Result<_, _>>()?,
+            mounts: mounts.iter().map(|text| Mount::parse(text)).collect::<Result<_, _>>()?,
+            health: HealthChange::read(&own.health)?,
+            auto_rollback: own.auto_rollback.get()?,
+        })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        *self == Changes::default()
+    }
+
+    pub fn has_program(&self) -> bool {
+        self.image.is_some() || self.program.is_some()
+    }
+
+    /// Writes the fields into a definition. If a flag sets only a part of a field that the definition lacks, the rest
+    /// of the field comes from `current`, the app as it is. Fails if the app lacks the port to expose.
+    pub fn apply(
+        &self,
+        definition: &mut Map<String, Value>,
+        current: &Value,
+    ) -> Result<Option<ImpliedNetwork>, BadFlag> {
+        let mut set = |name: &str, value: Option<Value>| {
+            definition.extend(value.map(|value| (name.to_owned(), value)));
+        };
+        set("instances", self.instances.clone());
+        set("cpus", self.cpus.map(Value::from));
+        set("mem", self.mem.map(Value::from));
+        match &self.program {
+            None => {}
+            Some(Program::Line(line)) => {
+                definition.remove("args");
+                definition.insert("cmd".to_owned(), json!(line));
+            }
+            Some(Program::Arguments(arguments)) => {
+                definition.remove("cmd");
+                definition.insert("args".to_owned(), json!(arguments));
+            }
+        }
+        if !self.env.is_empty() {
+            let env = object(definition, current, "env");
+            env.extend(self.env.iter().map(|(name, value)| (name.clone(), json!(value))));
+        }
+        if let Some(image) = &self.image {
+            let container = object(definition, current, "container");
+            // The oldest format has the image in this field.
+            container.remove("image");
+            object(container, &Value::Null, "docker").insert("image".to_owned(), json!(image));
+        }
+        self.volumes.iter().for_each(|volume| volume.apply(definition, current));
+        self.mounts.iter().try_for_each(|mount| mount.apply(object(definition, current, "container")))?;
+        self.secrets.iter().for_each(|one| super::secrets::apply(one, definition, current));
+        if let Some(networks) = &self.networks {
+            ports::join(definition, networks);
+        }
+        let named = definition.get("networks").cloned();
+        if let Some(ports) = &self.ports {
+            ports.apply(definition, current);
+        }
+        if self.auto_rollback {
+            let (label, most) = FAILURES_LABEL;
+            object(definition, current, "labels").insert(label.to_owned(), json!(most));
+        }
+        self.health.apply(definition, current)?;
+        self.host_names.iter().try_for_each(|names| names.apply(definition, current))?;
+        Ok((definition.get("networks") != named.as_ref()).then_some(ImpliedNetwork { named }))
+    }
+}
+
+/// The object `name` in a definition, for changes. A missing one is copied from `current`, or created empty.
+pub fn object<'a>(of: &'a mut Map<String, Value>, current: &Value, name: &str) -> &'a mut Map<String, Value> {
+    let field = of.entry(name).or_insert_with(|| current.get(name).cloned().unwrap_or_default());
+    if !field.is_object() {
+        *field = json!({});
+    }
+    field.as_object_mut().expect("it is one now")
+}
+
+fn program(
+    line: Option<&str>,
+    argv: Vec<String>,
+    are_arguments: bool,
+) -> Result<Option<Program>, CommandError> {
+    match (line, argv.is_empty()) {
+        (Some(_), false) => Err(usage("give --command or `-- program arguments`, not both")),
+        (Some(line), true) => Ok(Some(Program::Line(line.to_owned()))),
+        (None, true) => Ok(None),
+        (None, false) if are_arguments => Ok(Some(Program::Arguments(argv))),
+        // Marathon has no other way to replace the entrypoint of an image.
+        (None, false) => {
+            let words: Vec<String> = argv.iter().map(|word| shell_word(word)).collect();
+            Ok(Some(Program::Line(format!("exec {}", words.join(" ")))))
+        }
+    }
+}
+
+/// Parses a number of instances, as definitions have it. `flag` is the name for errors.
+pub fn count(flag: &str, text: &str) -> Result<Value, BadFlag> {
+    if Count::is_all(text) {
+        return Ok(json!("all"));
+    }
+    let count = text.trim().parse::<u32>().map(Value::from);
+    count.map_err(|_| invalid_flag(flag, text, "expected a number, or 'all' for one on each agent"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn applied(changes: &Changes, definition: Value, current: Value) -> Value {
+        let Value::Object(mut definition) = definition else { panic!("{definition}") };
+        changes.apply(&mut definition, &current).unwrap();
+        Value::Object(definition)
+    }
+
+    #[test]
+    fn flags_change_only_what_they_are_about() {
+        let changes = Changes {
+            image: Some("web:2".to_owned()),
+            env: vec![("B".to_owned(), "2".to_owned())],
+            cpus: Some(0.5),
+            ..Changes::default()
+        };
+        let volumes = json!([{"hostPath": "/srv"}]);
+        let docker = json!({"image": "web:1", "forcePullImage": true});
+        let current =
+            json!({"env": {"A": "1"}, "container": {"volumes": volumes, "docker": docker}, "mem": 64});
+        let docker = json!({"image": "web:2", "forcePullImage": true});
+        assert_eq!(
+            applied(&changes, json!({}), current),
+            json!({
+                "cpus": 0.5,
+                "env": {"A": "1", "B": "2"},
+                "container": {"volumes": volumes, "docker": docker},
+            })
+        );
+        let oldest = json!({"container": {"image": "docker:///web"}, "env": null});
+        let now = json!({"cpus": 0.5, "env": {"B": "2"}, "container": {"docker": {"image": "web:2"}}});
+        assert_eq!(applied(&changes, oldest, Value::Null), now);
+    }
+
+    #[test]
+    fn instances_are_a_number_or_all() {
+        assert_eq!((count("n", " 3"), count("n", "All")), (Ok(json!(3)), Ok(json!("all"))));
+        assert!(count("n", "-1").is_err() && count("n", "").is_err());
+    }
+
+    #[test]
+    fn programs_run_without_being_changed_by_the_shell() {
+        let argv = ["sh", "-c", "echo $PORT 'x'", ""].map(str::to_owned).to_vec();
+        let line = "exec sh -c 'echo $PORT '\\''x'\\''' ''".to_owned();
+        assert_eq!(program(None, argv.clone(), false).unwrap(), Some(Program::Line(line)));
+        let changes = Changes { program: program(None, argv.clone(), true).unwrap(), ..Changes::default() };
+        assert_eq!(applied(&changes, json!({"cmd": "a"}), Value::Null), json!({"args": argv}));
+        assert_eq!(program(None, Vec::new(), false).unwrap(), None);
+        assert!(program(Some("a"), argv, false).is_err());
+    }
+}

@@ -1,0 +1,66 @@
+//! `tepui app delete`: deletes an app, or all apps of a group.
+
+use clap::{ArgMatches, Command};
+use client::{app_path, group_path};
+use command_line::connection::{self, Connection, MarathonFlag};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, run_async};
+use command_line::print::{self, visible};
+use http::Method;
+use serde_json::{Value, json};
+
+use super::deployment::{Change, ChangeFlags, ChangeOptions};
+use super::update::DryRunFlag;
+use super::{app_argument, app_of};
+
+model::flags! {
+    pub struct DeleteFlags {
+        marathon: MarathonFlag,
+        /// APP is a group: delete it with all apps in it.
+        group: bool,
+        dry_run: DryRunFlag,
+        change: ChangeFlags,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<DeleteFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Delete an app, stop its instances and destroy their persistent volumes")
+        .arg(app_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: DeleteFlags = flags.typed();
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let options = ChangeOptions::read(flags)?;
+    let is_group = own.group.get()?;
+    let is_dry_run = own.dry_run.get()?;
+    let to = if is_group { group_path(&id) } else { app_path(&id) };
+    run_async(async {
+        let volumes =
+            if is_group { marathon.volumes_below(&id).await } else { marathon.details(&id).await.volumes };
+        let names =
+            volumes.iter().map(|one| visible(&format!("the volume {} on {}", one.persistence_id, one.host)));
+        if is_dry_run {
+            // No DELETE is sent: a Marathon that ignores `dryRun` would carry it out.
+            marathon.get::<Value>(&to).await?;
+            let text = names.fold(format!("{id} would be deleted"), |text, name| {
+                format!("{text}\n{name} would be destroyed")
+            });
+            return Ok(print::result(options.json, &json!({"destroysVolumes": volumes}), &text)?);
+        }
+        let answer = marathon.send(Method::DELETE, &format!("{to}{}", options.query()), None).await?;
+        for name in names {
+            print::note(format_args!(
+                "{id}: destroying {name}; `tepui volume restore` gets it back from the trash"
+            ));
+        }
+        if Change::of(answer).finish(&marathon, options).await? {
+            print::result(options.json, &json!({"deleted": id.as_str()}), &format!("{id}: deleted"))?;
+        }
+        Ok(())
+    })
+}

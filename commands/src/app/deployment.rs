@@ -1,0 +1,302 @@
+//! Waits until Marathon has finished a deployment, and prints its progress.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::bail;
+use api::PathId;
+use client::{Accepted, App, Deployment, Marathon, Outage, Queue};
+use command_line::flags::Flags;
+use command_line::invocation::CommandError;
+use command_line::print::{self, visible};
+use serde_json::json;
+use tokio::time::{Instant, timeout_at};
+
+use super::pulls::Pulls;
+use super::stuck::StuckApps;
+use super::{expose, offers, status};
+
+model::flags! {
+    /// Flags of the commands that start a deployment.
+    pub struct ChangeFlags {
+        /// Wait for the deployment to finish, and show its progress. --no-wait returns at once.
+        wait: bool = "true",
+        /// Stop waiting after this time, with exit code 1. The deployment continues.
+        timeout: Option<Duration>,
+        /// Replace a change of the app that is under way, instead of being refused.
+        force: bool,
+        /// Print the apps as they are afterwards as JSON; with --no-wait, the deployment.
+        json: bool,
+    }
+}
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// Wait before the result is read for apps without health checks, whose instances count as soon as they run. A broken
+/// program usually fails within this time.
+const UNCHECKED_APP_DELAY: Duration = Duration::from_millis(500);
+/// Failing health checks are reported only after this time, because many programs need it to start.
+const CHECK_REPORT_DELAY: Duration = Duration::from_secs(5);
+/// Offers arrive within this time, and Marathon has read the quotas.
+const OFFER_DELAY: Duration = Duration::from_secs(3);
+/// How long an app may fail while its dependencies start.
+const STARTUP_GRACE: Duration = Duration::from_secs(60);
+/// An instance of such an app has started once it runs for this time.
+const STARTUP_CONFIRMATION: Duration = Duration::from_secs(2);
+
+/// Options of a change: force it, wait for it, print JSON.
+#[derive(Clone, Copy, Debug)]
+pub struct ChangeOptions {
+    wait: bool,
+    timeout: Option<Duration>,
+    force: bool,
+    pub json: bool,
+}
+
+impl ChangeOptions {
+    /// Wait without a timeout, and print text.
+    pub const WAIT: ChangeOptions = ChangeOptions { wait: true, timeout: None, force: false, json: false };
+
+    pub fn read(flags: &Flags) -> Result<ChangeOptions, CommandError> {
+        let own: ChangeFlags = flags.typed();
+        Ok(ChangeOptions {
+            wait: own.wait.get()?,
+            timeout: own.timeout.get()?,
+            force: own.force.get()?,
+            json: own.json.get()?,
+        })
+    }
+
+    pub fn query(&self) -> &'static str {
+        if self.force { "?force=true" } else { "" }
+    }
+}
+
+/// A change that Marathon has accepted.
+#[derive(Debug)]
+pub struct Change {
+    deployment: String,
+    /// Time of the change, in Marathon's format.
+    version: String,
+    /// The apps that get the [`STARTUP_GRACE`].
+    early: Vec<PathId>,
+}
+
+impl Change {
+    pub fn of(accepted: Accepted) -> Change {
+        Change { deployment: accepted.deployment_id, version: accepted.version, early: Vec::new() }
+    }
+
+    /// Tolerates the first failures of apps that may start before their dependencies are ready.
+    pub fn with_early_starters(self, early: Vec<PathId>) -> Change {
+        Change { early, ..self }
+    }
+
+    /// Waits for the deployment to finish. Returns false at once if the user doesn't want to wait.
+    pub async fn finish(&self, marathon: &Marathon, options: ChangeOptions) -> anyhow::Result<bool> {
+        if !options.wait {
+            let json = json!({"deploymentId": self.deployment, "version": self.version});
+            let text = format!("deployment {} has begun", visible(&self.deployment));
+            print::result(options.json, &json, &text)?;
+            return Ok(false);
+        }
+        let mut notes = PrintedNotes { began: Instant::now(), last: BTreeMap::new() };
+        let end = self.wait_for_end(marathon, &mut notes);
+        let Some(limit) = options.timeout else { return end.await.map(|()| true) };
+        match tokio::time::timeout(limit, end).await {
+            Ok(result) => result.map(|()| true),
+            Err(_) => bail!(
+                "the change is not finished after {limit:?} and goes on{}; `tepui app explain APP` says what an app waits \
+                 for, and `tepui app rollback APP` undoes the change",
+                notes.problems()
+            ),
+        }
+    }
+
+    /// Waits for the deployment to finish, and prints the state of the apps.
+    pub async fn finish_apps(
+        &self,
+        marathon: &Marathon,
+        options: ChangeOptions,
+        apps: &[PathId],
+    ) -> anyhow::Result<()> {
+        let has_ended = self.finish(marathon, options).await?;
+        if has_ended { self.report(marathon, options, apps).await } else { Ok(()) }
+    }
+
+    /// Prints the state of the apps after the change. Fails if an app isn't as the change defined it.
+    pub async fn report(
+        &self,
+        marathon: &Marathon,
+        options: ChangeOptions,
+        apps: &[PathId],
+    ) -> anyhow::Result<()> {
+        let (mut wrong, mut found, mut has_waited) = (Vec::new(), Vec::new(), false);
+        let began = Instant::now();
+        for id in apps {
+            let mut app = marathon.find_app(id).await?;
+            if !has_waited && app.as_deref().is_some_and(status::runs_unchecked) {
+                has_waited = true;
+                tokio::time::sleep(UNCHECKED_APP_DELAY).await;
+                app = marathon.find_app(id).await?;
+            }
+            if self.early.contains(id) && app.as_deref().is_some_and(App::lacks_instances) {
+                print::note(format_args!("{id}: restarts until its dependencies are ready"));
+                let _ = timeout_at(began + STARTUP_GRACE, wait_until_started(marathon, id)).await;
+                app = marathon.find_app(id).await?;
+            }
+            match status::outcome(app.as_deref(), &self.version) {
+                Ok(_) if options.json => {}
+                Ok(outcome) => {
+                    print::line(&format!("{id}: {}", visible(&outcome)))?;
+                    let runs = app.as_ref().is_some_and(|app| app.instances > 0);
+                    let addresses =
+                        if runs { expose::addresses(marathon, id.as_str()).await } else { Vec::new() };
+                    for address in addresses {
+                        print::line(&format!("{id}: {}", visible(&address)))?;
+                    }
+                }
+                Err(why) => wrong.push(format!("{id}: {why}")),
+            }
+            found.extend(app.map(|app| app.json));
+        }
+        if options.json {
+            print::json(&json!({ "apps": found }))?;
+        }
+        if !wrong.is_empty() {
+            bail!("{}", wrong.join("\n"));
+        }
+        Ok(())
+    }
+
+    async fn wait_for_end(&self, marathon: &Marathon, notes: &mut PrintedNotes) -> anyhow::Result<()> {
+        let pulls = Pulls::default();
+        let mut stuck = StuckApps::new();
+        let mut outage = Outage::default();
+        let mut first_seen = BTreeMap::new();
+        loop {
+            if let Some(progress) = outage.tolerate(self.print_progress(marathon, &pulls, notes).await)? {
+                let Some(apps) = progress else { return Ok(()) };
+                for (id, app) in apps {
+                    let since = first_seen.entry(id.clone()).or_insert_with(Instant::now);
+                    if since.elapsed() > STARTUP_GRACE || !self.early.contains(&id) {
+                        stuck.check(marathon, &id, &app, &self.version).await?;
+                    }
+                }
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Prints the progress since the last call. Returns the apps that are being changed; none if the deployment is
+    /// over.
+    async fn print_progress(
+        &self,
+        marathon: &Marathon,
+        pulls: &Pulls,
+        notes: &mut PrintedNotes,
+    ) -> anyhow::Result<Option<Vec<(PathId, App)>>> {
+        let all: Vec<Deployment> = marathon.get("/v2/deployments").await?;
+        let Some(ours) = all.iter().find(|deployment| deployment.id == self.deployment) else {
+            return Ok(None);
+        };
+        let (problem, mut apps, mut waits) = (marathon.problem().await, Vec::new(), Vec::new());
+        for action in &ours.current_actions {
+            let Some(id) = action.app.as_deref().or(action.pod.as_deref()).map(PathId::new) else { continue };
+            let Some(app) = marathon.find_app(&id).await? else {
+                notes.print_new(NoteKind::Progress, &id, "its instances end".to_owned());
+                continue;
+            };
+            notes.print_new(NoteKind::Progress, &id, status::progress(&app));
+            if let Some(problem) = &problem {
+                notes.print_new(NoteKind::Reason, &id, problem.clone());
+                continue;
+            }
+            let awaited = if app.old_count() > 0 { marathon.details(&id).await.pull } else { None };
+            let pull = match &awaited {
+                Some(summary) => Some(summary.clone().rounded().to_string()),
+                None => pulls.of(marathon, &app).await,
+            };
+            if let Some(pull) = pull {
+                notes.print_new(NoteKind::Pull, &id, pull);
+            }
+            if let Some(failure) = app.failure_since(&self.version) {
+                let text = match failure.is_pull() {
+                    true => format!("the pull failed on {}: {}", failure.host, failure.message),
+                    false => format!("an instance failed: {failure}"),
+                };
+                notes.print_new(NoteKind::Failure, &id, text);
+            }
+            if let Some(cause) =
+                status::failed_check(&app).filter(|_| notes.began.elapsed() > CHECK_REPORT_DELAY)
+            {
+                notes.print_new(NoteKind::Check, &id, format!("a health check fails: {cause}"));
+            }
+            // New instances may fit only once the old ones are gone.
+            waits.extend((app.lacks_instances() && awaited.is_none()).then(|| id.clone()));
+            apps.push((id, app.typed));
+        }
+        if !waits.is_empty() {
+            // Without the offers, of which a large cluster has many.
+            let queue: Queue = marathon.get("/v2/queue").await?;
+            for id in waits {
+                let queued = offers::queued(&queue, &id).map(|entry| &entry.typed);
+                // Offers don't show that an instance waits for its quota, or for the agent with its volumes.
+                let explained = match queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
+                    true => marathon.details(&id).await.explanation,
+                    false => None,
+                };
+                let is_hidden =
+                    |why: &String| ["for quota", "volumes"].iter().any(|cause| why.contains(cause));
+                let why = explained.map(|explained| explained.headline).filter(is_hidden);
+                if let Some(why) = why.or_else(|| queued.and_then(offers::summary)) {
+                    let text = format!("{why}; `tepui app explain {id}` says more");
+                    notes.print_new(NoteKind::Reason, &id, text);
+                }
+            }
+        }
+        Ok(Some(apps))
+    }
+}
+
+/// Waits until the instances of an app keep running.
+async fn wait_until_started(marathon: &Marathon, id: &PathId) -> anyhow::Result<()> {
+    let mut since = Instant::now();
+    while since.elapsed() < STARTUP_CONFIRMATION {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if marathon.find_app(id).await?.is_some_and(|app| app.lacks_instances()) {
+            since = Instant::now();
+        }
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum NoteKind {
+    Progress,
+    Pull,
+    Failure,
+    Check,
+    Reason,
+}
+
+/// The last message of each kind about each app, so that only new ones are printed.
+#[derive(Debug)]
+struct PrintedNotes {
+    began: Instant,
+    last: BTreeMap<(NoteKind, PathId), String>,
+}
+
+impl PrintedNotes {
+    fn problems(&self) -> String {
+        let problems = self.last.iter().filter(|((kind, _), _)| *kind >= NoteKind::Failure);
+        problems.map(|((_, app), text)| format!("; {app}: {}", visible(text))).collect()
+    }
+
+    fn print_new(&mut self, kind: NoteKind, app: &PathId, text: String) {
+        let last = self.last.entry((kind, app.clone())).or_default();
+        if *last != text {
+            print::note(format_args!("{app}: {}", visible(&text)));
+            *last = text;
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! `tepui app explain`: explains why instances of an app don't run, and what to do.
+
+use api::PathId;
+use clap::{ArgMatches, Command};
+use client::{App, Details, Queue, Queued};
+use command_line::connection::{Connection, MarathonClientFlags};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, run_async};
+use command_line::print::{self, TextTable, visible};
+use sdk::explanation::Explanation;
+use serde_json::{Value, json};
+
+use super::{app_argument, app_of, listeners, offers, status};
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Say why instances of an app don't run or don't serve, with what helps")
+        .after_help("--json prints the app's place in Marathon's /v2/queue.")
+        .arg(app_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let as_json = flags.json()?;
+    run_async(async {
+        let app = marathon.app(&id).await?;
+        // Marathons other than tepui's ignore `id` and return all apps.
+        let path = format!("/v2/queue?embed=lastUnusedOffers&embed=explanation&id={id}");
+        let queue: Queue = marathon.get(&path).await?;
+        let queued = offers::queued(&queue, &id);
+        if as_json {
+            let queue: Vec<&Value> = queued.iter().map(|entry| &entry.json).collect();
+            return Ok(print::json(&json!({"queue": queue}))?);
+        }
+        let Details { apps, explanation, expected_ports, .. } = marathon.details(&id).await;
+        let mut explained = explanation.unwrap_or_else(|| summary(&app, queued.map(|entry| &entry.typed)));
+        if let Some(expected) = expected_ports {
+            let is_well = apps.iter().any(|app| ["running", "healthy"].contains(&app.state.as_str()));
+            explained =
+                listeners::explain(explained, &listeners::find_closed(&marathon, &expected).await, !is_well);
+        }
+        Ok(print_explanation(&id, &explained)?)
+    })
+}
+
+/// An explanation for an app of a Marathon other than tepui's, made from its state and the queue.
+fn summary(app: &App, queued: Option<&Queued>) -> Explanation {
+    let reason = queued.and_then(offers::summary);
+    reason.into_iter().fold(Explanation::new(status::progress(app)), Explanation::with_remedy)
+}
+
+fn print_explanation(id: &PathId, explained: &Explanation) -> std::io::Result<()> {
+    print::line(&visible(&format!("{id}: {}", explained.headline)))?;
+    if !explained.rows.is_empty() {
+        let [place, reason] = explained.columns.each_ref().map(|column| column.to_uppercase());
+        let mut table = TextTable::new(&[place.as_str(), reason.as_str()]);
+        explained.rows.iter().for_each(|row| table.row([row.place.clone(), row.reason.clone()]));
+        table.print()?;
+    }
+    explained.remedies.iter().try_for_each(|remedy| print::line(&visible(remedy)))
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+
+    use super::*;
+
+    #[test]
+    fn apps_of_other_marathons_are_explained_in_short() {
+        let reasons = json!([{"reason": "InsufficientCpus", "declined": 2}]);
+        let offers =
+            json!({"processedOffersCount": 2, "unusedOffersCount": 2, "rejectSummaryLastOffers": reasons});
+        let explained =
+            summary(&view(&json!({"instances": 2})), Some(&view(&json!({"processedOffersSummary": offers}))));
+        assert_eq!(explained.headline, "0 of 2 instances run");
+        assert_eq!(explained.remedies, ["no agent fits (too few cpus are free)"]);
+    }
+}

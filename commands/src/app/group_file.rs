@@ -1,0 +1,49 @@
+//! `tepui app update GROUP FILE`: gives the file of a group again. Unlike `PUT /v2/groups`, it deletes no app.
+
+use api::PathId;
+use clap::ArgMatches;
+use client::{IdOnly, group_path, view};
+use command_line::connection::Connection;
+use command_line::flags::Flags;
+use command_line::invocation::{CommandResult, run_async, usage};
+use http::Method;
+use serde_json::{Value, json};
+
+use super::definition::Changes;
+use super::deployment::{Change, ChangeOptions};
+use super::update::UpdateFlags;
+use crate::stack::native::apps_of_group;
+
+pub(super) fn defines_group(definition: &Value) -> bool {
+    ["apps", "groups"].iter().any(|list| definition.get(list).is_some_and(Value::is_array))
+}
+
+/// Updates the apps of an existing group, and creates those that are new in the file.
+pub(super) fn update(flags: &Flags, matches: &ArgMatches, id: &PathId, group: &Value) -> CommandResult {
+    let own: UpdateFlags = flags.typed();
+    let has_flags = own.rollback.get()? || own.dry_run.get()? || own.to_version.text().is_some();
+    if has_flags || !Changes::read(flags, matches)?.is_empty() {
+        return Err(usage(
+            "FILE defines a group of apps, to which flags such as --image don't apply; `tepui diff -f FILE --adopt` \
+             shows its changes",
+        ));
+    }
+    if let Some(other) = group["id"].as_str().map(PathId::new).filter(|named| named != id) {
+        return Err(usage(format!("FILE defines the group {other}, not {id}")));
+    }
+    let mut group = group.clone();
+    group["id"] = json!(id);
+    // The group exists, so it has its role already.
+    group["enforceRole"] = Value::Null;
+    let apps = apps_of_group(&group).map_err(|problems| usage(problems.to_string()))?;
+    let ids: Vec<PathId> = apps.iter().map(|app| PathId::new(&view::<IdOnly>(app).id)).collect();
+    let marathon = Connection::new(flags).marathon()?;
+    let options = ChangeOptions::read(flags)?;
+    let force = options.query().replace('?', "&");
+    let path = format!("/v2/apps?partialUpdate={}{force}", !own.replace.get()?);
+    run_async(async {
+        marathon.get::<Value>(&group_path(id)).await?;
+        let accepted = marathon.send(Method::PUT, &path, Some(&json!(apps))).await?;
+        Change::of(accepted).finish_apps(&marathon, options, &ids).await
+    })
+}

@@ -1,0 +1,192 @@
+//! The flags of `tepui app create` and `update` that define a health check. They have the names of Docker's.
+
+use std::time::Duration;
+
+use model::flags::{BadFlag, Setting, invalid_flag};
+use serde_json::{Map, Value, json};
+
+model::flags! {
+    /// Flags that set the health check of an app.
+    pub struct HealthFlags {
+        /// Health check: a shell command that runs in each instance and must exit with 0. 'none' removes all checks.
+        health_cmd: Option<String>,
+        /// Health check: a path for HTTP requests, such as /healthz. The status must be between 200 and 399.
+        health_path: Option<String>,
+        /// Port in the container for --health_path; alone, a health check by TCP connections. Default: the app's first
+        /// port.
+        health_port: Option<u16>,
+        /// Time between two health checks, in whole seconds. Default: 5secs.
+        health_interval: Option<Duration>,
+        /// Timeout of a health check, in whole seconds. Default: 20secs.
+        health_timeout: Option<Duration>,
+        /// Number of failed health checks in a row after which an instance is replaced; 0 means never. Default: 3.
+        health_retries: Option<u32>,
+        /// Time after an instance's start in which failed health checks don't count, until one has passed. Default:
+        /// 5mins.
+        health_start_period: Option<Duration>,
+    }
+}
+
+/// Marathon's defaults of 60 and 15 seconds would make each deployment wait for a minute.
+const NEW_TIMING: [(&str, u64); 2] = [("intervalSeconds", 5), ("delaySeconds", 0)];
+/// The fields of a check that say what it probes.
+const PROBE_FIELDS: [&str; 7] =
+    ["protocol", "command", "path", "port", "portIndex", "ipProtocol", "ignoreHttp1xx"];
+
+/// Changes of an app's first health check.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct HealthChange {
+    removes_all: bool,
+    /// What the check probes; empty if that stays.
+    probe: Map<String, Value>,
+    timing: Map<String, Value>,
+}
+
+impl HealthChange {
+    pub fn read(flags: &HealthFlags) -> Result<HealthChange, BadFlag> {
+        let mut change = HealthChange::default();
+        let path = flags.health_path.text().map(str::trim);
+        let port = flags.health_port.get()?;
+        match flags.health_cmd.text().map(str::trim) {
+            Some(_) if path.is_some() || port.is_some() => {
+                return Err(flags.health_cmd.invalid("give either this, or --health_path and --health_port"));
+            }
+            Some("") => return Err(flags.health_cmd.invalid("expected a command, or none")),
+            Some(line) if line.eq_ignore_ascii_case("none") => change.removes_all = true,
+            Some(line) => change.probe = fields(json!({"protocol": "COMMAND", "command": {"value": line}})),
+            None if path.is_some_and(|path| !path.starts_with('/')) => {
+                return Err(flags
+                    .health_path
+                    .invalid("expected a path that begins with /, such as /healthz"));
+            }
+            None if port == Some(0) => {
+                return Err(flags.health_port.invalid("expected a port from 1 to 65535"));
+            }
+            None if path.is_some() || port.is_some() => {
+                // The agent checks from within the container's network, which works in every kind of network.
+                let protocol = if path.is_some() { "MESOS_HTTP" } else { "MESOS_TCP" };
+                change.probe = fields(json!({"protocol": protocol, "path": path, "port": port}));
+            }
+            None => {}
+        }
+        change.timing = fields(json!({
+            "intervalSeconds": seconds(&flags.health_interval, 1)?,
+            "timeoutSeconds": seconds(&flags.health_timeout, 1)?,
+            "gracePeriodSeconds": seconds(&flags.health_start_period, 0)?,
+            "maxConsecutiveFailures": flags.health_retries.get()?,
+        }));
+        Ok(change)
+    }
+
+    /// Writes the check into a definition. `current` is the deployed app. Fails if there is no check to change.
+    pub fn apply(&self, definition: &mut Map<String, Value>, current: &Value) -> Result<(), BadFlag> {
+        if *self == HealthChange::default() {
+            return Ok(());
+        }
+        if self.probe.contains_key("path")
+            && !self.probe.contains_key("port")
+            && lacks_port(definition, current)
+        {
+            let why = "the app has no port in its overlay network; give --health_port as well";
+            return Err(invalid_flag("health_path", self.probe["path"].as_str().unwrap_or_default(), why));
+        }
+        let given =
+            definition.get("healthChecks").or(current.get("healthChecks")).filter(|_| !self.removes_all);
+        let mut checks = given.and_then(Value::as_array).cloned().unwrap_or_default();
+        if checks.is_empty() && !self.probe.is_empty() {
+            checks.push(NEW_TIMING.into_iter().collect());
+        }
+        match checks.first_mut().and_then(Value::as_object_mut) {
+            Some(check) => {
+                check.retain(|field, _| self.probe.is_empty() || !PROBE_FIELDS.contains(&field.as_str()));
+                check.extend(self.probe.clone());
+                check.extend(self.timing.clone());
+            }
+            None if self.timing.is_empty() => {}
+            None => {
+                let why = "the app has no health check to which the other flags apply; give this, --health_path or \
+                           --health_port";
+                return Err(invalid_flag("health_cmd", "", why));
+            }
+        }
+        definition.insert("healthChecks".to_owned(), checks.into());
+        Ok(())
+    }
+}
+
+/// Whether an app is in an overlay network without a first port. Elsewhere Marathon assigns one.
+fn lacks_port(definition: &Map<String, Value>, current: &Value) -> bool {
+    let field = |name: &str| definition.get(name).unwrap_or(&current[name]);
+    let first = &field("container")["portMappings"][0];
+    let has_port =
+        first["containerPort"].as_u64().is_some_and(|port| port > 0) || first["hostPort"].is_number();
+    field("networks")[0]["mode"] == "container" && !has_port
+}
+
+/// The fields of an object that aren't null.
+fn fields(object: Value) -> Map<String, Value> {
+    let Value::Object(mut fields) = object else { return Map::new() };
+    fields.retain(|_, value| !value.is_null());
+    fields
+}
+
+fn seconds(flag: &Setting<Option<Duration>>, least: u64) -> Result<Option<u64>, BadFlag> {
+    match flag.get()? {
+        Some(time) if time.subsec_nanos() > 0 || time.as_secs() < least => {
+            Err(flag.invalid(format!("expected whole seconds, at least {least}")))
+        }
+        time => Ok(time.map(|time| time.as_secs())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use command_line::flags::Flags;
+    use model::flags::FlagValues;
+
+    use super::*;
+
+    fn checks(pairs: &[(&str, &str)], current: &Value) -> Result<Value, BadFlag> {
+        let mut values = FlagValues::default();
+        pairs.iter().for_each(|(name, text)| values.set(name, *text));
+        let change = HealthChange::read(&Flags { values, ..Flags::default() }.typed())?;
+        let mut definition = Map::new();
+        change.apply(&mut definition, &json!({ "healthChecks": current }))?;
+        Ok(definition.remove("healthChecks").unwrap_or_default())
+    }
+
+    #[test]
+    fn flags_change_only_their_part_of_a_check() {
+        let http = checks(&[("health_path", "/up"), ("health_retries", "1")], &Value::Null).unwrap();
+        let expected = json!([{
+            "protocol": "MESOS_HTTP", "path": "/up", "intervalSeconds": 5, "delaySeconds": 0, "maxConsecutiveFailures": 1,
+        }]);
+        assert_eq!(http, expected);
+        let tcp = checks(&[("health_port", "5432"), ("health_interval", "1mins")], &http).unwrap();
+        let expected = json!([{
+            "protocol": "MESOS_TCP", "port": 5432, "intervalSeconds": 60, "delaySeconds": 0, "maxConsecutiveFailures": 1,
+        }]);
+        assert_eq!(tcp, expected);
+        assert_eq!(checks(&[("health_timeout", "2secs")], &tcp).unwrap()[0]["port"], 5432);
+        assert_eq!(checks(&[("health_cmd", "true")], &tcp).unwrap()[0]["command"]["value"], "true");
+        assert_eq!(checks(&[("health_cmd", "NONE")], &tcp).unwrap(), json!([]));
+        assert_eq!(checks(&[], &tcp).unwrap(), Value::Null);
+    }
+
+    #[test]
+    fn incomplete_and_conflicting_flags_are_refused() {
+        for pairs in [
+            &[("health_interval", "5secs")][..],
+            &[("health_cmd", "true"), ("health_port", "80")],
+            &[("health_path", "up")],
+            &[("health_port", "0")],
+            &[("health_port", "80"), ("health_timeout", "500ms")],
+        ] {
+            assert!(checks(pairs, &Value::Null).is_err(), "{pairs:?}");
+        }
+        let mut app = json!({"networks": [{"mode": "container", "name": "shop"}]});
+        assert!(lacks_port(&Map::new(), &app));
+        app["container"] = json!({"portMappings": [{"containerPort": 80}]});
+        assert!(!lacks_port(&Map::new(), &app));
+    }
+}

@@ -1,0 +1,250 @@
+//! `tepui app logs`: prints the output of an app's instances, read from their agents.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::bail;
+use api::PathId;
+use clap::{ArgMatches, Command};
+use client::{App, Instance, InstanceList, Marathon, Outage};
+use command_line::connection::{self, Connection, MarathonFlag};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, run_async};
+use command_line::print::{self, visible};
+use model::overview::{AppDetails, EndedInstance};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::{app_argument, app_of, pods};
+use crate::logs::{self, LogOptions, label, report};
+use crate::scheduler::logs::{TaskLocation, TaskLogs};
+
+model::flags! {
+    pub struct LogsFlags {
+        marathon: MarathonFlag,
+        master: connection::OptionalMasterFlag,
+        logs: logs::LogFlags,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
+/// Interval for finding new instances.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) fn describe(command: Command) -> Command {
+    logs::describe(command)
+        .about("Print the output of an app's instances")
+        .after_help(
+            "This includes the last instance that failed in the last five minutes or in the current rollout, and the \
+             last instance if none runs. `tepui logs TASK` prints the output of one instance. With --follow new instances are followed as well, until the app is deleted.",
+        )
+        .arg(app_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let (master, options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
+    let follows = options.follows;
+    run_async(async {
+        let app = marathon.app(&id).await?;
+        let logs = TaskLogs::new(marathon.registration(master).await?, options);
+        let running: Vec<TaskLocation> = app.tasks.iter().flat_map(started).collect();
+        let ended = ended_to_show(marathon.details(&id).await.ended, &app, !running.is_empty());
+        let mut past = ended.as_ref().map(locations).unwrap_or_default();
+        // An unhealthy instance has failed before it has stopped.
+        past.retain(|task| !running.contains(task));
+        if let Some(ended) = ended.filter(|_| !past.is_empty()) {
+            print::note(visible(&describe_end(&ended, !running.is_empty())));
+        }
+        if follows {
+            return follow(&logs, &marathon, &id, &app, past).await;
+        }
+        if running.is_empty() && past.is_empty() {
+            bail!(
+                "{id} has no running instance, and Marathon knows no earlier one; `tepui app explain {id}` says why"
+            );
+        }
+        print_all(&logs, [running, past].concat()).await
+    })
+}
+
+fn location(task: &str, agent: &str, host: &str) -> TaskLocation {
+    let executor = pods::executor_of(task);
+    TaskLocation { task: task.to_owned(), executor, agent: agent.to_owned(), host: host.to_owned() }
+}
+
+fn locations(ended: &EndedInstance) -> Vec<TaskLocation> {
+    ended.tasks.iter().map(|task| location(task, &ended.agent_id, &ended.host)).collect()
+}
+
+/// The terminated instance whose output is shown. Other Marathons than tepui's list none, but know the last failure.
+fn ended_to_show(mut ended: Vec<EndedInstance>, app: &App, has_running: bool) -> Option<EndedInstance> {
+    ended.extend(app.last_task_failure.clone().filter(|failure| !failure.is_pull()).map(|failure| {
+        EndedInstance {
+            tasks: vec![failure.task_id],
+            agent_id: failure.slave_id,
+            host: failure.host,
+            state: failure.state,
+            message: failure.message,
+            ..EndedInstance::default()
+        }
+    }));
+    AppDetails { ended, ..AppDetails::default() }.ended_to_show(has_running).cloned()
+}
+
+fn describe_end(ended: &EndedInstance, has_running: bool) -> String {
+    let separator = if ended.message.is_empty() { "" } else { ": " };
+    let why = format!("{} on {}{separator}{}", ended.state, ended.host, ended.message);
+    match ended.tasks.first().filter(|_| has_running) {
+        Some(task) => format!(
+            "including the instance {}, which failed: {why}",
+            label(task).trim_end_matches([' ', '|'])
+        ),
+        None => format!("no instance runs; the last one ended: {why}"),
+    }
+}
+
+/// The tasks of an instance that have started: a pod's instance has several.
+fn started(instance: &Instance) -> impl Iterator<Item = TaskLocation> {
+    let has_started = !instance.started_at.is_empty();
+    let started = instance.tasks().iter().filter(move |task| has_started || task.is_running());
+    started.map(move |task| location(&task.id, &instance.slave_id, &instance.host))
+}
+
+fn last_failed(app: &App) -> Option<TaskLocation> {
+    let failure = app.last_task_failure.as_ref().filter(|failure| !failure.is_pull())?;
+    Some(location(&failure.task_id, &failure.slave_id, &failure.host))
+}
+
+/// Prints the existing output of each instance, one after another.
+async fn print_all(logs: &TaskLogs, instances: Vec<TaskLocation>) -> anyhow::Result<()> {
+    let (count, mut lost) = (instances.len(), 0);
+    for instance in instances {
+        let (_end, ended) = watch::channel(true);
+        let label = (count > 1).then(|| label(&instance.task));
+        let copied = logs.clone().print(instance, label, ended).await;
+        if count == 1 {
+            return copied;
+        }
+        lost += usize::from(copied.is_err());
+        report(copied)?;
+    }
+    if lost > 0 {
+        bail!("the output of {lost} of {count} instances can't be read");
+    }
+    Ok(())
+}
+
+/// Prints the output of the `past` tasks and of all present and future instances, until the app is deleted and its last
+/// instance has stopped.
+async fn follow(
+    logs: &TaskLogs,
+    marathon: &Marathon,
+    id: &PathId,
+    app: &App,
+    past: Vec<TaskLocation>,
+) -> anyhow::Result<()> {
+    // Instances seen so far, each with a channel that reports when it stops.
+    let mut seen: BTreeMap<String, watch::Sender<bool>> = BTreeMap::new();
+    if let Some(failed) = last_failed(app) {
+        // Output of instances that failed earlier isn't wanted.
+        seen.insert(failed.task, watch::Sender::new(true));
+    }
+    for task in past {
+        let (end, ended) = watch::channel(true);
+        seen.insert(task.task.clone(), end);
+        let label = label(&task.task);
+        report(logs.clone().print(task, Some(label), ended).await)?;
+    }
+    let (mut copies, mut logs) = (JoinSet::new(), logs.clone());
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
+    let mut outage = Outage::default();
+    loop {
+        tokio::select! {
+            _ = tick.tick() => {}
+            Some(copied) = copies.join_next() => {
+                report(copied?)?;
+                continue;
+            }
+        }
+        let Some(found) = outage.tolerate(instances(marathon, id).await)? else { continue };
+        let Some(instances) = found else { break };
+        for (task, ended) in &seen {
+            let is_there = instances.iter().any(|(instance, runs)| instance.task == *task && *runs);
+            ended.send_if_modified(|ended| !std::mem::replace(ended, !is_there) && !is_there);
+        }
+        for (instance, runs) in instances {
+            if !seen.contains_key(&instance.task) {
+                let (end, ended) = watch::channel(!runs);
+                seen.insert(instance.task.clone(), end);
+                let label = label(&instance.task);
+                copies.spawn(logs.clone().print(instance, Some(label), ended));
+            }
+        }
+        // The output of instances that start later is shown from its beginning.
+        logs = logs.whole();
+    }
+    for ended in seen.values() {
+        ended.send_replace(true);
+    }
+    while let Some(copied) = copies.join_next().await {
+        report(copied?)?;
+    }
+    Ok(())
+}
+
+/// All instances that have started, and whether each still runs. None once the app is deleted and its instances have
+/// stopped.
+async fn instances(marathon: &Marathon, id: &PathId) -> anyhow::Result<Option<Vec<(TaskLocation, bool)>>> {
+    let running = |task: TaskLocation| (task, true);
+    if let Some(app) = marathon.find_app(id).await? {
+        let mut all: Vec<_> = app.tasks.iter().flat_map(started).map(running).collect();
+        // An instance may start and fail between two requests.
+        all.extend(last_failed(&app).map(|instance| (instance, false)));
+        return Ok(Some(all));
+    }
+    // Tasks of a deleted app are still listed while they stop.
+    let InstanceList { tasks } = marathon.get("/v2/tasks").await?;
+    let own = tasks.iter().filter(|task| PathId::new(&task.app_id) == *id);
+    let all: Vec<_> = own.flat_map(started).map(running).collect();
+    Ok(Some(all).filter(|all| !all.is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn recent_failures_are_shown_beside_running_instances() {
+        let ended = |task: &str, is_failure: bool, is_recent: bool| EndedInstance {
+            tasks: vec![task.to_owned()],
+            is_failure,
+            is_recent,
+            ..EndedInstance::default()
+        };
+        let app: App = view(&json!({"lastTaskFailure": {"taskId": "known to Marathon"}}));
+        let shown = |all: &[EndedInstance], has_running| {
+            ended_to_show(all.to_vec(), &app, has_running).map(|one| one.tasks.concat())
+        };
+        let all = [ended("stopped", false, true), ended("failed", true, true)];
+        assert_eq!(shown(&all, true).unwrap(), "failed");
+        assert_eq!(shown(&all, false).unwrap(), "stopped");
+        assert_eq!(shown(&[ended("long ago", true, false)], true), None);
+        assert_eq!(shown(&[], false).unwrap(), "known to Marathon");
+    }
+
+    #[test]
+    fn only_instances_that_have_started_have_output() {
+        let task = |id: &str, state: &str| json!({"id": id, "slaveId": "S0", "state": state});
+        let found = |instance: Value| started(&view(&instance)).collect::<Vec<_>>();
+        assert_eq!(found(task("web.1", "TASK_RUNNING")), [location("web.1", "S0", "")]);
+        assert_eq!(found(task("web.1", "TASK_STAGING")), []);
+        let mut pod = task("i", "TASK_STAGING");
+        pod["containers"] = json!([task("i.a", "TASK_RUNNING"), task("i.b", "TASK_STAGING")]);
+        assert_eq!(found(pod), [location("i.a", "S0", "")]);
+    }
+}

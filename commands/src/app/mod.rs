@@ -1,0 +1,82 @@
+//! `tepui app …`: manages the apps of a Marathon, one file for each command.
+
+mod create;
+mod definition;
+mod delete;
+pub(super) mod deployment;
+mod explain;
+mod expose;
+mod failed_output;
+mod group_file;
+mod health;
+mod list;
+mod listeners;
+mod logs;
+mod offers;
+mod pods;
+mod ports;
+mod pulls;
+mod restart;
+mod rollback;
+mod scale;
+mod secrets;
+mod show;
+pub(super) mod status;
+mod stuck;
+mod update;
+mod volumes;
+mod wipe;
+
+use api::PathId;
+use clap::{Arg, ArgMatches, Command};
+use command_line::group::{self, Member, members};
+use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
+
+const COMMANDS: &[Member] =
+    members![list, create, show, scale, restart, update, rollback, wipe, delete, logs, explain];
+
+pub fn describe(command: Command) -> Command {
+    group::describe(
+        command,
+        "Create, update and inspect apps and pods, which Marathon keeps running",
+        COMMANDS,
+    )
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+fn app_argument() -> Arg {
+    Arg::new("app").required(true).value_name("APP").help("Id of the app, such as web or /shop/web")
+}
+
+pub(super) fn app_of(matches: &ArgMatches) -> Result<PathId, CommandError> {
+    let text = matches.get_one::<String>("app").map_or("", String::as_str);
+    let id = PathId::new(text.trim());
+    // In the API these names are subresources, not apps.
+    let is_reserved = |name: &str| ["restart", "tasks", "versions", "*"].contains(&name);
+    if id.is_root() || id.segments().any(is_reserved) {
+        return Err(usage(format!("'{text}' is not a valid app id; expected one such as web or /shop/web")));
+    }
+    Ok(id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn apps_are_named_with_or_without_a_slash() {
+        let named = |id: &str| {
+            let command = Command::new("x").arg(app_argument());
+            app_of(&command.get_matches_from(["x", id])).ok().map(|id| id.to_string())
+        };
+        for (text, id) in [("web", "/web"), ("/shop/web", "/shop/web"), (" shop//web/ ", "/shop/web")] {
+            assert_eq!(named(text).as_deref(), Some(id));
+        }
+        for none in ["", "/", "web/tasks", "web/tasks/1", "shop/*"] {
+            assert_eq!(named(none), None, "{none}");
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! `tepui app restart`: replaces all instances, as a change of the app does.
+
+use clap::{ArgMatches, Command};
+use client::app_path;
+use command_line::connection::{self, Connection, MarathonFlag};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, run_async};
+use http::Method;
+
+use super::deployment::{Change, ChangeFlags, ChangeOptions};
+use super::{app_argument, app_of};
+
+model::flags! {
+    pub struct RestartFlags {
+        marathon: MarathonFlag,
+        change: ChangeFlags,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RestartFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("Replace all instances of an app, as its upgradeStrategy says").arg(app_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let options = ChangeOptions::read(flags)?;
+    run_async(async {
+        let to = format!("{}/restart{}", app_path(&id), options.query());
+        let answer = marathon.send(Method::POST, &to, None).await?;
+        Change::of(answer).finish_apps(&marathon, options, &[id]).await
+    })
+}

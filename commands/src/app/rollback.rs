@@ -1,0 +1,44 @@
+//! `tepui app rollback`: returns an app to an earlier definition.
+
+use clap::{ArgMatches, Command};
+use command_line::connection::{self, MarathonFlag};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::CommandResult;
+
+use super::definition::Changes;
+use super::deployment::ChangeFlags;
+use super::update::{DryRunFlag, Update, execute};
+use super::{app_argument, app_of};
+
+model::shared_flags! {
+    /// Return to this version, one of those that `tepui app show` lists. The number of instances stays.
+    pub ToVersionFlag: Option<String>,
+}
+
+model::flags! {
+    pub struct RollbackFlags {
+        marathon: MarathonFlag,
+        to_version: ToVersionFlag,
+        dry_run: DryRunFlag,
+        change: ChangeFlags,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RollbackFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Undo the change of an app that is under way, or else return to the definition before the last change")
+        .arg(app_argument())
+        .after_help("Example: tepui app rollback web")
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: RollbackFlags = flags.typed();
+    let update = match own.to_version.text().map(str::trim) {
+        Some(version) => Update::ToVersion { version: version.to_owned(), changes: Changes::default() },
+        None => Update::Rollback,
+    };
+    execute(flags, &app_of(matches)?, update)
+}

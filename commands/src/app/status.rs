@@ -1,0 +1,284 @@
+//! Formats the state of apps and their instances.
+
+use client::{App, Instance, ResourceSummary, view};
+use model::overview::FieldChange;
+use serde_json::{Value, json};
+
+/// Maximum number of addresses that are shown at the end of a change.
+const MAX_ADDRESSES: usize = 5;
+
+/// Values of variables are hidden if their names contain one of these words.
+const SECRETS: [&str; 9] = ["PASS", "_PW", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH", "SALT", "DSN"];
+
+/// The state of an app whose instances keep failing, which only Marathon's overview tells.
+pub const CRASH_LOOP: &str = "crash-loop";
+
+/// `1 instance runs`, `2 instances run`.
+pub fn running_instances(count: u64) -> String {
+    if count == 1 { "1 instance runs".to_owned() } else { format!("{count} instances run") }
+}
+
+pub fn state(app: &App) -> &'static str {
+    if !app.deployments.is_empty() {
+        "deploying"
+    } else if app.instances == 0 {
+        "suspended"
+    } else if app.tasks_running < app.instances {
+        "waiting"
+    } else if app.tasks_unhealthy > 0 {
+        "unhealthy"
+    } else if !app.health_checks.is_empty() && app.tasks_healthy < app.instances {
+        "starting"
+    } else {
+        "running"
+    }
+}
+
+/// The image of an app, or those of a pod's containers; empty without one.
+pub fn image(app: &App) -> String {
+    let of_pod = app.pod_containers().filter_map(|container| Some(container.image.as_ref()?.id.as_str()));
+    app.container.docker.image.as_deref().into_iter().chain(of_pod).collect::<Vec<_>>().join(", ")
+}
+
+/// The command of an app, or its arguments; empty if it runs the image's default. For a pod these are the names of its
+/// containers.
+pub fn command(app: &App) -> String {
+    let containers: Vec<&str> = app.pod_containers().map(|container| container.name.as_str()).collect();
+    match app.cmd.as_str() {
+        _ if !containers.is_empty() => format!("containers: {}", containers.join(", ")),
+        "" => app.args.join(" "),
+        command => command.to_owned(),
+    }
+}
+
+/// The resources of each instance, such as `cpus:0.1 mem:32`.
+pub fn resources(app: &App) -> String {
+    let amounts = json!({"cpus": app.cpus, "mem": app.mem, "disk": app.disk, "gpus": app.gpus});
+    view::<ResourceSummary>(&amounts).to_string()
+}
+
+/// The constraints of an app, such as `hostname UNIQUE`.
+pub fn constraints(app: &App) -> Vec<String> {
+    app.constraints.iter().map(|parts| parts.join(" ")).collect()
+}
+
+/// The address of an app's task, such as `a1:31001,31002`. Without ports on the host it is the host alone, or the first
+/// address in the app's overlay networks.
+pub fn address(app: &App, task: &Instance) -> String {
+    let ports: Vec<String> = task.ports.iter().map(u64::to_string).collect();
+    let is_named = app.networks.iter().any(|network| !network.name.is_empty());
+    if let Some(own) = task.ip_addresses.first().filter(|_| ports.is_empty() && is_named) {
+        return own.ip_address.clone();
+    }
+    let host = &task.host;
+    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+    if ports.is_empty() { host } else { format!("{host}:{}", ports.join(",")) }
+}
+
+pub fn runs_unchecked(app: &App) -> bool {
+    app.instances > 0 && app.health_checks.is_empty()
+}
+
+pub fn progress(app: &App) -> String {
+    if app.instances == 0 {
+        return "its instances end".to_owned();
+    }
+    let running = app.new_instances().filter(|task| task.is_running()).count();
+    let kind = if app.old_count() == 0 { "" } else { "new " };
+    let mut text = format!("{running} of {} {kind}instances run", app.instances);
+    if !app.health_checks.is_empty() {
+        let healthy = app.new_instances().filter(|task| task.is_healthy() == Some(true)).count();
+        text.push_str(&format!(", {healthy} healthy"));
+    }
+    match app.old_count() {
+        0 => {}
+        1 => text.push_str(", 1 old one left"),
+        count => text.push_str(&format!(", {count} old ones left")),
+    }
+    text
+}
+
+/// The cause of a new instance's failing health check.
+pub fn failed_check(app: &App) -> Option<&str> {
+    let results = app.new_instances().flat_map(|task| &task.health_check_results);
+    results.filter(|one| one.alive == Some(false)).find_map(|one| one.last_failure_cause.as_deref())
+}
+
+/// A change of one field, such as `mem: 32 -> 64`.
+pub fn change(change: &FieldChange) -> String {
+    let field = &change.field;
+    // The output may end up in the log of a build server.
+    let has_password = |value: &Value| value.to_string().to_ascii_lowercase().contains("password=");
+    // The fields of a job's variables don't have their names.
+    let is_hidden = field.strip_prefix("env.").is_some_and(is_secret)
+        || field.starts_with("environmentVariables")
+        || has_password(&change.old)
+        || has_password(&change.new);
+    let show = |value: &Value| match value {
+        Value::Null => "(none)".to_owned(),
+        value if is_hidden || has_credentials(value) => "(not shown)".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    format!("{field}: {} -> {}", show(&change.old), show(&change.new))
+}
+
+/// Whether the name of a variable suggests that its value is a secret.
+pub fn is_secret(variable: &str) -> bool {
+    let variable = variable.to_ascii_uppercase();
+    SECRETS.iter().any(|word| variable.contains(word))
+}
+
+/// Whether a value contains a URL with credentials, such as `postgres://user:password@host/path`.
+fn has_credentials(value: &Value) -> bool {
+    let text = value.to_string();
+    let mut hosts = text.split("://").skip(1).filter_map(|rest| rest.split(['/', '?', '#', ' ', '"']).next());
+    hosts.any(|host| host.contains('@'))
+}
+
+/// Describes the state of an app after a change that was made at `version`. Returns an error if the app isn't as the
+/// change defined it.
+pub fn outcome(app: Option<&App>, version: &str) -> Result<String, String> {
+    let Some(app) = app else { return Err("it was deleted meanwhile".to_owned()) };
+    if !version.is_empty() && app.version.as_str() > version {
+        let config = app.version_info.last_config_change_at.as_deref();
+        if config.is_none_or(|config| config >= version) {
+            return Err("it was changed again meanwhile".to_owned());
+        }
+        let why =
+            app.failure_since(version).map(|failure| format!(", because new instances failed: {failure}"));
+        return Err(format!("the change was rolled back{}", why.unwrap_or_default()));
+    }
+    let App { instances: wanted, tasks_running: running, .. } = *app;
+    if running < wanted {
+        let explain = |failure| format!(": {failure}; `tepui app logs {}` shows what it printed", app.id);
+        let why = app.failure_since(version).map(explain).unwrap_or_default();
+        return Err(format!("the change has ended, but only {running} of {wanted} instances run{why}"));
+    }
+    if wanted == 0 {
+        return Ok("suspended, no instance runs".to_owned());
+    }
+    let running = app.tasks.iter().filter(|task| task.is_running());
+    let addresses: Vec<String> = running.map(|task| address(app, task)).collect();
+    let shown = addresses[..addresses.len().min(MAX_ADDRESSES)].join(", ");
+    let more = if addresses.len() > MAX_ADDRESSES { ", ..." } else { "" };
+    Ok(format!("{} at {shown}{more}", running_instances(wanted)))
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    fn task(version: &str, state: &str, alive: Option<bool>) -> Value {
+        let results: Vec<Value> = alive.map(|alive| json!({"alive": alive})).into_iter().collect();
+        json!({"version": version, "state": state, "healthCheckResults": results, "host": "a1", "ports": [31001]})
+    }
+
+    fn failure_since(app: &Value, version: &str) -> Option<String> {
+        view::<App>(app).failure_since(version).map(ToString::to_string)
+    }
+
+    #[test]
+    fn states() {
+        let mut app = json!({"instances": 2, "tasksRunning": 2, "tasksHealthy": 0, "deployments": []});
+        assert_eq!(state(&view(&app)), "running");
+        app["healthChecks"] = json!([{}]);
+        assert_eq!(state(&view(&app)), "starting");
+        app["tasksUnhealthy"] = json!(1);
+        assert_eq!(state(&view(&app)), "unhealthy");
+        app["tasksRunning"] = json!(1);
+        assert_eq!(state(&view(&app)), "waiting");
+        app["instances"] = json!(0);
+        assert_eq!(state(&view(&app)), "suspended");
+        app["deployments"] = json!([{"id": "d"}]);
+        assert_eq!(state(&view(&app)), "deploying");
+    }
+
+    #[test]
+    fn a_change_is_followed_to_its_end() {
+        let mut app = json!({
+            "instances": 2,
+            "version": "2026-01-02",
+            "versionInfo": {"lastConfigChangeAt": "2026-01-02"},
+            "healthChecks": [{}],
+            "tasks": [
+                task("2026-01-02", "TASK_RUNNING", Some(true)),
+                task("2026-01-02", "TASK_STAGING", None),
+                task("2026-01-01", "TASK_RUNNING", Some(true)),
+            ],
+        });
+        assert_eq!(progress(&view(&app)), "1 of 2 new instances run, 1 healthy, 1 old one left");
+        assert!(view::<App>(&app).lacks_instances());
+        assert_eq!(failure_since(&app, "2026-01-02"), None);
+        app["lastTaskFailure"] =
+            json!({"timestamp": "2026-01-03", "state": "TASK_FAILED", "message": "exit 1", "host": "a1"});
+        assert_eq!(failure_since(&app, "2026-01-02").as_deref(), Some("TASK_FAILED on a1: exit 1"));
+        assert_eq!(failure_since(&app, "2026-01-03"), None);
+        app["tasksRunning"] = json!(1);
+        let wrong = outcome(Some(&view(&app)), "2026-01-02").unwrap_err();
+        assert!(wrong.contains("only 1 of 2") && wrong.contains("exit 1"), "{wrong}");
+        app["tasksRunning"] = json!(2);
+        assert_eq!(
+            outcome(Some(&view(&app)), "2026-01-02").unwrap(),
+            "2 instances run at a1:31001, a1:31001"
+        );
+        assert!(outcome(Some(&view(&app)), "2026-01-01").unwrap_err().contains("changed again"));
+        assert!(outcome(None, "").unwrap_err().contains("deleted"));
+    }
+
+    #[test]
+    fn changes_show_no_secrets() {
+        let check = |field: &str, old: Value, new: Value, expect: &str| {
+            assert_eq!(change(&FieldChange { field: field.to_owned(), old, new }), expect);
+        };
+        check("mem", json!(32), json!(64), "mem: 32 -> 64");
+        check("env.WORD", json!(null), json!("one"), "env.WORD: (none) -> one");
+        check("env.db_password", json!("a"), json!("b"), "env.db_password: (not shown) -> (not shown)");
+        let of_job = "environmentVariables[0].value";
+        check(of_job, json!(null), json!("b"), &format!("{of_job}: (none) -> (not shown)"));
+        let (old, new) = (json!("http://db/me@home"), json!("http://me:secret@db/"));
+        check("env.DB", old, new, "env.DB: http://db/me@home -> (not shown)");
+    }
+
+    #[test]
+    fn a_change_that_was_rolled_back_says_why() {
+        let failure =
+            json!({"timestamp": "2026-01-03", "state": "TASK_FAILED", "message": "exit 1", "host": "a1"});
+        let app = json!({
+            "version": "2026-01-04",
+            "versionInfo": {"lastConfigChangeAt": "2026-01-01"},
+            "lastTaskFailure": failure,
+        });
+        let wrong = outcome(Some(&view(&app)), "2026-01-02").unwrap_err();
+        assert!(wrong.contains("rolled back") && wrong.contains("exit 1"), "{wrong}");
+    }
+
+    #[test]
+    fn parts_of_an_app() {
+        let app = json!({
+            "args": ["a", "b"],
+            "cpus": 0.5,
+            "mem": 32,
+            "disk": 0,
+            "constraints": [["hostname", "UNIQUE"], ["rack", "CLUSTER", "r1"]],
+            "container": {"docker": {"image": "busybox"}},
+        });
+        assert_eq!((image(&view(&app)).as_str(), command(&view(&app)).as_str()), ("busybox", "a b"));
+        let server = json!({"name": "server", "image": {"id": "nginx"}});
+        let pod = json!({"pod": {"containers": [server, {"name": "writer"}]}});
+        assert_eq!(
+            (image(&view(&pod)).as_str(), command(&view(&pod)).as_str()),
+            ("nginx", "containers: server, writer")
+        );
+        assert_eq!(resources(&view(&app)), "cpus:0.5 mem:32");
+        assert_eq!(constraints(&view(&app)), ["hostname UNIQUE", "rack CLUSTER r1"]);
+        assert_eq!(address(&view(&app), &view(&json!({"host": "::1", "ports": [1, 2]}))), "[::1]:1,2");
+        let task = json!({"host": "a1", "ports": [], "ipAddresses": [{"ipAddress": "10.0.0.5"}]});
+        let joined = json!({"networks": [{"mode": "container", "name": "vnet1"}]});
+        assert_eq!(
+            [address(&view(&app), &view(&task)), address(&view(&joined), &view(&task))],
+            ["a1", "10.0.0.5"]
+        );
+    }
+}

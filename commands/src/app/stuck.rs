@@ -1,0 +1,151 @@
+//! Detects deployments that can't finish, so that no command waits for ever.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::bail;
+use api::PathId;
+use client::{App, Marathon, app_path};
+use command_line::print::visible;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::failed_output::last_line;
+use super::status;
+
+/// Number of failed launches without progress that makes a change count as stuck.
+const MAX_FAILURES: usize = 3;
+/// After this time a single failure is enough, if at most half of the new instances serve.
+const SLOW_AFTER: Duration = Duration::from_secs(60);
+/// Interval of dry runs. Marathon has received offers of all agents after this time.
+const DRY_RUN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Failures of the apps of a change so far.
+#[derive(Debug)]
+pub struct StuckApps {
+    apps: BTreeMap<PathId, AppProgress>,
+    /// Time of the last dry run that checked whether the instances fit on any agent.
+    last_dry_run: Instant,
+}
+
+#[derive(Debug)]
+struct AppProgress {
+    /// Number of old instances, and the most new ones that have served at the same time.
+    old: usize,
+    serving: usize,
+    /// Time of the last progress.
+    since: Instant,
+    /// Times of failures since an old instance stopped.
+    failures: BTreeSet<String>,
+}
+
+impl AppProgress {
+    fn new(old: usize, serving: usize, now: Instant) -> AppProgress {
+        AppProgress { old, serving, since: now, failures: BTreeSet::new() }
+    }
+
+    fn update(&mut self, old: usize, serving: usize, now: Instant) {
+        if self.old != old {
+            *self = AppProgress::new(old, self.serving.max(serving), now);
+        } else if self.serving < serving {
+            (self.serving, self.since) = (serving, now);
+        }
+    }
+
+    fn is_slow(&self, now: Instant) -> bool {
+        now.duration_since(self.since) > SLOW_AFTER
+    }
+}
+
+impl StuckApps {
+    pub fn new() -> StuckApps {
+        StuckApps { apps: BTreeMap::new(), last_dry_run: Instant::now() }
+    }
+
+    /// Checks an app during a change that was made at `version`. Fails with the reason if the change can't finish.
+    pub async fn check(
+        &mut self,
+        marathon: &Marathon,
+        id: &PathId,
+        app: &App,
+        version: &str,
+    ) -> anyhow::Result<()> {
+        // Marathon itself rolls back a change with these limits.
+        let limits = ["TEPUI_DEPLOYMENT_FAILURES", "TEPUI_DEPLOYMENT_TIMEOUT"];
+        if limits.iter().any(|label| app.labels.contains_key(*label)) {
+            return Ok(());
+        }
+        let old = app.old_count();
+        let serving =
+            app.new_instances().filter(|task| task.is_running() && task.is_healthy() != Some(false)).count();
+        let now = Instant::now();
+        let start = || AppProgress::new(old, serving, now);
+        let progress = self.apps.entry(id.clone()).or_insert_with(start);
+        progress.update(old, serving, now);
+        if let Some(failure) = app.failure_since(version) {
+            if app.is_current(&failure.version) {
+                progress.failures.insert(failure.timestamp.clone());
+            }
+            let half_fails = 2 * serving as u64 <= app.instances;
+            let limit = if progress.is_slow(now) { 1 } else { MAX_FAILURES };
+            if half_fails && progress.failures.len() >= limit {
+                if failure.is_pull() {
+                    let why = format!(
+                        "{id}: no agent can pull its image; on {}: {}",
+                        failure.host, failure.message
+                    );
+                    bail!("{}. {}", visible(&why), describe_rollback(id, old));
+                }
+                // The output of an instance that was killed for its health check doesn't explain the failure.
+                let has_ended = failure.state != "TASK_KILLED";
+                let line = if has_ended { last_line(marathon, failure).await } else { None };
+                let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
+                let task = &failure.task_id;
+                let why = format!(
+                    "{id}: its new instances fail: {failure}{printed}; `tepui task logs {task}` shows what the last one printed"
+                );
+                bail!("{}. {}", visible(&why), describe_rollback(id, old));
+            }
+        }
+        // A new app may wait for agents that have yet to register.
+        if old > 0 && app.lacks_instances() && self.last_dry_run.elapsed() > DRY_RUN_INTERVAL {
+            self.last_dry_run = Instant::now();
+            // The caller handles a Marathon that doesn't respond.
+            let now =
+                marathon.dry_run(&app_path(id), &json!({}), "").await.ok().flatten().unwrap_or_default();
+            if let Some(why) = &now.obstacle {
+                bail!("{id}: the change can't be finished: {}. {}", visible(why), describe_rollback(id, old));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Describes which instances still run, and how to undo the change.
+fn describe_rollback(id: &PathId, old: usize) -> String {
+    let serve = match old {
+        0 => String::new(),
+        old => format!("{} on as before. ", status::running_instances(old as u64)),
+    };
+    format!("{serve}`tepui app rollback {id}` undoes the change")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_change_is_slow_only_without_progress() {
+        let begin = Instant::now();
+        let at = |seconds| begin + Duration::from_secs(seconds);
+        let mut progress = AppProgress::new(2, 0, begin);
+        progress.update(2, 1, at(50));
+        assert!(!progress.is_slow(at(100)));
+        // An instance that restarts does not count as progress.
+        progress.update(2, 0, at(101));
+        progress.update(2, 1, at(102));
+        assert!(progress.is_slow(at(111)));
+        progress.update(1, 1, at(112));
+        assert!(!progress.is_slow(at(113)));
+    }
+}

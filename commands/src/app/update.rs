@@ -1,0 +1,322 @@
+//! `tepui app update`: changes an app by a file or flags, or returns it to an earlier version.
+
+use anyhow::{Context as _, bail};
+use api::PathId;
+use api::fields::{APP, POD};
+use clap::{ArgMatches, Command};
+use client::{Accepted, App, Diff, Marathon, Versions, WithJson, app_path, escape, pod_path, view};
+use command_line::connection::{self, Connection, MarathonFlag};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandError, CommandResult, run_async, usage};
+use command_line::print::{self, visible};
+use http::Method;
+use serde_json::{Map, Value, json};
+
+use super::definition::{self, Changes, DefinitionFlags};
+use super::deployment::{Change, ChangeFlags, ChangeOptions};
+use super::rollback::ToVersionFlag;
+use super::{app_argument, app_of, group_file, pods, status};
+use crate::scheduler::definition::{file_argument, read_file, refuse_unknown};
+
+model::shared_flags! {
+    /// Print what would change, and change nothing.
+    pub DryRunFlag: bool,
+}
+
+model::flags! {
+    pub struct UpdateFlags {
+        marathon: MarathonFlag,
+        /// Give fields that FILE doesn't have their defaults, instead of keeping them as they are.
+        replace: bool,
+        /// Undo the change that is under way, or else return to the definition before the last change.
+        rollback: bool,
+        to_version: ToVersionFlag,
+        dry_run: DryRunFlag,
+        definition: DefinitionFlags,
+        change: ChangeFlags,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<UpdateFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    let file = "Fields to change, in Marathon's JSON, or the definition of a pod or a group; `-` is standard input. Flags are put \
+                over the fields.";
+    definition::describe(command.arg(app_argument()).arg(file_argument(file)))
+        .about("Change an app, and replace its instances in a rolling update, by its upgradeStrategy")
+        .after_help("Example: tepui app update web --image=web:2")
+}
+
+pub(super) enum Update {
+    /// Fields of a file, overridden by flags.
+    Fields { given: Map<String, Value>, changes: Changes, replace: bool },
+    /// The new definition of a pod.
+    Pod(Value),
+    /// Return to this version, with fields overridden by flags.
+    ToVersion { version: String, changes: Changes },
+    /// Undo the last change.
+    Rollback,
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let id = app_of(matches)?;
+    let given = read_file(matches)?;
+    if let Some(group) = given.as_ref().filter(|given| group_file::defines_group(given)) {
+        return group_file::update(flags, matches, &id, group);
+    }
+    let update = read(&id, given, flags, matches)?;
+    execute(flags, &id, update)
+}
+
+/// Prints the changes of an update, and applies them unless this is a dry run.
+pub(super) fn execute(flags: &Flags, id: &PathId, update: Update) -> CommandResult {
+    let own: UpdateFlags = flags.typed();
+    let marathon = Connection::new(flags).marathon()?;
+    let options = ChangeOptions::read(flags)?;
+    let is_dry_run = own.dry_run.get()?;
+    run_async(async {
+        // PUT would create a missing app.
+        let current = marathon.app(id).await?;
+        let request = update.request(&marathon, id, &current, options).await?;
+        let preview = request.preview(&marathon, id).await?;
+        if is_dry_run {
+            return print_preview(preview, options);
+        }
+        changes(&preview.unwrap_or_default().typed)
+            .for_each(|change| print::note(format_args!("{id}: {change}")));
+        let deletes = matches!(request, ChangeRequest::Undo(_));
+        let change = Change::of(request.send(&marathon, id).await?);
+        if !change.finish(&marathon, options).await? {
+            return Ok(());
+        }
+        if deletes && marathon.find_app(id).await?.is_none() {
+            let text = format!("{id}: deleted, because it was new");
+            return Ok(print::result(options.json, &json!({ "apps": [] }), &text)?);
+        }
+        if deletes && !marathon.details(id).await.volumes.is_empty() {
+            print::note(format_args!(
+                "{id}: its persistent volumes are kept; `tepui app delete {id}` destroys them"
+            ));
+        }
+        change.report(&marathon, options, std::slice::from_ref(id)).await
+    })
+}
+
+fn changes(preview: &Diff) -> impl Iterator<Item = String> {
+    preview.changes.iter().flatten().map(|change| visible(&status::change(change)))
+}
+
+fn print_preview(preview: Option<WithJson<Diff>>, options: ChangeOptions) -> anyhow::Result<()> {
+    let preview = preview.context("this Marathon has no dry runs; nothing was changed")?;
+    if options.json {
+        return print::json(&preview.json).map_err(Into::into);
+    }
+    if preview.changes.as_ref().is_some_and(Vec::is_empty) {
+        print::line("no field would change")?;
+    }
+    for change in changes(&preview) {
+        print::line(&change)?;
+    }
+    if preview.replaces_instances {
+        print::line("all instances would be replaced")?;
+    }
+    for warning in preview.warnings.iter().chain(&preview.obstacle) {
+        print::line(&format!("warning: {}", visible(warning)))?;
+    }
+    Ok(())
+}
+
+fn read(
+    id: &PathId,
+    given: Option<Value>,
+    flags: &Flags,
+    matches: &ArgMatches,
+) -> Result<Update, CommandError> {
+    let own: UpdateFlags = flags.typed();
+    let changes = Changes::read(flags, matches)?;
+    let rollback = own.rollback.get()?;
+    let version = own.to_version.text().map(str::trim);
+    match (given, version) {
+        (None, None) if rollback && changes.is_empty() => Ok(Update::Rollback),
+        _ if rollback => Err(usage("--rollback can't be combined with FILE and other changes")),
+        (Some(_), Some(_)) => Err(usage("give FILE or --to_version, not both")),
+        (None, Some(version)) => Ok(Update::ToVersion { version: version.to_owned(), changes }),
+        (None, None) if changes.is_empty() => Err(usage(
+            "nothing to change: give FILE, flags such as --image or --cpus, --to_version or --rollback",
+        )),
+        (given, None) => {
+            let given = given.unwrap_or_else(|| json!({}));
+            let is_pod = pods::defines_pod(&given);
+            refuse_unknown(&given, if is_pod { &POD } else { &APP })?;
+            let Value::Object(mut given) = given else {
+                return Err(usage("FILE must be a JSON object with fields of an app, such as {\"cpus\": 2}"));
+            };
+            let named = given.get("id").and_then(Value::as_str).map(PathId::new);
+            if let Some(other) = named.filter(|named| named != id) {
+                return Err(usage(format!("FILE defines the app {other}, not {id}")));
+            }
+            if !is_pod {
+                return Ok(Update::Fields { given, changes, replace: own.replace.get()? });
+            }
+            if !changes.is_empty() {
+                return Err(usage("FILE defines a pod, to which flags such as --image don't apply"));
+            }
+            given.insert("id".to_owned(), json!(id));
+            Ok(Update::Pod(Value::Object(given)))
+        }
+    }
+}
+
+enum ChangeRequest {
+    /// PUT of an app's fields, with further query parameters.
+    Put(Value, String),
+    /// PUT of a pod's definition, likewise.
+    PutPod(Value, String),
+    /// DELETE of the deployment that is creating the app.
+    Undo(String),
+}
+
+impl Update {
+    async fn request(
+        self,
+        marathon: &Marathon,
+        id: &PathId,
+        current: &WithJson<App>,
+        options: ChangeOptions,
+    ) -> anyhow::Result<ChangeRequest> {
+        let force = if options.query().is_empty() { "" } else { "&force=true" };
+        let (app, replace) = match self {
+            Update::Fields { given: mut app, changes, replace } => {
+                if let Some(implied) =
+                    changes.apply(&mut app, if replace { &Value::Null } else { &current.json })?
+                {
+                    implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
+                }
+                (app, replace)
+            }
+            Update::Pod(pod) => return Ok(ChangeRequest::PutPod(pod, force.to_owned())),
+            Update::ToVersion { changes, .. } if current.pod.is_some() && !changes.is_empty() => {
+                bail!("{id} is a pod, to which flags such as --image don't apply")
+            }
+            Update::ToVersion { version, .. } if current.pod.is_some() => {
+                return Ok(ChangeRequest::Put(pod_in_version(current, &version), force.to_owned()));
+            }
+            Update::ToVersion { version, changes } => {
+                let mut app = definition_of(marathon, id, &version).await?;
+                if let Some(implied) = changes.apply(&mut app, &Value::Null)? {
+                    implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
+                }
+                app.entry("instances").or_insert_with(|| current.json["instances"].clone());
+                (app, true)
+            }
+            Update::Rollback => {
+                let versions = marathon.versions(id).await?;
+                let version = versions.rollback_version.as_deref().unwrap_or_default();
+                match current.deployments.first() {
+                    Some(deployment) if version.is_empty() => {
+                        return Ok(ChangeRequest::Undo(deployment.id.clone()));
+                    }
+                    // Marathon restores the number of instances, too.
+                    Some(_) => {
+                        return Ok(ChangeRequest::Put(
+                            json!({ "version": version }),
+                            "&force=true".to_owned(),
+                        ));
+                    }
+                    None if current.pod.is_some() && !version.is_empty() => {
+                        return Ok(ChangeRequest::Put(pod_in_version(current, version), force.to_owned()));
+                    }
+                    None => {}
+                }
+                let mut app = match &versions.rollback_version {
+                    // Other Marathons, and those of older versions, leave the choice to the client.
+                    None => definition_before(marathon, id, &current.version, &versions).await?,
+                    Some(_) if version.is_empty() => bail!("{id} has no earlier definition to return to"),
+                    Some(_) => definition_of(marathon, id, version).await?,
+                };
+                app.insert("instances".to_owned(), current.json["instances"].clone());
+                (app, true)
+            }
+        };
+        let partial = if replace { "&partialUpdate=false" } else { "" };
+        Ok(ChangeRequest::Put(Value::Object(app), format!("{partial}{force}")))
+    }
+}
+
+impl ChangeRequest {
+    async fn preview(&self, marathon: &Marathon, id: &PathId) -> anyhow::Result<Option<WithJson<Diff>>> {
+        match self {
+            ChangeRequest::Put(app, query) => marathon.dry_run(&app_path(id), app, query).await,
+            ChangeRequest::PutPod(pod, query) => marathon.dry_run(&pod_path(id), pod, query).await,
+            ChangeRequest::Undo(_) => {
+                let volumes = marathon.details(id).await.volumes;
+                let warning = match volumes.iter().any(|one| one.state != "being created") {
+                    true => {
+                        format!("{id} would be suspended, because it is new and has persistent volumes")
+                    }
+                    false => format!("{id} would be deleted, because it is new"),
+                };
+                Ok(Some(view(&json!({ "warnings": [warning] }))))
+            }
+        }
+    }
+
+    async fn send(&self, marathon: &Marathon, id: &PathId) -> anyhow::Result<Accepted> {
+        match self {
+            ChangeRequest::Put(app, query) => {
+                let to = format!("{}?{}", app_path(id), query.trim_start_matches('&'));
+                marathon.send(Method::PUT, &to, Some(app)).await
+            }
+            ChangeRequest::PutPod(pod, query) => {
+                let to = format!("{}?{}", pod_path(id), query.trim_start_matches('&'));
+                marathon.send(Method::PUT, &to, Some(pod)).await
+            }
+            ChangeRequest::Undo(deployment) => {
+                marathon.send(Method::DELETE, &format!("/v2/deployments/{deployment}"), None).await
+            }
+        }
+    }
+}
+
+/// The change that returns a pod to a version and keeps its number of instances.
+fn pod_in_version(current: &WithJson<App>, version: &str) -> Value {
+    let instances = current.labels.get("TEPUI_INSTANCES").unwrap_or(&current.json["instances"]);
+    json!({ "version": version, "instances": instances })
+}
+
+/// An app's definition in a version, without its number of instances.
+async fn definition_of(
+    marathon: &Marathon,
+    id: &PathId,
+    version: &str,
+) -> anyhow::Result<Map<String, Value>> {
+    let from = format!("{}/versions/{}", app_path(id), escape(version));
+    let found = marathon.get::<Value>(&from).await;
+    let found = found
+        .with_context(|| format!("can't return to '{version}'; `tepui app show {id}` lists versions"))?;
+    let Value::Object(mut app) = found else {
+        bail!("the version '{version}' of {id} is not a valid definition")
+    };
+    // With only an id and a version, Marathon would return to that version itself.
+    app.remove("version");
+    app.remove("instances");
+    Ok(app)
+}
+
+/// The newest earlier definition that differs from the present one. Scaling and restarts make versions, too.
+async fn definition_before(
+    marathon: &Marathon,
+    id: &PathId,
+    current: &str,
+    versions: &Versions,
+) -> anyhow::Result<Map<String, Value>> {
+    let now = definition_of(marathon, id, current).await?;
+    for version in versions.versions.iter().filter(|version| version.as_str() < current) {
+        let then = definition_of(marathon, id, version).await?;
+        if then != now {
+            return Ok(then);
+        }
+    }
+    bail!("{id} has no earlier definition to return to")
+}

@@ -1,0 +1,246 @@
+//! `tepui context …` lists, selects and removes contexts, and `tepui login` creates them.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, anyhow};
+use clap::{Arg, ArgMatches, Command};
+use client::context::{ClusterContext, ContextError, ContextName, ContextStore, LOCAL, Profile};
+use cluster::{GATEWAY_PORT, JoinToken, Login};
+use command_line::context::{ContextFlag, bypassing_address};
+use command_line::flags::{FlagSet, Flags, JsonFlag};
+use command_line::group::{self, Member};
+use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, usage};
+use command_line::print::{self, TextTable, utc, visible};
+use serde_json::{Value, json};
+
+const COMMANDS: &[Member] = &[
+    Member {
+        name: "list",
+        flags: FlagSet::of::<JsonFlag>(),
+        describe: |command| command.about("List the contexts; * marks the current one"),
+        run: list,
+    },
+    Member {
+        name: "use",
+        flags: FlagSet::of::<JsonFlag>(),
+        describe: |command| {
+            command.about("Select the cluster that commands use").arg(
+                name_argument().help("A context, or local for a cluster on this host such as `tepui dev`"),
+            )
+        },
+        run: select,
+    },
+    Member {
+        name: "remove",
+        flags: FlagSet::of::<JsonFlag>(),
+        describe: |command| {
+            command
+                .about("Delete a context and its credentials from this host")
+                .arg(name_argument().help("The context"))
+        },
+        run: remove,
+    },
+    Member {
+        name: "token",
+        flags: FlagSet::of::<ContextFlag>(),
+        describe: |command| command.about("Print your JWT, for the console's sign-in page or for curl"),
+        run: print_token,
+    },
+];
+
+pub fn describe(command: Command) -> Command {
+    group::describe(command, "List, select and remove the clusters that you have logged in to", COMMANDS)
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+fn name_argument() -> Arg {
+    Arg::new("name").required(true).value_name("NAME")
+}
+
+fn invalid_name(why: String) -> CommandError {
+    usage(why)
+}
+
+fn name_text(matches: &ArgMatches) -> &str {
+    matches.get_one::<String>("name").map_or("", |name| name.trim())
+}
+
+/// The contexts that can be read. The others are reported.
+fn read_all(store: &ContextStore) -> Result<Vec<ClusterContext>, ContextError> {
+    let report = |error: &ContextError| print::note(format_args!("warning: {}", model::error_chain(error)));
+    Ok(store.names()?.iter().filter_map(|name| store.read(name).inspect_err(report).ok()).collect())
+}
+
+fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let store = ContextStore::open().map_err(failed)?;
+    let current = store.current().map_err(failed)?;
+    let mut table = TextTable::new(&["CURRENT", "NAME", "USER", "EXPIRES", "SERVERS"]);
+    let mark = |is_current| if is_current { "*" } else { "" }.to_owned();
+    let mut rows = Vec::new();
+    for context in read_all(&store).map_err(failed)? {
+        let is_current = current.as_ref() == Some(&context.name);
+        let name = context.name.to_string();
+        let Profile { user, until, view, .. } = &context.profile;
+        let servers: Vec<String> = view.addresses().iter().map(ToString::to_string).collect();
+        rows.push(json!({
+            "name": name, "current": is_current, "user": user, "until": until, "servers": servers,
+            "ca_file": context.ca_file().to_string_lossy(), "token_file": context.token_file().to_string_lossy(),
+        }));
+        table.row([mark(is_current), name, user.clone(), utc(*until), servers.join(",")]);
+    }
+    rows.push(json!({ "name": LOCAL, "current": current.is_none() }));
+    table.row([
+        mark(current.is_none()),
+        LOCAL.to_owned(),
+        "-".to_owned(),
+        "-".to_owned(),
+        "127.0.0.1".to_owned(),
+    ]);
+    if flags.json()? { print::json(&Value::Array(rows)) } else { table.print() }.map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn select(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let as_json = flags.json()?;
+    let text = name_text(matches);
+    let name: Option<ContextName> =
+        (text != LOCAL).then(|| text.parse()).transpose().map_err(invalid_name)?;
+    let store = ContextStore::open().map_err(failed)?;
+    if let Some(name) = &name {
+        store.read(name).map_err(failed)?;
+        warn_of_bypass(flags);
+    }
+    store.set_current(name.as_ref()).map_err(failed)?;
+    print::result(as_json, &json!({ "name": text }), &format!("the current context is {text}"))
+        .map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let as_json = flags.json()?;
+    let name: ContextName = name_text(matches).parse().map_err(invalid_name)?;
+    let store = ContextStore::open().map_err(failed)?;
+    store.remove(&name).map_err(failed)?;
+    if store.current().is_ok_and(|current| current.as_ref() == Some(&name)) {
+        print::note("that was the current context; select another one, or local, with `tepui context use`");
+    }
+    print::result(as_json, &json!({ "name": name.to_string() }), &format!("{name}: removed"))
+        .map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_token(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let missing =
+        || failed(anyhow!("no context is in use; run `tepui login --join=TOKEN`, or give --context"));
+    let path = flags.context.as_ref().ok_or_else(missing)?.token_file();
+    let jwt = std::fs::read_to_string(&path).with_context(|| format!("failed to read {}", path.display()));
+    print::line(jwt.map_err(failed)?.trim()).map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn warn_of_bypass(flags: &Flags) {
+    if let Some(source) = bypassing_address(flags) {
+        print::note(format_args!("warning: commands don't use the context while {source} is set"));
+    }
+}
+
+/// Redeems a user token, stores the credentials as a context and selects it. Repeating it only selects the context.
+pub fn log_in(flags: &Flags, token: &str) -> CommandResult {
+    let wanted = flags.typed::<ContextFlag>().context.parse(str::parse)?;
+    let token = JoinToken::read(token).map_err(failed)?;
+    let new = NewContext { wanted, fingerprint: token.fingerprint.clone(), token_id: Some(token.id()) };
+    add(flags, new, async |ca_file| Ok(cluster::login(&token, GATEWAY_PORT, ca_file).await?))
+}
+
+/// What is known about a context before the login.
+pub struct NewContext {
+    pub wanted: Option<ContextName>,
+    /// The fingerprint of the cluster's CA.
+    pub fingerprint: String,
+    /// None with SSO.
+    pub token_id: Option<String>,
+}
+
+/// Stores the result of `login` as a context, and selects it. `login` writes the CA certificate to the given path.
+pub fn add(
+    flags: &Flags,
+    new: NewContext,
+    login: impl AsyncFnOnce(&Path) -> anyhow::Result<Login>,
+) -> CommandResult {
+    let store = ContextStore::open().map_err(failed)?;
+    let known = read_all(&store).map_err(failed)?;
+    let context = match known.iter().find(|context| Some(&context.profile.token_id) == new.token_id.as_ref())
+    {
+        Some(context) => context.clone(),
+        None => create(&store, &known, new, login)?,
+    };
+    store.set_current(Some(&context.name)).map_err(failed)?;
+    warn_of_bypass(flags);
+    let ClusterContext { name, profile, .. } = &context;
+    let text =
+        format!("logged in as {} until {}; the current context is {name}", profile.user, utc(profile.until));
+    print::line(&visible(&text)).map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn create(
+    store: &ContextStore,
+    known: &[ClusterContext],
+    new: NewContext,
+    login: impl AsyncFnOnce(&Path) -> anyhow::Result<Login>,
+) -> Result<ClusterContext, CommandError> {
+    let NewContext { wanted, fingerprint, token_id } = new;
+    let is_other_cluster = |context: &ClusterContext| {
+        let ca = std::fs::read_to_string(context.ca_file()).unwrap_or_default();
+        authority::fingerprint(&ca).is_some_and(|known| known != fingerprint)
+    };
+    if let Some(ClusterContext { name, .. }) =
+        known.iter().find(|context| Some(&context.name) == wanted.as_ref() && is_other_cluster(context))
+    {
+        let remedy = format!("give another --context, or run `tepui context remove {name}`");
+        return Err(failed(anyhow!("the context '{name}' belongs to another cluster; {remedy}")));
+    }
+    let taken = store.names().map_err(failed)?;
+    let ca_file = store.staged_ca_file().map_err(failed)?;
+    let login = block_on(async { login(&ca_file).await.map_err(failed) });
+    let Login { name: user, jwt, until, view } =
+        login.inspect_err(|_| drop(std::fs::remove_file(&ca_file)))?;
+    // Without --context, only the same user's credentials for the same cluster are replaced.
+    let same =
+        known.iter().find(|context| context.profile.view.id == view.id && context.profile.user == user);
+    let name = wanted.or_else(|| same.map(|context| context.name.clone()));
+    let name = name.unwrap_or_else(|| free_name(&taken, view.addresses().first().copied()));
+    let profile = Profile { user, until, token_id: token_id.unwrap_or_default(), view, preferred: None };
+    store.insert(name, profile, &jwt, &ca_file).map_err(failed)
+}
+
+/// `default`, else the server's address, else `default-2` and so on.
+fn free_name(taken: &[ContextName], server: Option<IpAddr>) -> ContextName {
+    let numbered = (2..=taken.len() + 2).map(|number| format!("default-{number}"));
+    let names =
+        ["default".to_owned()].into_iter().chain(server.map(|server| server.to_string())).chain(numbered);
+    names
+        .filter_map(|name| name.parse().ok())
+        .find(|name| !taken.contains(name))
+        .expect("more names than are taken")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_context_replaces_none() {
+        let mut taken = Vec::new();
+        for expected in ["default", "10.0.0.1", "default-2", "default-3"] {
+            let name = free_name(&taken, Some([10, 0, 0, 1].into()));
+            assert_eq!(name.to_string(), expected);
+            taken.push(name);
+        }
+    }
+}

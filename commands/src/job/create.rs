@@ -1,0 +1,279 @@
+//! `tepui job create`: creates jobs from a file, or one from flags.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use api::JobName;
+use api::fields::JOB;
+use clap::{ArgMatches, Command};
+use client::{Chronos, Diff, Job, parse, view};
+use command_line::connection::{self, ChronosFlag, Connection};
+use command_line::flags::{FlagSet, Flags, all_values, repeatable};
+use command_line::invocation::{CommandError, CommandResult, block_on, failed, usage};
+use command_line::print::{self, visible};
+use http::Method;
+use model::flags::invalid_flag;
+use model::secrets::{SecretTarget, SecretUse};
+use model::time::parse_duration;
+use serde_json::{Map, Value, json};
+
+use super::container;
+use crate::app::status;
+use crate::run::options::{CommandFlag, ImageFlag};
+use crate::scheduler::definition::{
+    amount, file_argument, program_arguments, read_file, refuse_unknown, variables,
+};
+use crate::scheduler::mounts::Mount;
+use crate::secret::uses;
+
+model::flags! {
+    pub struct CreateFlags {
+        chronos: ChronosFlag,
+        /// Print the jobs as JSON, each with its next run, as `tepui job history --json` does.
+        json: bool,
+        /// Name of the job, such as nightly-backup.
+        name: Option<String>,
+        /// Path whose permissions apply to the job, such as /shop. Default for a member of one team: its path.
+        group: Option<String>,
+        /// When it runs: a cron line such as '30 2 * * *', or start and interval as in R/2026-03-01T12:00:00Z/PT24H.
+        schedule: Option<String>,
+        /// Time zone of the schedule, such as Europe/Berlin. Default: that of the start, or UTC.
+        time_zone: Option<String>,
+        /// Comma-separated jobs after which it runs, instead of --schedule.
+        parents: Option<String>,
+        /// How late a run may start, such as 10mins or PT10M; later it is reported as missed. Default: until the next
+        /// run is due.
+        epsilon: Option<String>,
+        /// Number of retries of a failed run. Default: 2.
+        retries: Option<u32>,
+        image: ImageFlag,
+        command: CommandFlag,
+        /// CPUs to request.
+        cpus: Option<String>,
+        /// Memory to request in MB, or as 512M or 2G.
+        mem | memory: Option<String>,
+        /// Names of the networks that each run joins, separated by commas; `tepui network list` shows them. Also host,
+        /// or bridge for a network of its own.
+        network | networks: Option<String>,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<CreateFlags>();
+const VOLUME_HELP: &str =
+    "Named volume of the agent, such as data:/data, or a bind mount, /host/path:/data; repeatable.";
+
+pub(super) fn describe(command: Command) -> Command {
+    let file =
+        "Definition in Chronos' JSON; `-` is standard input. Flags are put over the one of a single job.";
+    program_arguments(command.arg(file_argument(file)), "Environment variable of its tasks; repeatable.")
+        .mut_arg("mem", |mem| mem.short('m'))
+        .arg(repeatable("volume", "SOURCE:PATH[:ro]", VOLUME_HELP).short('v'))
+        .about("Create a job, or replace the one of that name and say what changes")
+        .after_help(
+            "FILE may also hold a list of jobs, as `tepui job list --json` and Chronos print it.\n\nExample: tepui job \
+             create --name=nightly --schedule='30 2 * * *' --image=busybox --command='echo done'",
+        )
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let chronos = Connection::new(flags).chronos()?;
+    let as_json = flags.json()?;
+    let jobs = read(flags, matches)?;
+    let mut created = Vec::new();
+    let work = async {
+        for job in &jobs {
+            let Job { name, parents, .. } = view(job);
+            let is_dependent = !parents.is_empty();
+            let path = if is_dependent { "/dependency" } else { "/iso8601" };
+            let replacement = describe_replacement(&chronos, &name, path, job).await;
+            chronos.send(Method::POST, path, Some(job)).await.map_err(|error| match &jobs[..] {
+                [_] => error,
+                _ => error.context(format!("job '{name}'")),
+            })?;
+            replacement.iter().for_each(print::note);
+            let Ok(name) = JobName::new(&name) else { continue };
+            let history = chronos.history(&name).await?;
+            if as_json {
+                created.push(history.json);
+                continue;
+            }
+            let outlook = match history.next.as_str() {
+                "" if is_dependent => "runs after its parents".to_owned(),
+                _ if job.get("schedule").is_none() => "runs once, now".to_owned(),
+                "" => "has no next run".to_owned(),
+                next => format!("next run at {next}"),
+            };
+            print::line(&format!("{name}: {outlook}"))?;
+        }
+        anyhow::Ok(())
+    };
+    let done = block_on(async { work.await.map_err(failed) });
+    if as_json {
+        // Also printed if a later job was refused.
+        print::json(&json!({ "jobs": created })).map_err(failed)?;
+    }
+    done?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Says what a POST of `job` to `path` changes in the existing job of its name; `None` if there is none.
+async fn describe_replacement(chronos: &Chronos, name: &str, path: &str, job: &Value) -> Option<String> {
+    // Only tepui's Chronos has this route. Another one would ignore `dryRun`.
+    chronos.history(&JobName::new(name).ok()?).await.ok()?;
+    let dry_run = chronos.send(Method::POST, &format!("{path}?dryRun=true"), Some(job)).await;
+    let changes = dry_run.ok().and_then(|response| parse::<Diff>(&response.body).ok()?.changes);
+    let headline = format!("{}: replaced the existing job", visible(name));
+    Some(match changes.as_deref() {
+        None => headline,
+        Some([]) => format!("{headline}, which had the same definition"),
+        Some(changes) => changes
+            .iter()
+            .fold(headline + ":", |text, change| format!("{text}\n  {}", visible(&status::change(change)))),
+    })
+}
+
+/// The jobs to create, parents first.
+fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError> {
+    let given = read_file(matches)?;
+    given.iter().try_for_each(|given| refuse_unknown(given, &JOB))?;
+    let has_file = given.is_some();
+    let changes = changes(flags, matches)?;
+    let own: CreateFlags = flags.typed();
+    let networks = own.network.text();
+    let mounts = all_values(matches, "volume");
+    let mounts: Vec<Mount> = mounts.iter().map(|text| Mount::parse(text)).collect::<Result<_, _>>()?;
+    let has_flags = !changes.is_empty() || networks.is_some() || !mounts.is_empty();
+    let mut job = match given {
+        None => Map::new(),
+        Some(Value::Object(job)) => job,
+        Some(Value::Array(jobs)) if !has_flags => return Ok(in_order(jobs)),
+        Some(Value::Array(_)) => {
+            return Err(usage("FILE has a list of jobs, to which flags such as --name don't apply"));
+        }
+        // Chronos reports the error in anything else.
+        Some(other) => return Ok(vec![other]),
+    };
+    job.extend(changes);
+    if !has_file {
+        if !["command", "container"].iter().any(|name| job.contains_key(*name)) {
+            return Err(usage(
+                "nothing to run: give FILE, --image=IMAGE, --command=LINE or `-- program arguments`",
+            ));
+        }
+        if !job.contains_key("name") {
+            return Err(usage("--name is missing: the job needs a name, such as --name=nightly"));
+        }
+        if !["schedule", "parents"].iter().any(|name| job.contains_key(*name)) {
+            return Err(usage("when is it to run? Give --schedule='30 2 * * *' or --parents=JOB"));
+        }
+    }
+    container::apply(&mut job, networks, &mounts)?;
+    Ok(vec![Value::Object(job)])
+}
+
+/// The fields of a job that flags set.
+fn changes(flags: &Flags, matches: &ArgMatches) -> Result<Map<String, Value>, CommandError> {
+    let own: CreateFlags = flags.typed();
+    let mut job = Map::new();
+    let mut set = |name: &str, value: Option<Value>| job.extend(value.map(|value| (name.to_owned(), value)));
+    set("name", own.name.text().map(Value::from));
+    set("group", own.group.text().map(Value::from));
+    set("schedule", own.schedule.text().map(Value::from));
+    set("scheduleTimeZone", own.time_zone.text().map(Value::from));
+    let parents = own.parents.text().map(|parents| parents.split(',').map(str::trim).collect::<Vec<_>>());
+    set("parents", parents.map(Value::from));
+    set("epsilon", own.epsilon.text().map(period).transpose()?.map(Value::from));
+    set("retries", own.retries.get()?.map(Value::from));
+    let secrets = uses::read(matches)?;
+    let container = |image: &str| match uses::has_pull_secret(&secrets) {
+        true => json!({"type": "MESOS", "image": image.trim()}),
+        false => json!({"image": image.trim()}),
+    };
+    set("container", own.image.text().map(container));
+    set("secrets", (!secrets.is_empty()).then(|| secrets.iter().map(secret_json).collect()));
+    set("cpus", amount(&own.cpus)?.map(Value::from));
+    set("mem", amount(&own.mem)?.map(Value::from));
+    let env = variables(matches)?;
+    let env: Vec<Value> = env.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
+    set("environmentVariables", Some(Value::from(env)).filter(|env| *env != json!([])));
+    match (own.command.text(), all_values(matches, "argv").split_first()) {
+        (Some(_), Some(_)) => return Err(usage("give --command or `-- program arguments`, not both")),
+        (Some(line), None) => {
+            set("command", Some(line.into()));
+            set("shell", Some(true.into()));
+        }
+        (None, Some((program, arguments))) => {
+            set("command", Some(program.as_str().into()));
+            set("shell", Some(false.into()));
+            set("arguments", Some(arguments.into()));
+        }
+        (None, None) => {}
+    }
+    Ok(job)
+}
+
+fn secret_json(one: &SecretUse) -> Value {
+    match &one.target {
+        SecretTarget::Variable(name) => json!({"source": one.source, "variable": name}),
+        SecretTarget::File(path) => json!({"source": one.source, "file": path}),
+        SecretTarget::PullConfig => json!({"source": one.source, "pullConfig": true}),
+    }
+}
+
+/// Converts a duration such as `10mins` to Chronos' format. A duration in that format stays as it is.
+fn period(text: &str) -> Result<String, CommandError> {
+    if text.trim_start().starts_with(['P', 'p']) {
+        return Ok(text.trim().to_owned());
+    }
+    let time = parse_duration(text).map_err(|why| invalid_flag("epsilon", text, &why))?;
+    Ok(format!("PT{}S", time.as_secs_f64()))
+}
+
+/// Sorts jobs so that each comes after its parents.
+fn in_order(jobs: Vec<Value>) -> Vec<Value> {
+    let name = |job: &Value| view::<Job>(job).name;
+    let mut missing: BTreeSet<String> = jobs.iter().map(name).collect();
+    let (mut ordered, mut left) = (Vec::new(), jobs);
+    while !left.is_empty() {
+        let is_free = |job: &Value| !view::<Job>(job).parents.iter().any(|parent| missing.contains(parent));
+        let (free, bound): (Vec<Value>, Vec<Value>) = left.into_iter().partition(is_free);
+        if free.is_empty() {
+            // These jobs depend on each other. Chronos refuses them with a reason.
+            ordered.extend(bound);
+            break;
+        }
+        for job in &free {
+            missing.remove(&name(job));
+        }
+        ordered.extend(free);
+        left = bound;
+    }
+    ordered
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parents_come_first() {
+        let jobs = json!([
+            {"name": "c", "parents": ["b", "elsewhere"]}, {"name": "b", "parents": ["a"]}, {"name": "a"},
+        ]);
+        let Value::Array(jobs) = jobs else { panic!("{jobs}") };
+        let names = |jobs: &[Value]| jobs.iter().map(|job| view::<Job>(job).name).collect::<Vec<_>>();
+        assert_eq!(names(&in_order(jobs.clone())), ["a", "b", "c"]);
+        assert_eq!(names(&in_order(jobs[..2].to_vec())), ["b", "c"]);
+        let ring = json!([{"name": "a", "parents": ["b"]}, {"name": "b", "parents": ["a"]}]);
+        assert_eq!(in_order(ring.as_array().unwrap().clone()).len(), 2);
+    }
+
+    #[test]
+    fn windows_have_either_form() {
+        for (given, expect) in [("10mins", "PT600S"), (" PT10M", "PT10M"), ("1500ms", "PT1.5S")] {
+            assert_eq!(period(given).unwrap(), expect);
+        }
+        assert!(period("soon").is_err());
+    }
+}

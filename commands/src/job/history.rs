@@ -1,0 +1,99 @@
+//! `tepui job history`: lists the runs of a job and their results.
+
+use clap::{ArgMatches, Command};
+use client::{History, JobRun, JobTask, Waiting};
+use command_line::connection::{ChronosClientFlags, Connection};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, run_async};
+use command_line::print::{self, TextTable, visible};
+
+use super::{job_argument, job_of};
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Show what became of the last runs of a job, the newest first")
+        .after_help(
+            "A run that could not start in time is listed as missed, with the reason. `tepui job logs --task=TASK` prints \
+             what a run wrote.",
+        )
+        .arg(job_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
+    let as_json = flags.json()?;
+    run_async(async {
+        let history = chronos.history(&job).await?;
+        if as_json {
+            return Ok(print::json(&history.json)?);
+        }
+        if let Some(why) = wait_reason(&history) {
+            print::line(&visible(&why))?;
+        }
+        Ok(table(&history).print()?)
+    })
+}
+
+/// The reason why a due run of the job waits; none if no run is due.
+pub(super) fn wait_reason(history: &History) -> Option<String> {
+    let Waiting { since, why } = history.waiting.as_ref()?;
+    let why = if why.is_empty() { "no agent has offered room yet" } else { why.as_str() };
+    Some(format!("waits since {since}: {why}"))
+}
+
+fn table(history: &History) -> TextTable {
+    let mut table = TextTable::new(&["DUE", "ENDED", "OUTCOME", "HOST", "TASK"]);
+    for run in &history.runs {
+        let or_none = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
+        let JobTask { host, id, .. } = run.task.clone().unwrap_or_default();
+        table.row([run.due.clone(), or_none(&run.ended), outcome(run), or_none(&host), or_none(&id)]);
+    }
+    table
+}
+
+/// The result of a run with its reason, such as `missed: no agent had room for it`.
+pub(super) fn outcome(run: &JobRun) -> String {
+    let mut words = run.outcome.clone();
+    if run.runs > 1 {
+        words.push_str(&format!(" {} runs", run.runs));
+    }
+    if run.attempts > 1 {
+        words.push_str(&format!(" after {} tries", run.attempts));
+    }
+    let has_failed = !["succeeded", "running"].contains(&run.outcome.as_str());
+    let why = [&run.reason, &run.message].into_iter().find(|why| !why.is_empty());
+    if let Some(why) = why.filter(|_| has_failed) {
+        words.push_str(&format!(": {why}"));
+    }
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn outcomes_have_their_reasons() {
+        let run = |outcome: &str, reason: &str, message: &str, runs: u64, attempts: u64| {
+            super::outcome(&view(&json!({
+                "outcome": outcome, "reason": reason, "message": message, "runs": runs, "attempts": attempts
+            })))
+        };
+        assert_eq!(run("succeeded", "", "Command exited with status 0", 1, 1), "succeeded");
+        let missed = run("missed", "no scheduler was running", "", 3, 0);
+        assert_eq!(missed, "missed 3 runs: no scheduler was running");
+        let failed = run("failed", "", "Command exited with status 7", 1, 3);
+        assert_eq!(failed, "failed after 3 tries: Command exited with status 7");
+        let history = json!({"waiting": {"since": "now", "why": null}});
+        assert_eq!(
+            wait_reason(&view(&history)).as_deref(),
+            Some("waits since now: no agent has offered room yet")
+        );
+        assert_eq!(wait_reason(&view(&json!({"waiting": null}))), None);
+    }
+}

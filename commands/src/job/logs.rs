@@ -1,0 +1,106 @@
+//! `tepui job logs`: prints the output of a run, read from its agent.
+
+use anyhow::bail;
+use api::JobName;
+use clap::{ArgMatches, Command};
+use client::{Chronos, History, JobTask};
+use command_line::connection::{self, ChronosFlag, Connection};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, run_async};
+use tokio::sync::watch;
+
+use super::{job_argument, job_of};
+use crate::logs::{self, LogOptions};
+use crate::scheduler::logs::{TaskLocation, TaskLogs};
+
+model::flags! {
+    pub struct LogsFlags {
+        chronos: ChronosFlag,
+        master: connection::OptionalMasterFlag,
+        /// Task of an earlier run, as `tepui job history` lists them. Default: that of the last run.
+        task: Option<String>,
+        logs: logs::LogFlags,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    logs::describe(command).about("Print the output of the last run of a job").arg(job_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: LogsFlags = flags.typed();
+    let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
+    let (master, options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
+    let follows = options.follows;
+    let wanted = own.task.text().map(str::trim);
+    run_async(async {
+        let history = chronos.history(&job).await?;
+        let Some((location, runs)) = find(&history, wanted) else {
+            match wanted {
+                Some(task) => {
+                    bail!("{job} had no task '{task}'; `tepui job history {job}` lists the last ones")
+                }
+                None => bail!("no run of {job} has started yet; `tepui job history {job}` says why"),
+            }
+        };
+        let logs = TaskLogs::new(chronos.registration(master).await?, options);
+        let is_over = !follows || !runs;
+        let (end, ended) = watch::channel(is_over);
+        let copy = logs.print(location.clone(), None, ended);
+        if is_over {
+            return copy.await;
+        }
+        tokio::select! {
+            copied = copy => copied,
+            ended = wait_for_end(&chronos, &job, &location, &end) => ended,
+        }
+    })
+}
+
+/// The task `wanted`, or else the last one, and whether it runs.
+fn find(history: &History, wanted: Option<&str>) -> Option<(TaskLocation, bool)> {
+    let mut tasks =
+        history.runs.iter().filter_map(|run| Some((run.task.as_ref()?, run.outcome == "running")));
+    let (task, runs) = tasks.find(|(task, _)| wanted.is_none_or(|wanted| task.id == wanted))?;
+    let JobTask { id, agent, host } = task.clone();
+    // Mesos: a command task's executor has the task's id.
+    Some((TaskLocation { executor: id.clone(), task: id, agent, host }, runs))
+}
+
+/// Sets `end` once the task has terminated. Returns only if Chronos stops responding.
+async fn wait_for_end(
+    chronos: &Chronos,
+    job: &JobName,
+    location: &TaskLocation,
+    end: &watch::Sender<bool>,
+) -> anyhow::Result<()> {
+    let has_ended = |history: &History| {
+        let runs = find(history, Some(&location.task)).is_some_and(|(_, runs)| runs);
+        (!runs).then_some(())
+    };
+    chronos.follow(job, has_ended).await?;
+    end.send_replace(true);
+    std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_last_task_is_found_or_the_one_that_is_named() {
+        let run = |outcome: &str, id: &str| json!({"outcome": outcome, "task": {"id": id, "agent": "S0"}});
+        let missed = json!({"outcome": "missed", "task": null});
+        let history = json!({"runs": [missed, run("running", "b"), run("failed", "a")]});
+        let found = |wanted| find(&view(&history), wanted).map(|(location, runs)| (location.task, runs));
+        assert_eq!(found(None), Some(("b".to_owned(), true)));
+        assert_eq!(found(Some("a")), Some(("a".to_owned(), false)));
+        assert_eq!(found(Some("c")), None);
+    }
+}

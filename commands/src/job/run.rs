@@ -1,0 +1,153 @@
+//! `tepui job run`: runs a job now and waits for it to finish.
+
+use std::time::Duration;
+
+use anyhow::{anyhow, bail};
+use api::JobName;
+use clap::{Arg, ArgMatches, Command};
+use client::{Chronos, History, JobRun, WithJson, escape};
+use command_line::connection::{self, ChronosFlag, Connection};
+use command_line::flags::{FlagSet, Flags, all_values};
+use command_line::invocation::{CommandResult, run_async};
+use command_line::print::{self, visible};
+use http::Method;
+
+use super::history::{outcome, wait_reason};
+use super::{job_argument, job_of};
+
+model::flags! {
+    pub struct RunFlags {
+        chronos: ChronosFlag,
+        /// Wait for the run to finish, and exit with 1 unless it succeeds. --no-wait returns at once.
+        wait: bool = "true",
+        /// Stop waiting after this time, with exit code 1. The run continues.
+        timeout: Option<Duration>,
+        /// Print the run as JSON; with --no-wait, the job's history, in which it will be.
+        json: bool,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RunFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    let argv = Arg::new("argv").last(true).num_args(0..).value_name("ARGUMENTS");
+    command
+        .about("Run a job now, whatever its schedule says")
+        .after_help("Its next run by schedule stays as it is. Ctrl-C stops only the waiting.")
+        .arg(job_argument())
+        .arg(argv.help("Arguments in place of the job's own"))
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: RunFlags = flags.typed();
+    let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
+    let arguments = all_values(matches, "argv");
+    let arguments: Vec<String> = arguments.iter().map(|one| format!("argument={}", escape(one))).collect();
+    let (waits, as_json) = (own.wait.get()?, flags.json()?);
+    let limit = own.timeout.get()?;
+    run_async(async {
+        let path = format!("/job/{}", escape(job.as_str()));
+        let before = last_requested(&chronos.history(&job).await?.typed);
+        chronos.send(Method::PUT, &format!("{path}?{}", arguments.join("&")), None).await?;
+        if !waits {
+            let printed = match as_json {
+                true => print::json(&chronos.history(&job).await?.json),
+                false => print::line(&format!("{job}: will run as soon as it can")),
+            };
+            return Ok(printed?);
+        }
+        let end = wait_for_end(&chronos, &job, &before);
+        let run = match limit {
+            None => end.await?,
+            Some(limit) => tokio::time::timeout(limit, end).await.map_err(|_| {
+                anyhow!("the run has not ended after {limit:?} and goes on; see `tepui job history {job}`")
+            })??,
+        };
+        report(&job, &run, as_json)
+    })
+}
+
+/// Prints the outcome of a run, and fails unless it has succeeded.
+fn report(job: &JobName, run: &WithJson<JobRun>, as_json: bool) -> anyhow::Result<()> {
+    let has_succeeded = run.outcome == "succeeded";
+    if as_json {
+        print::json(&run.json)?;
+    } else if has_succeeded {
+        print::line(&format!("{job}: succeeded"))?;
+    }
+    if !has_succeeded {
+        bail!("{job}: {}; `tepui job logs {job}` shows what it printed", visible(&outcome(run)));
+    }
+    Ok(())
+}
+
+/// Runs a job and waits for its success. A run that is queued already counts instead, and with `joins_active` also one
+/// that has started.
+pub async fn run_once(chronos: &Chronos, job: &JobName, joins_active: bool) -> anyhow::Result<()> {
+    let mut history = chronos.history(job).await?.typed;
+    let count = history.runs.len();
+    history.runs.retain(|run| !(joins_active && run.requested && run.ended.is_empty()));
+    if history.runs.len() == count && history.waiting.is_none() {
+        chronos.send(Method::PUT, &format!("/job/{}", escape(job.as_str())), None).await?;
+    }
+    report(job, &wait_for_end(chronos, job, &last_requested(&history)).await?, false)
+}
+
+/// Runs that users requested, newest first.
+fn requested(history: &History) -> impl DoubleEndedIterator<Item = &WithJson<JobRun>> {
+    history.runs.iter().filter(|run| run.requested)
+}
+
+/// Time of the last requested run; empty if there was none.
+fn last_requested(history: &History) -> String {
+    requested(history).map(|run| run.due.as_str()).max().unwrap_or_default().to_owned()
+}
+
+/// Waits until the run that was requested after `before` has finished.
+async fn wait_for_end(chronos: &Chronos, job: &JobName, before: &str) -> anyhow::Result<WithJson<JobRun>> {
+    let mut last_state = String::new();
+    let mut note_change = |state: String| {
+        if state != last_state {
+            print::note(format_args!("{job}: {}", visible(&state)));
+            last_state = state;
+        }
+    };
+    let find = |history: &History| {
+        let Some(run) = requested(history).rfind(|run| run.due.as_str() > before) else {
+            note_change(wait_reason(history).unwrap_or_else(|| "waits for its turn".to_owned()));
+            return None;
+        };
+        match run.outcome.as_str() {
+            "running" => {
+                let host = run.task.as_ref().map_or("", |task| task.host.as_str());
+                note_change(format!("runs on {host}"));
+                None
+            }
+            "waiting" => {
+                note_change(format!("is tried again: {}", run.message));
+                None
+            }
+            _ => Some(run.clone()),
+        }
+    };
+    chronos.follow(job, find).await
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_run_that_was_asked_for_is_found() {
+        let run = |due: &str, requested: bool| json!({"due": due, "requested": requested});
+        let history: History = view(&json!({"runs": [run("3", false), run("2", true), run("1", true)]}));
+        assert_eq!(last_requested(&history), "2");
+        assert_eq!(last_requested(&History::default()), "");
+        let dues: Vec<&str> = requested(&history).map(|run| run.due.as_str()).collect();
+        assert_eq!(dues, ["2", "1"]);
+    }
+}

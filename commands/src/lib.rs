@@ -1,0 +1,34 @@
+//! The commands that are clients of a cluster. Each module has `describe`, which adds its arguments, and `run`.
+
+#![forbid(unsafe_code)]
+// These macros panic if the reader has closed the stream; the functions of `print` don't.
+#![warn(clippy::print_stderr, clippy::print_stdout)]
+
+pub mod access;
+pub mod agents;
+pub mod app;
+pub mod claim;
+pub mod compose;
+mod container_io;
+pub mod contexts;
+pub mod explain;
+pub mod frameworks;
+pub mod job;
+pub mod login;
+mod logs;
+pub mod network;
+pub mod policy;
+pub mod port_forward;
+pub mod quota;
+pub mod reservation;
+pub mod role;
+pub mod run;
+mod scheduler;
+pub mod schema;
+pub mod secret;
+pub mod servers;
+pub mod stack;
+pub mod task;
+pub mod team;
+pub mod token;
+pub mod volume;

@@ -1,0 +1,163 @@
+//! `tepui login`: creates a context with a join token or with single sign-on (SSO). For a cluster of separate
+//! components, it writes the token from SSO to a file.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use clap::{ArgMatches, Command};
+use client::MASTER_PREFIX;
+use client::context::ContextName;
+use cluster::{GATEWAY_PORT, Login};
+use command_line::connection::{self, Connection};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, Invocation, block_on, failed, usage};
+use command_line::logging::Level;
+use command_line::print;
+use coordination::HostPort;
+use http::header::AUTHORIZATION;
+use model::text::shell_word;
+use sdk::http::{HttpClient, HttpRequest};
+use security::{ClientTls, TlsSettings};
+use sso::{DevicePoll, SignInClient, SignedIn};
+
+use super::contexts::{self, NewContext};
+
+model::flags! {
+    pub struct LoginFlags {
+        /// Log in with this token from `tepui server` or `tepui token create user`. Other users of this host can see
+        /// arguments, so prefer file:///PATH or the variable TEPUI_JOIN.
+        join: Option<String>,
+        /// Log in with SSO at the `tepui server` with this IP address, whose CA is in --ssl_ca_file.
+        server: Option<IpAddr>,
+        /// With --join or --server: the name of the new context. Default: default, or the server's address if that is taken.
+        context: Option<String>,
+        master: connection::MasterFlag,
+        /// With --master: file for the token from SSO. Default: ~/.config/tepui/token.
+        token_file: Option<PathBuf>,
+        tls: security::tls::flags::TlsFlags,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<LoginFlags>();
+/// RFC 8628: the default interval of polls, and its growth when the provider wants fewer.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+pub fn describe(command: Command) -> Command {
+    TABLE.add_to(
+        command.about("Log in to a cluster with a join token, or with single sign-on (SSO)").after_help(
+        "With --join or --server, all commands then use that cluster; see `tepui context`. Without them, this signs in at \
+         the identity provider of the current context, or of --master.\n\nOtherwise, commands read credentials from --credential=FILE. Registry credentials are read from \
+         ~/.docker/config.json.",
+    ),
+    )
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    let flags = invocation.flags(&TABLE, matches, Level::Command)?;
+    let own: LoginFlags = flags.typed();
+    match (own.join.given(), own.server.get()?) {
+        (Some(_), Some(_)) => return Err(usage("give --join or --server, not both")),
+        (Some(token), None) => return contexts::log_in(&flags, token),
+        (None, Some(server)) => {
+            let missing = || {
+                usage("--server needs --ssl_ca_file with the cluster's CA certificate; ask an admin for it")
+            };
+            let ca_file = own.tls.ssl_ca_file.path().ok_or_else(missing)?;
+            return log_in_with_sso(&flags, &[server], &ca_file, own.context.parse(str::parse)?);
+        }
+        (None, None) => {}
+    }
+    if let Some(context) = command_line::context::select(&flags)? {
+        // The context may hold another user's credentials, which must not be replaced.
+        return log_in_with_sso(&flags, &context.profile.servers(), &context.ca_file(), None);
+    }
+    let default = || Some(std::env::home_dir()?.join(".config/tepui/token"));
+    let file = own.token_file.get()?.or_else(default);
+    let file = file.ok_or_else(|| usage("there is no home directory; give --token_file"))?;
+    let file = std::path::absolute(file).map_err(failed)?;
+    let masters = Connection::new(&flags).anonymous_masters()?;
+    let signed_in = block_on(async {
+        let master = masters.leader().await.map_err(failed)?;
+        sign_in(&SignInClient::new(&masters.http, master.address)).await.map_err(failed)
+    })?;
+    let written = write_token(&file, &signed_in.token);
+    written.with_context(|| format!("can't write the token to {}", file.display())).map_err(failed)?;
+    let teams = match signed_in.groups.is_empty() {
+        true => String::new(),
+        false => format!(" (teams: {})", signed_in.groups.join(", ")),
+    };
+    let minutes = signed_in.expires_in / 60;
+    let time = if minutes < 120 { format!("{minutes} minutes") } else { format!("{} hours", minutes / 60) };
+    print::note(print::visible(&format!("signed in as {}{teams} for {time}", signed_in.name)));
+    if std::env::var_os("TEPUI_TOKEN_FILE").map(PathBuf::from).as_ref() != Some(&file) {
+        print::line(&format!("export TEPUI_TOKEN_FILE={}", shell_word(&file.to_string_lossy())))
+            .map_err(failed)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Signs in through the gateways of these servers, of which there is at least one, and stores a context.
+fn log_in_with_sso(
+    flags: &Flags,
+    servers: &[IpAddr],
+    ca_file: &Path,
+    wanted: Option<ContextName>,
+) -> CommandResult {
+    let settings = TlsSettings { ca_file: Some(ca_file.to_owned()), ..TlsSettings::default() };
+    let tls = ClientTls::load(settings).map_err(failed)?.servers_only();
+    let ca = authority::files::read(ca_file).map_err(failed)?;
+    let ambiguous = || usage(format!("{} must contain only the cluster's CA certificate", ca_file.display()));
+    let fingerprint = authority::fingerprint(&ca).ok_or_else(ambiguous)?;
+    let gateways: Vec<_> =
+        servers.iter().map(|ip| HostPort { host: ip.to_string(), port: GATEWAY_PORT }).collect();
+    let http = HttpClient::secured(Some(tls), None).via_gateways(gateways.clone());
+    let client = SignInClient::new(&http.with_prefix(MASTER_PREFIX), gateways[0].clone());
+    contexts::add(flags, NewContext { wanted, fingerprint, token_id: None }, async |staged| {
+        atomic_file::write(staged, ca).with_context(|| format!("failed to write {}", staged.display()))?;
+        let signed_in = sign_in(&client).await;
+        let signed_in =
+            signed_in.context("single sign-on failed (to log in without it, give --join=TOKEN)")?;
+        let until = authority::now().saturating_add(signed_in.expires_in);
+        let request = HttpRequest::get("/cluster/view").header(AUTHORIZATION, &signed_in.header());
+        let response = http.send_request(&gateways[0], &request).await?;
+        let view = serde_json::from_slice(&response.body);
+        let view = view.with_context(|| format!("failed to list the servers: {}", response.status))?;
+        Ok(Login { name: signed_in.name, jwt: signed_in.token, until, view })
+    })
+}
+
+/// Shows a code, and waits until the person has confirmed it at the provider.
+async fn sign_in(client: &SignInClient) -> anyhow::Result<SignedIn> {
+    let code = client.device_code().await.map_err(anyhow::Error::msg)?;
+    let page = code.verification_uri_complete.as_ref().unwrap_or(&code.verification_uri);
+    print::note(print::visible(&format!(
+        "open {page} in a browser, and confirm the code {}",
+        code.user_code
+    )));
+    let started = Instant::now();
+    let mut interval =
+        code.interval.map_or(POLL_INTERVAL, |seconds| Duration::from_secs(seconds.clamp(1, 60)));
+    while started.elapsed().as_secs() < code.expires_in {
+        tokio::time::sleep(interval).await;
+        match client.poll(&code).await.map_err(anyhow::Error::msg)? {
+            DevicePoll::Done(signed_in) => return Ok(signed_in),
+            DevicePoll::Pending { slow_down: true } => interval += POLL_INTERVAL,
+            DevicePoll::Pending { slow_down: false } => {}
+        }
+    }
+    bail!("the code was not confirmed in time; run `tepui login` again")
+}
+
+/// Replaces the file at once, since running commands read it again. Only this user can read it.
+fn write_token(file: &Path, token: &str) -> io::Result<()> {
+    if let Some(directory) = file.parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    }
+    atomic_file::write(file, format!("{token}\n"))
+}

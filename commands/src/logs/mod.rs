@@ -1,0 +1,175 @@
+//! Prints the output of tasks. Shared by `tepui task logs`, `tepui app logs` and `tepui job logs`, with their flags.
+
+mod lines;
+mod merge;
+mod printer;
+mod since;
+
+use api::InstanceId;
+use clap::{Arg, Command};
+use client::Sandbox;
+use command_line::flags::Flags;
+use command_line::invocation::CommandError;
+use command_line::print;
+use tokio::sync::watch;
+
+use super::run::output::copy_to_end;
+use printer::LogPrinter;
+
+model::flags! {
+    /// Flags that select the output to print.
+    pub struct LogFlags {
+        /// Print only the standard output.
+        stdout: Option<bool>,
+        /// Print only the standard error, to the standard output.
+        stderr: Option<bool>,
+        /// Follow the output until the task exits.
+        follow: bool,
+        /// Print only the last N lines; 'all' prints all.
+        tail: Option<String>,
+        /// Print only output since this time: 10m for the last ten minutes, or a time such as
+        /// 2026-01-31T08:00:00Z.
+        since | since_time: Option<String>,
+        /// Prefix each line with its timestamp.
+        timestamps: bool,
+    }
+}
+
+pub fn describe(command: Command) -> Command {
+    let short = |letter: char| move |flag: Arg| flag.short(letter);
+    command
+        .mut_arg("follow", short('f'))
+        .mut_arg("tail", |tail| tail.short('n').allow_negative_numbers(true))
+        .mut_arg("timestamps", short('t'))
+}
+
+/// Selects a part of the output.
+#[derive(Clone, Debug, Default)]
+pub struct LogOptions {
+    /// Whether to show standard output and standard error.
+    shown: [bool; 2],
+    /// Continue until the task has exited.
+    pub follows: bool,
+    /// Limit of lines of the existing output.
+    tail: Option<u64>,
+    /// Show only output since this time, in milliseconds since 1970.
+    since: Option<i64>,
+    has_times: bool,
+}
+
+impl LogOptions {
+    pub fn read(flags: &Flags) -> Result<LogOptions, CommandError> {
+        let own: LogFlags = flags.typed();
+        let stdout = own.stdout.get()?;
+        let stderr = own.stderr.get()?;
+        // A single stream with its flag set excludes the other one.
+        let shown = [stdout.unwrap_or(stderr != Some(true)), stderr.unwrap_or(stdout != Some(true))];
+        let tail = match own.tail.text().map(str::trim) {
+            // kubectl: -1 means all lines.
+            None | Some("all" | "-1") => None,
+            Some(text) => {
+                let lines = text
+                    .parse()
+                    .map_err(|_| own.tail.invalid_value(text, "expected a number of lines, or all"));
+                Some(lines?)
+            }
+        };
+        let since = own.since.text().map(|text| {
+            let expected = "expected a time ago such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
+            let now = jiff::Timestamp::now().as_millisecond();
+            since::parse(text, now).ok_or_else(|| own.since.invalid_value(text, expected))
+        });
+        let (follows, has_times) = (own.follow.get()?, own.timestamps.get()?);
+        Ok(LogOptions { shown, follows, tail, since: since.transpose()?, has_times })
+    }
+
+    /// The same options without a limit of lines or time.
+    #[must_use]
+    pub fn whole(self) -> LogOptions {
+        LogOptions { tail: None, since: None, ..self }
+    }
+
+    /// Prints the output of a task until the task has exited. `label` is written before each line.
+    pub async fn print(
+        &self,
+        sandbox: Sandbox,
+        label: Option<String>,
+        ended: watch::Receiver<bool>,
+    ) -> anyhow::Result<()> {
+        let has_ended = *ended.borrow();
+        copy_to_end(LogPrinter::start(self, sandbox, label, has_ended).await?, ended).await
+    }
+}
+
+/// Prints an error of one of several tasks, such as a lost agent, and goes on with the others.
+pub fn report(copied: anyhow::Result<()>) -> anyhow::Result<()> {
+    match copied {
+        Err(error) if !print::is_closed_pipe(&error) => {
+            print::note(format_args!("tepui: {error:#}"));
+            Ok(())
+        }
+        copied => copied,
+    }
+}
+
+/// Label for the lines of a task, to distinguish several: the beginning of an instance's random part, with the name of
+/// a pod's container, or else the whole id, which begins with the name that they share.
+pub fn label(task: &str) -> String {
+    if let Some((instance, Some(container))) = InstanceId::read_task_id(task) {
+        let random: String = instance.uuid.to_string().chars().take(8).collect();
+        return format!("{random} {} | ", print::visible(container));
+    }
+    // Marathon 1.8: `shop_web.instance-<uuid>._app.1`.
+    let newer = task.split_once(".instance-").map(|(_, random)| random.to_owned());
+    let random = newer.or_else(|| Some(InstanceId::of_task(task)?.uuid.to_string()));
+    let label = random.map_or_else(|| task.to_owned(), |random| random.chars().take(8).collect());
+    format!("{} | ", print::visible(&label))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::flags::FlagValues;
+
+    use super::*;
+
+    fn read(pairs: &[(&str, &str)]) -> Result<LogOptions, CommandError> {
+        let mut values = FlagValues::default();
+        pairs.iter().for_each(|(name, text)| values.set(name, *text));
+        LogOptions::read(&Flags { values, ..Flags::default() })
+    }
+
+    #[test]
+    fn both_streams_are_shown_unless_one_is_named() {
+        for (pairs, shown) in [
+            (&[][..], [true, true]),
+            (&[("stderr", "true")], [false, true]),
+            (&[("stdout", "true")], [true, false]),
+            (&[("stdout", "true"), ("stderr", "true")], [true, true]),
+            (&[("stderr", "false")], [true, false]),
+        ] {
+            assert_eq!(read(pairs).unwrap().shown, shown, "{pairs:?}");
+        }
+    }
+
+    #[test]
+    fn lines_and_times_are_read() {
+        let tail = |text: &str| read(&[("tail", text)]).ok().map(|options| options.tail);
+        assert_eq!(
+            [tail("3"), tail(" 0"), tail("all"), tail("-1")],
+            [Some(Some(3)), Some(Some(0)), Some(None), Some(None)]
+        );
+        assert_eq!([tail("x"), tail("-3"), tail("")], [None, None, None]);
+        assert!(read(&[("since", "10m")]).unwrap().since.is_some() && read(&[("since", "soon")]).is_err());
+    }
+
+    #[test]
+    fn instances_have_short_labels() {
+        let uuid = "2c2ab1f6-5d4e-4f6b-9a3c-0d9f1e6b7a58";
+        let ids = ["shop_web.", "web.example.", "shop_web.instance-"].map(|app| format!("{app}{uuid}"));
+        for id in ids.into_iter().chain([format!("shop_web.instance-{uuid}._app.1")]) {
+            assert_eq!(label(&id), "2c2ab1f6 | ");
+        }
+        assert_eq!(label(&format!("shop_web.instance-{uuid}.server")), "2c2ab1f6 server | ");
+        assert_eq!(label("website-00c0ffee"), "website-00c0ffee | ");
+    }
+}

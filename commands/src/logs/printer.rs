@@ -1,0 +1,351 @@
+//! Reads both output files of a task and their times, and prints them as one stream.
+
+use anyhow::{Context as _, bail};
+use client::{CHUNK, Sandbox};
+use command_line::print;
+use model::time::format_millis;
+
+use super::LogOptions;
+use super::lines::LabelledLines;
+use super::merge::{FILES, Mark, Merge, Part};
+use crate::run::output::{OutputCopy, WRITE_ERROR};
+
+/// Precision of a mark in milliseconds.
+const MARK_PRECISION: i64 = 1000;
+
+/// Prints the output of one task.
+pub struct LogPrinter {
+    sandbox: Sandbox,
+    merge: Merge,
+    /// Reads the times of the output. None if they aren't needed.
+    times: Option<TimesReader>,
+    /// Sizes of the files at the last read, and the sizes for which the times are known.
+    sizes: [u64; 2],
+    covered: [u64; 2],
+    writer: Writer,
+}
+
+/// Reads [`runtime::OUTPUT_TIMES`] as it grows.
+#[derive(Default)]
+struct TimesReader {
+    offset: u64,
+    /// The beginning of an incomplete line.
+    rest: Vec<u8>,
+}
+
+impl LogPrinter {
+    /// Finds the position at which to begin. Fails if the agent doesn't have the requested output or times.
+    pub async fn start(
+        options: &LogOptions,
+        sandbox: Sandbox,
+        label: Option<String>,
+        has_ended: bool,
+    ) -> anyhow::Result<LogPrinter> {
+        let mut sizes = [None; 2];
+        for ((size, file), _) in sizes.iter_mut().zip(FILES).zip(options.shown).filter(|(_, shown)| *shown) {
+            *size = sandbox.size(file).await?;
+        }
+        if has_ended && sizes == [None; 2] {
+            bail!(
+                "agent {} has no output of the task: it has not started yet, or its files were removed",
+                sandbox.agent
+            );
+        }
+        let (has_output, needs_times) = (sizes != [None; 2], options.since.is_some() || options.has_times);
+        let times_size = match needs_times || options.shown == [true; 2] {
+            true => sandbox.size(runtime::OUTPUT_TIMES).await?,
+            false => None,
+        };
+        if needs_times && has_output && times_size.is_none() && sizes.iter().flatten().any(|size| *size > 0) {
+            bail!(
+                "agent {} has no times of this output, because it rotates the files or the task was started by an older \
+                 version: leave out --since and --timestamps; --tail=N prints the last lines",
+                sandbox.agent
+            );
+        }
+        let mut printer = LogPrinter {
+            sandbox,
+            merge: Merge::default(),
+            times: (needs_times || options.shown == [true; 2]).then(TimesReader::default),
+            sizes: [0; 2],
+            covered: [0; 2],
+            writer: Writer::new(options, label),
+        };
+        printer.merge.files.iter_mut().zip(options.shown).for_each(|(file, shown)| file.is_shown = shown);
+        printer.skip(options, sizes, times_size.unwrap_or_default()).await?;
+        Ok(printer)
+    }
+
+    /// Skips output before `--since` or `--tail`.
+    async fn skip(
+        &mut self,
+        options: &LogOptions,
+        sizes: [Option<u64>; 2],
+        times_size: u64,
+    ) -> anyhow::Result<()> {
+        let sizes = sizes.map(Option::unwrap_or_default);
+        if let Some(since) = options.since {
+            let since = since.saturating_sub(MARK_PRECISION);
+            self.read_times_back(times_size, |marks| marks.iter().any(|mark| mark.millis <= since)).await?;
+            for (file, size) in sizes.iter().enumerate() {
+                let mut marks = self.merge.marks.iter();
+                let first = marks.find(|mark| mark.file == file && mark.millis > since);
+                self.merge.files[file].offset = first.map_or(*size, |mark| mark.offset);
+            }
+        }
+        let Some(tail) = options.tail else { return Ok(()) };
+        let mut lines = 0;
+        for (file, size) in sizes.iter().enumerate().filter(|(file, _)| options.shown[*file]) {
+            let least = self.merge.files[file].offset;
+            let (offset, count) = last_lines(&self.sandbox, FILES[file], least..*size, tail).await?;
+            self.merge.files[file].offset = offset;
+            lines += count;
+        }
+        if self.times.is_some() && options.since.is_none() {
+            let offsets = [0, 1].map(|file| self.merge.files[file].offset);
+            let has_mark = |marks: &[Mark], file: usize| {
+                sizes[file] == 0 || marks.iter().any(|mark| mark.file == file && mark.offset <= offsets[file])
+            };
+            self.read_times_back(times_size, |marks| has_mark(marks, 0) && has_mark(marks, 1)).await?;
+        }
+        // Without times it is unknown which file has the newest lines, so the last ones of both are shown.
+        if !self.merge.marks.is_empty() {
+            self.writer.skip = lines.saturating_sub(tail);
+        }
+        Ok(())
+    }
+
+    /// Reads the times backwards from the end, until `is_enough`.
+    async fn read_times_back(
+        &mut self,
+        size: u64,
+        is_enough: impl Fn(&[Mark]) -> bool,
+    ) -> anyhow::Result<()> {
+        let (mut begin, mut text, mut step) = (size, Vec::new(), CHUNK);
+        let mut marks = Vec::new();
+        while begin > 0 && !is_enough(&marks) {
+            let end = begin;
+            begin = end.saturating_sub(step);
+            // All of the text is parsed again in each round, so there must be few rounds.
+            step *= 2;
+            let mut part = read_range(&self.sandbox, runtime::OUTPUT_TIMES, begin..end).await?;
+            part.extend(text);
+            text = part;
+            // The text before the first line end may be a partial line.
+            let first = if begin == 0 {
+                0
+            } else {
+                text.iter().position(|byte| *byte == b'\n').map_or(text.len(), |at| at + 1)
+            };
+            marks = parse(&text[first..]);
+        }
+        self.times = Some(TimesReader { offset: size, rest: Vec::new() });
+        self.merge.marks = marks.into();
+        Ok(())
+    }
+
+    async fn read_times(&mut self) -> anyhow::Result<()> {
+        let Some(times) = &mut self.times else { return Ok(()) };
+        loop {
+            let chunk = self.sandbox.read(runtime::OUTPUT_TIMES, times.offset).await?;
+            if chunk.data.is_empty() {
+                return Ok(());
+            }
+            times.offset += chunk.data.len() as u64;
+            times.rest.extend(&chunk.data);
+            let end = times.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+            let rest = times.rest.split_off(end);
+            self.merge.marks.extend(parse(&std::mem::replace(&mut times.rest, rest)));
+            if chunk.size.is_some_and(|size| times.offset >= size) {
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn parse(lines: &[u8]) -> Vec<Mark> {
+    String::from_utf8_lossy(lines).lines().filter_map(Mark::parse).collect()
+}
+
+async fn read_range(sandbox: &Sandbox, file: &str, range: std::ops::Range<u64>) -> anyhow::Result<Vec<u8>> {
+    let (mut offset, mut data) = (range.start, Vec::new());
+    while offset < range.end {
+        let chunk = sandbox.read(file, offset).await?;
+        if chunk.data.is_empty() {
+            break;
+        }
+        offset += chunk.data.len() as u64;
+        data.extend(chunk.data);
+    }
+    data.truncate(usize::try_from(range.end - range.start)?);
+    Ok(data)
+}
+
+/// Offset and number of the last lines in a range of a file, at most `limit`.
+async fn last_lines(
+    sandbox: &Sandbox,
+    file: &str,
+    range: std::ops::Range<u64>,
+    limit: u64,
+) -> anyhow::Result<(u64, u64)> {
+    let (mut begin, mut lines) = (range.end, 0);
+    if limit == 0 || range.is_empty() {
+        return Ok((range.end, 0));
+    }
+    while begin > range.start {
+        let end = begin;
+        begin = end.saturating_sub(CHUNK).max(range.start);
+        let data = read_range(sandbox, file, begin..end).await?;
+        for (at, _) in data.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
+            let after = begin + at as u64 + 1;
+            // The line end at the end of the file begins no further line.
+            if after < range.end {
+                lines += 1;
+                if lines == limit {
+                    return Ok((after, lines));
+                }
+            }
+        }
+    }
+    Ok((range.start, lines + 1))
+}
+
+impl OutputCopy for LogPrinter {
+    async fn read(&mut self) -> anyhow::Result<bool> {
+        let first = self.merge.begin();
+        let (mut is_new, mut needs_times) = (false, false);
+        for file in [first, 1 - first] {
+            let buffer = &mut self.merge.files[file];
+            if !buffer.is_shown || !buffer.data.is_empty() {
+                continue;
+            }
+            let chunk = self.sandbox.read(FILES[file], buffer.offset).await?;
+            let is_shorter = chunk.size.is_some_and(|size| size < buffer.offset);
+            if is_shorter {
+                // The file was truncated or replaced.
+                (buffer.offset, self.covered[file]) = (0, 0);
+            }
+            let end = buffer.offset + chunk.data.len() as u64;
+            buffer.is_at_end = !is_shorter && chunk.size.map_or(chunk.data.is_empty(), |size| end >= size);
+            buffer.data = chunk.data;
+            is_new |= is_shorter || !buffer.data.is_empty();
+            self.sizes[file] = chunk.size.unwrap_or(end);
+            needs_times |= end > self.covered[file];
+            if !buffer.is_at_end {
+                // The other file comes later, and is read when it is needed.
+                break;
+            }
+        }
+        if needs_times {
+            self.read_times().await?;
+            self.covered = self.sizes;
+        }
+        Ok(is_new || self.merge.is_pending())
+    }
+
+    async fn write(&mut self) -> anyhow::Result<()> {
+        while let Some(part) = self.merge.next() {
+            self.writer.add(part).await?;
+        }
+        self.writer.flush().await
+    }
+
+    async fn finish(&mut self) -> anyhow::Result<()> {
+        self.writer.finish().await
+    }
+
+    fn position(&self) -> (&'static str, u64) {
+        let file = self.merge.current();
+        (FILES[file], self.merge.files[file].offset)
+    }
+}
+
+/// Writes the output with labels and times.
+struct Writer {
+    label: Option<String>,
+    has_times: bool,
+    /// Whether standard error goes to standard error. If it is shown alone, it goes to standard output.
+    splits: bool,
+    /// Number of lines still to skip, and for each file whether its current line is skipped.
+    skip: u64,
+    skips: [bool; 2],
+    /// For each file the incomplete last line, and its label.
+    lines: [(LabelledLines, String); 2],
+    /// Buffered output, and whether it is for standard error.
+    pending: (Vec<u8>, bool),
+}
+
+impl Writer {
+    fn new(options: &LogOptions, label: Option<String>) -> Writer {
+        Writer {
+            label,
+            has_times: options.has_times,
+            splits: options.shown == [true; 2],
+            skip: 0,
+            skips: [false; 2],
+            lines: Default::default(),
+            pending: (Vec::new(), false),
+        }
+    }
+
+    async fn add(&mut self, part: Part) -> anyhow::Result<()> {
+        let Part { file, millis, data } = part;
+        let data = self.without_skipped(file, data);
+        let data = match (&self.label, self.has_times) {
+            (None, false) => data,
+            (label, has_times) => {
+                let time = millis.filter(|_| has_times).map(time).unwrap_or_default();
+                let (lines, last) = &mut self.lines[file];
+                *last = format!("{}{time}", label.as_deref().unwrap_or_default());
+                lines.add(last, &data)
+            }
+        };
+        self.put(file, data).await
+    }
+
+    /// Removes the skipped lines.
+    fn without_skipped(&mut self, file: usize, mut data: Vec<u8>) -> Vec<u8> {
+        let mut begin = 0;
+        while begin < data.len() && (self.skips[file] || self.skip > 0) {
+            if !std::mem::replace(&mut self.skips[file], true) {
+                self.skip -= 1;
+            }
+            let end = data[begin..].iter().position(|byte| *byte == b'\n');
+            self.skips[file] = end.is_none();
+            begin = end.map_or(data.len(), |end| begin + end + 1);
+        }
+        data.split_off(begin)
+    }
+
+    async fn put(&mut self, file: usize, data: Vec<u8>) -> anyhow::Result<()> {
+        let is_error = self.splits && file == 1;
+        if self.pending.1 != is_error {
+            self.flush().await?;
+        }
+        self.pending.0.extend(data);
+        self.pending.1 = is_error;
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> anyhow::Result<()> {
+        let data = std::mem::take(&mut self.pending.0);
+        if data.is_empty() {
+            return Ok(());
+        }
+        print::output(data, self.pending.1).await.context(WRITE_ERROR)
+    }
+
+    async fn finish(&mut self) -> anyhow::Result<()> {
+        for file in [0, 1] {
+            let (lines, label) = &mut self.lines[file];
+            let rest = lines.finish(label);
+            self.put(file, rest).await?;
+        }
+        self.flush().await
+    }
+}
+
+/// Formats a time as `2026-01-31T08:00:00Z `, without milliseconds because the marks are less precise.
+fn time(millis: i64) -> String {
+    format!("{}Z ", format_millis(millis).split('.').next().unwrap_or_default())
+}

@@ -1,0 +1,29 @@
+//! `tepui network …`: manages overlay networks across agents, one file for each command.
+
+mod create;
+mod explain;
+mod inspect;
+mod list;
+mod remove;
+
+use clap::{Arg, ArgMatches, Command};
+use command_line::group::{self, Member, members};
+use command_line::invocation::{CommandResult, Invocation};
+
+const COMMANDS: &[Member] = members![list, create, inspect, remove, explain];
+
+pub fn describe(command: Command) -> Command {
+    group::describe(command, "Create and inspect overlay networks, which span all agents", COMMANDS)
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+fn network_argument() -> Arg {
+    Arg::new("network").required(true).value_name("NETWORK").help("Name of the network")
+}
+
+fn network_of(matches: &ArgMatches) -> &str {
+    matches.get_one::<String>("network").map_or("", String::as_str).trim()
+}

@@ -1,0 +1,30 @@
+//! `tepui policy remove`: removes the workload policy of a path.
+
+use clap::{ArgMatches, Command};
+use command_line::connection::{self, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, finish};
+use command_line::print::{self, visible};
+use security::access::AccessChange;
+use serde_json::json;
+
+use super::{change, path_argument};
+use crate::access::path_of;
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("Remove the workload policy of a path").arg(path_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let path = path_of(matches)?;
+    let as_json = flags.json()?;
+    let removal = AccessChange::Policy { path: path.clone(), policy: None };
+    let grants = with_master(flags, async |master| change(&master, &removal, false).await)?;
+    let text = match grants.restrictions_at(&path) {
+        Some(above) => format!("{path}: removed; the policy of {} applies", above.path),
+        None => format!("{path}: removed; workloads there are unrestricted"),
+    };
+    finish(print::result(as_json, &json!({"removed": path}), &visible(&text)))
+}

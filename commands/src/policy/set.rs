@@ -1,0 +1,75 @@
+//! `tepui policy set`: creates or changes the workload policy of a path.
+
+use anyhow::bail;
+use clap::{Arg, ArgMatches, Command};
+use client::Master;
+use command_line::connection::{self, with_master};
+use command_line::flags::{FlagSet, Flags, repeatable};
+use command_line::invocation::{CommandResult, finish};
+use command_line::print::{self, visible};
+use model::overview::Networks;
+use security::access::{AccessChange, PathPolicy};
+use serde_json::json;
+
+use super::rules::{self, RuleChanges};
+use super::workloads::Workloads;
+use super::{cell, change, fetch_grants, items, path_argument};
+use crate::access::path_of;
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    let role = "Mesos role in which workloads must run, so that its quota applies. Empty for any role";
+    command
+        .about("Create or change the workload policy of a path")
+        .arg(path_argument())
+        .args(rules::arguments())
+        .arg(repeatable("networks", "NAMES", "All networks that workloads may join, with commas; the first is the default"))
+        .arg(Arg::new("role").long("role").value_name("ROLE").help(role))
+        .after_help(format!(
+            "Settings that aren't named stay as they are. A new policy starts as a copy of the one above it, if there is \
+             one.\n\n{}\n\nExample: tepui policy set /shop/monitoring --allow=host-network",
+            rules::HELP
+        ))
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let path = path_of(matches)?;
+    let changes = RuleChanges::parse(matches)?;
+    let as_json = flags.json()?;
+    let policy = with_master(flags, async |master| {
+        let before = fetch_grants(&master).await?;
+        let mut policy = before.restrictions_at(&path).map(|it| it.policy.clone()).unwrap_or_default();
+        changes.apply(&mut policy);
+        if let Some(networks) = items(matches, "networks") {
+            check_networks(&master, &networks).await?;
+            policy.networks = networks;
+        }
+        if let Some(role) = matches.get_one::<String>("role").map(|role| role.trim()) {
+            policy.role = (!role.is_empty()).then(|| role.to_owned());
+        }
+        let set = AccessChange::Policy { path: path.clone(), policy: Some(policy.clone()) };
+        let grants = change(&master, &set, false).await?;
+        Workloads::fetch(&master).await?.warn_about_violations(&grants, &path);
+        Ok(policy)
+    })?;
+    let text = format!(
+        "{path}: {}; networks {}; role {}",
+        rules::summary(&policy),
+        cell(&policy.networks),
+        cell(&policy.role)
+    );
+    finish(print::result(as_json, &json!(PathPolicy { path, policy }), &visible(&text)))
+}
+
+/// Refuses unknown networks, with which no task of the path would start.
+async fn check_networks(master: &Master, names: &[String]) -> anyhow::Result<()> {
+    let known: Networks = master.networks().await?;
+    for name in names {
+        model::networks::check_name(name).map_err(anyhow::Error::msg)?;
+        if !known.cni.contains(name) && known.networks.iter().all(|network| network.name != *name) {
+            bail!("there is no network {name}; create it with `tepui network create {name} --subnet=…`");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! The workloads of the cluster, by path: for warnings about new policies, and before a team is deleted.
+
+use std::collections::BTreeMap;
+
+use client::Master;
+use command_line::print::{self, visible};
+use model::TaskState;
+use model::networks::wanted;
+use security::access::{AccessRecord, Path};
+use wire::v1;
+use wire::v1::master::response::{GetState, get_agents, get_frameworks};
+
+/// Maximum number of things that a message names.
+const MAX_NAMED: usize = 10;
+
+pub struct Workloads(GetState);
+
+/// A task that hasn't finished.
+pub struct PlacedTask<'a> {
+    pub task: &'a v1::Task,
+    pub role: &'a str,
+    pub path: Path,
+}
+
+impl Workloads {
+    pub async fn fetch(master: &Master) -> anyhow::Result<Workloads> {
+        master.state().await.map(Workloads)
+    }
+
+    pub fn frameworks(&self) -> impl Iterator<Item = &get_frameworks::Framework> {
+        self.0.get_frameworks.iter().flat_map(|all| &all.frameworks)
+    }
+
+    pub fn agents(&self) -> impl Iterator<Item = &get_agents::Agent> {
+        self.0.get_agents.iter().flat_map(|all| &all.agents)
+    }
+
+    /// The tasks that haven't finished, including unreachable ones.
+    pub fn tasks(&self) -> impl Iterator<Item = PlacedTask<'_>> {
+        let infos = self.frameworks().map(|framework| &framework.framework_info);
+        let principals: BTreeMap<&str, &str> = infos
+            .filter_map(|info| Some((info.id.as_ref()?.value.as_str(), info.principal.as_deref()?)))
+            .collect();
+        let tasks = self.0.get_tasks.iter().flat_map(|all| all.tasks.iter().chain(&all.unreachable_tasks));
+        tasks.filter(|task| !TaskState::from(task.state()).is_terminal()).map(move |task| {
+            let role = task.resources.iter().find_map(|it| it.allocation_info.as_ref()?.role.as_deref());
+            let role = role.unwrap_or("*");
+            let principal = principals.get(task.framework_id.value.as_str()).copied();
+            PlacedTask { task, role, path: Path::of_task(task.labels.as_ref(), role, principal) }
+        })
+    }
+
+    /// Warns about tasks that started before the policy at `path` changed, and that it would refuse.
+    pub fn warn_about_violations(&self, grants: &AccessRecord, path: &Path) {
+        let own = grants.policies.get(path).map(|policy| policy.networks.as_slice()).unwrap_or_default();
+        let mut refused = Vec::new();
+        for placed in self.tasks() {
+            let executor = self.executor_of(placed.task);
+            let container = executor.map_or(placed.task.container.as_deref(), |it| it.container.as_ref());
+            let mut networks = wanted(container).into_iter().map(|interface| interface.network);
+            let foreign =
+                networks.find(|it| own.contains(it) && grants.check_network(&placed.path, it).is_err());
+            let why = foreign.map(|name| format!("network {name}"));
+            let why =
+                why.or_else(|| path.covers(&placed.path).then(|| violation(grants, &placed, executor))?);
+            let is_outside = path.covers(&Path::of(placed.role)) && !path.covers(&placed.path);
+            let why = why.or_else(|| is_outside.then(|| format!("role {}", placed.role)));
+            refused.extend(why.map(|why| format!("{} ({why})", placed.task.task_id.value)));
+        }
+        if !refused.is_empty() {
+            print::note(format_args!(
+                "warning: these tasks keep running with their rights, but the policy of {path} would refuse to start them \
+                 again: {}",
+                named(&refused)
+            ));
+        }
+    }
+
+    fn executor_of(&self, task: &v1::Task) -> Option<&v1::ExecutorInfo> {
+        let id = task.executor_id.as_ref()?;
+        let all = self.0.get_executors.iter().flat_map(|all| &all.executors);
+        let mut on_agent = all.filter(|it| it.agent_id == task.agent_id).map(|it| &it.executor_info);
+        on_agent
+            .find(|info| info.executor_id == *id && info.framework_id.as_ref() == Some(&task.framework_id))
+    }
+}
+
+/// The first rule that a task breaks, as far as the master's state shows it.
+fn violation(
+    grants: &AccessRecord,
+    placed: &PlacedTask<'_>,
+    executor: Option<&v1::ExecutorInfo>,
+) -> Option<String> {
+    let restrictions = grants.restrictions_at(&placed.path)?;
+    let container = placed.task.container.as_deref().cloned();
+    let task = v1::TaskInfo {
+        container,
+        executor: executor.cloned(),
+        resources: placed.task.resources.clone(),
+        limits: placed.task.limits.clone(),
+        ..v1::TaskInfo::default()
+    };
+    match restrictions.check_task(&task).and_then(|()| restrictions.check_memory(executor, &[task])) {
+        Err(violation) => Some(format!("rule {}", violation.rule)),
+        Ok(()) => restrictions.check_role(placed.role).err().map(|wrong| format!("role {}", wrong.role)),
+    }
+}
+
+/// The first few of some names, for a message.
+pub fn named(names: &[String]) -> String {
+    let first = visible(&names[..names.len().min(MAX_NAMED)].join(", "));
+    match names.len().saturating_sub(MAX_NAMED) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}

@@ -1,0 +1,179 @@
+//! Options of `docker run` that `mesos-execute` doesn't have. Options without an equivalent are refused with an
+//! alternative.
+
+use std::path::Path;
+
+use clap::{Arg, ArgMatches};
+use command_line::flags::{clean, repeatable};
+use command_line::invocation::{CommandError, usage};
+use model::docker::DeviceOption;
+use model::flags::invalid_flag;
+use sdk::launch::TaskDescription;
+use wire::v1::Parameter;
+
+use super::options::environment;
+
+model::flags! {
+    /// Options of `docker run` that are flags.
+    pub struct DockerFlags {
+        /// Directory in which the command starts, as an absolute path.
+        workdir: Option<String>,
+        /// Program to run in place of the image's entrypoint; what follows IMAGE are its arguments.
+        entrypoint: Option<String>,
+        /// Run the task as a privileged container, if the agent allows it.
+        privileged: bool,
+        /// Only 'no': `tepui app create` starts a program that is restarted when it exits.
+        restart: Option<String>,
+        /// No effect, as each container has an init.
+        init: bool,
+    }
+}
+
+/// Repeatable options with their short form, value and help. Only the command line sets them: agents read a variable
+/// for a host name, too.
+const REPEATED: &[(&str, Option<char>, &str, &str)] = &[
+    ("hostname", None, "NAME", "Host name of the task's container; also -h NAME."),
+    (
+        "ip",
+        None,
+        "ADDRESS",
+        "Address of the task in the first network of --network. Repeat it for the networks after that.",
+    ),
+    (
+        "env_file",
+        None,
+        "FILE",
+        "File with an environment variable a line, as for --env; those of --env win; repeatable.",
+    ),
+    ("label", Some('l'), "NAME[=VALUE]", "Label of the task; repeatable."),
+    (
+        "cap_add",
+        None,
+        "CAPABILITY",
+        "Capability to add, such as NET_ADMIN, if the agent allows it; repeatable.",
+    ),
+    (
+        "device",
+        None,
+        "DEVICE",
+        "Device such as /dev/fuse or vendor.com/fpga=0, if the agent allows it (--task_devices); repeatable.",
+    ),
+    ("tmpfs", None, "PATH[:OPTIONS]", "Directory in memory, such as /run:size=64m; repeatable."),
+];
+
+/// Options without an equivalent, and what to do instead.
+pub const REFUSED: &[(&str, &str)] = &[
+    ("add_host", "tasks find each other by the names that `tepui dns` serves"),
+    ("link", "tasks find each other by the names that `tepui dns` serves"),
+    (
+        "cap_drop",
+        "name the capabilities that the task keeps: --bounding_capabilities='{\"capabilities\":[\"CHOWN\"]}'",
+    ),
+    ("cpu_shares", "give --cpus, such as --cpus=0.5"),
+    ("health_cmd", "only apps have health checks: use `tepui app create --health_cmd`"),
+    ("ip6", "overlay networks have IPv4 addresses; give --ip"),
+    ("log_driver", "the agent keeps the output; `tepui logs` prints it"),
+    ("memory_reservation", "give this as --mem, and the limit as --limits=mem:256"),
+    ("memory_swap", "--mem limits the memory; containers have no separate swap limit"),
+    ("mount", "give --volume=HOST:CONTAINER[:ro], or --tmpfs=PATH"),
+    ("network_alias", "tasks find each other by the names that `tepui dns` serves"),
+    ("publish_all", "name the ports of the container: --publish=80"),
+    ("read_only", "changes in a container are lost with it; for a volume give --volume=HOST:CONTAINER:ro"),
+    ("stop_timeout", "give --kill_grace=10secs"),
+    ("volumes_from", "give the same --volume=HOST:CONTAINER to both tasks"),
+];
+
+/// The arguments for [`REPEATED`].
+pub fn arguments() -> impl Iterator<Item = Arg> {
+    REPEATED.iter().map(|&(name, short, value, help)| repeatable(name, value, help).short(short))
+}
+
+/// Describes a task by these options.
+pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription, CommandError> {
+    if let Some(text) = flags.restart.text().filter(|text| !["no", ""].contains(text)) {
+        return Err(usage(format!(
+            "--restart={text}: a task of `tepui run` is not started again; an app is, also on another machine: `tepui app \
+             create --id=web --image=IMAGE`"
+        )));
+    }
+    let mut task = TaskDescription::default();
+    if flags.privileged.get()? {
+        task.container_mut().docker.get_or_insert_default().privileged = Some(true);
+    }
+    let workdir = flags.workdir.text().map(|text| ("workdir", text));
+    let texts = |name: &'static str| {
+        matches.get_many::<String>(name).into_iter().flatten().map(move |text| (name, text.as_str()))
+    };
+    for (name, text) in
+        workdir.into_iter().chain(["hostname", "cap_add", "tmpfs"].into_iter().flat_map(texts))
+    {
+        let added = task.options.add(&name.replace('_', "-"), text);
+        added.map_err(|why| {
+            invalid_flag(name, text, why.split_once("; ").map_or(why.as_str(), |(_, expected)| expected))
+        })?;
+    }
+    for (name, text) in texts("device") {
+        DeviceOption::parse(text)
+            .ok_or_else(|| invalid_flag(name, text, &format!("expected {}", DeviceOption::EXPECTED)))?;
+        let parameter = Parameter { key: name.to_owned(), value: text.to_owned() };
+        task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
+    }
+    let label = |text: &str| {
+        let (key, value) = text.split_once('=').unwrap_or((text, ""));
+        (key.to_owned(), value.to_owned())
+    };
+    task.labels = texts("label").map(|(_, text)| label(text)).collect();
+    Ok(task)
+}
+
+/// Reads files with one variable a line. Empty lines and lines that begin with `#` are ignored.
+pub fn env_files<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<(String, String)>, CommandError> {
+    let mut all = Vec::new();
+    for path in paths {
+        let wrong = |why: &str| CommandError::from(invalid_flag("env_file", path, why));
+        let read =
+            std::fs::read(Path::new(path)).map_err(|error| wrong(&format!("can't be read: {error}")))?;
+        let text = String::from_utf8(read).map_err(|_| wrong("the file is not UTF-8"))?;
+        for (number, line) in (1..).zip(clean(&text).lines()) {
+            let line = line.trim_start();
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            // Docker: names contain no whitespace, so `export NAME=value` is an error.
+            let name = line.split('=').next().unwrap_or_default();
+            if name.is_empty() || name.trim_end().contains(char::is_whitespace) {
+                return Err(wrong(&format!(
+                    "line {number}: expected NAME=value, or NAME for your own value"
+                )));
+            }
+            all.extend(environment(&[line.to_owned()])?);
+        }
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_with_variables_are_read_as_docker_reads_them() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap().to_owned();
+        let read = |text: &str| {
+            std::fs::write(file.path(), text).unwrap();
+            env_files([path.as_str()].into_iter()).map_err(|error| format!("{error:?}"))
+        };
+        let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        let text = "\u{feff}# settings\r\nA=1=2\r\n\r\n  B=\"x y\"\r\nC=\r\n";
+        assert_eq!(read(text).unwrap(), [pair("A", "1=2"), pair("B", "\"x y\""), pair("C", "")]);
+        assert_eq!(read("PATH").unwrap(), [pair("PATH", &std::env::var("PATH").unwrap())]);
+        assert!(read("A=1\nexport B=2").unwrap_err().contains("line 2"));
+        assert!(env_files(["/no/such/file"].into_iter()).is_err());
+    }
+
+    #[test]
+    fn refusals_end_without_a_full_stop() {
+        assert!(REFUSED.iter().all(|(_, why)| !why.ends_with('.') && !why.is_empty()));
+    }
+}

@@ -1,0 +1,106 @@
+//! `tepui run`: runs one task to completion, prints its output and exits with its exit code.
+
+mod container;
+pub mod detached;
+pub mod docker;
+mod offers;
+pub mod options;
+mod outcome;
+pub mod output;
+mod positionals;
+mod publish;
+mod session;
+mod team;
+mod volumes;
+
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Command};
+use command_line::flags::{FlagSet, all_values, repeatable};
+use command_line::invocation::{CommandResult, Invocation, block_on};
+use command_line::logging::Level;
+
+use options::RunOptions;
+use positionals::Positionals;
+
+const TABLE: FlagSet = FlagSet::of::<options::RunFlags>().ignoring(&[options::IGNORED]);
+
+pub fn describe(command: Command) -> Command {
+    TABLE
+        .add_to(command)
+        .mut_arg("interactive", |flag| flag.short('i'))
+        .mut_arg("tty", |flag| flag.short('t'))
+        .mut_arg("detach", |flag| flag.short('d'))
+        .mut_arg("user", |flag| flag.short('u'))
+        .mut_arg("workdir", |flag| flag.short('w'))
+        .mut_arg("mem", |flag| flag.short('m'))
+        .mut_arg("quiet", |flag| flag.short('q'))
+        .about("Run one task and wait for it; prints its output and exits with its exit code")
+        .after_help(
+            "Exit code: that of the command, 128 + n if signal n killed it, 1 if the task could not run, 2 for \
+             unusable arguments. Ctrl-C kills the task; a second Ctrl-C exits at once.\n\n\
+             Examples:\n  \
+             tepui run alpine echo hello     the image's entrypoint, or else `echo`, as with Docker\n  \
+             tepui run -it alpine sh         a shell in a container\n  \
+             tepui run -d -p 9000:80 nginx   a server in the background; `tepui stop nginx` stops it\n  \
+             tepui run -- echo hello         a program of the agent's host",
+        )
+        .arg(
+            repeatable(
+                "env",
+                "NAME[=VALUE]",
+                "Environment variable of the task, without a value your own one; repeatable.",
+            )
+            .short('e'),
+        )
+        .arg(
+            repeatable(
+                "publish",
+                "[HOST:]CONTAINER[/udp]",
+                "Map a port of the agent's host to a port of the task, which gets its own network; repeatable. Without \
+                 HOST any port of the host; standard error says which.",
+            )
+            .short('p'),
+        )
+        .arg(repeatable(
+            "uri",
+            "URI",
+            "File to fetch into the task's sandbox, an archive also to unpack there: http://..., https://..., or \
+             a path that the agent allows; repeatable.",
+        ))
+        .arg(repeatable("ulimit", "NAME=SOFT[:HARD]", "Resource limit such as nofile=65536; repeatable."))
+        .arg(
+            repeatable(
+                "volume",
+                "SOURCE:CONTAINER[:ro]",
+                "Mount a named volume such as data, which the agent creates on first use; or a path of the agent's host, \
+                 if the agent allows it (--host_path_volume_dirs); repeatable.",
+            )
+            .short('v'),
+        )
+        .arg(repeatable(
+            "image_volume",
+            "IMAGE:CONTAINER[:rw]",
+            "Mount the files of an image, read-only unless :rw is given; changes are lost with the container; repeatable.",
+        ))
+        .args(super::secret::uses::arguments())
+        .args(docker::arguments())
+        .args(container::refused_arguments())
+        .arg(Arg::new("argv").trailing_var_arg(true).num_args(0..).value_name("IMAGE [ARGUMENTS]").help(
+            "Image to run, and what its entrypoint or the image itself is to run; after a `--` a program without an image, \
+             or in that of --image",
+        ))
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    let flags = invocation.flags(&TABLE, matches, Level::Command)?;
+    let own: options::RunFlags = flags.typed();
+    container::refuse_unsupported(matches)?;
+    let words = all_values(matches, "argv");
+    let is_escaped = invocation.escapes_last(words.len());
+    let is_named = own.image.is_given() || own.command.is_given();
+    let positionals = Positionals::read(words, is_escaped, is_named);
+    let options = RunOptions::read(&flags, matches, positionals)?;
+    let code = block_on(session::run(options))?;
+    Ok(ExitCode::from(code))
+}

@@ -1,0 +1,199 @@
+//! Chooses an offer for a task, and explains why no agent is large enough.
+
+use client::{Agent, Framework, ResourceSummary, RoleQuota, RoleQuotas};
+use model::Role;
+use model::random::SeededRng;
+use model::resources::{Amount, Milli, Resource, Resources, parse};
+use security::access::Path;
+use serde_json::Value;
+use wire::v1::Offer;
+use wire::v1::network_info::PortMapping;
+
+use super::publish::{self, PublishedPort};
+
+/// The first offer that is large enough, the resources to use from it, and the host ports. Offers with GPUs come last.
+pub fn choose<'a>(
+    offers: impl Iterator<Item = &'a Offer>,
+    wanted: &Resources,
+    ports: &[PublishedPort],
+    random: &mut SeededRng,
+) -> Option<(&'a Offer, Resources, Vec<PortMapping>)> {
+    let has_gpus = |offer: &&Offer| offer.resources.iter().any(|resource| resource.name == "gpus");
+    let (with_gpus, others): (Vec<_>, Vec<_>) = offers.partition(has_gpus);
+    others.into_iter().chain(with_gpus).find_map(|offer| {
+        let mut left = Resources::from_wire(&offer.resources).ok()?;
+        let mut given = sdk::fit::pick(&left, wanted)?;
+        left.subtract_up_to(&given);
+        let (more, mappings) = publish::assign(ports, &left, random)?;
+        given.add(&more);
+        Some((offer, given, mappings))
+    })
+}
+
+/// Explains why no agent in `/slaves` is large enough for a role, even if idle. None if one is.
+pub fn explain_shortage(agents: &[Agent], wanted: &Resources, role: &Role) -> Option<String> {
+    let agents: Vec<(&Agent, Resources)> =
+        agents.iter().map(|agent| (agent, total(agent, role.as_str()))).collect();
+    if agents.is_empty() {
+        return Some("no agent is registered with the master".to_owned());
+    }
+    if agents.iter().any(|(_, total)| wanted.iter().all(|want| has(total, want))) {
+        return None;
+    }
+    // Name a resource that no agent has enough of, or else the whole combination.
+    let scarce = wanted.iter().find(|want| agents.iter().all(|(_, total)| !has(total, want)));
+    let name = scarce.map_or("cpus", |want| &*want.name);
+    let (largest, _) = agents.iter().max_by_key(|(_, total)| (!total.is_empty(), total.scalar(name)))?;
+    let requested = scarce.map_or_else(|| wanted.to_string(), |want| single(want).to_string());
+    let available: Vec<String> = parts(largest, role.as_str()).map(ToString::to_string).collect();
+    let available = available.join(" ");
+    let available = available.trim();
+    Some(format!(
+        "no agent offers {requested}; the largest is {} with {}{}",
+        largest.hostname,
+        if available.is_empty() { "nothing" } else { available },
+        suggest_role(&agents, wanted)
+    ))
+}
+
+/// A quota limit that keeps a task waiting.
+pub struct QuotaShortage {
+    pub text: String,
+    /// Whether the task exceeds the limit even if nothing else runs.
+    pub is_permanent: bool,
+}
+
+/// Finds a limit in `/roles`, of the role or one above it, that has no room for a task.
+pub fn explain_quota(answer: &RoleQuotas, wanted: &Resources, role: &Role) -> Option<QuotaShortage> {
+    let shortage = |row: &RoleQuota, resource: &str| {
+        let limit = row.quota.limit.scalar(resource).and_then(Milli::from_f64)?;
+        let used = row.quota.consumed.scalar(resource).and_then(Milli::from_f64).unwrap_or_default();
+        let needed = wanted.scalar(resource);
+        let name = &row.name;
+        let text = format!(
+            "the task needs {resource}:{needed}, and the quota of the role {name} allows {limit}, of which {used} is in use"
+        );
+        (used + needed > limit).then_some(QuotaShortage { text, is_permanent: needed > limit })
+    };
+    let path = Path::of(role.as_str());
+    let rows = answer.roles.iter().filter(|row| Path::of(&row.name).covers(&path));
+    rows.flat_map(|row| wanted.iter().filter_map(move |want| shortage(row, &want.name)))
+        .max_by_key(|shortage| shortage.is_permanent)
+}
+
+/// Names an agent that would be large enough with another role.
+fn suggest_role(agents: &[(&Agent, Resources)], wanted: &Resources) -> String {
+    let found = agents.iter().find_map(|(agent, _)| {
+        let mut roles = agent.reserved_resources.keys();
+        let role = roles.find(|role| wanted.iter().all(|want| has(&total(agent, role), want)))?;
+        Some(format!("; {} offers it to --role={role}", agent.hostname))
+    });
+    found.unwrap_or_default()
+}
+
+/// Names the frameworks in `/frameworks` that hold offers without using them; empty if there are none.
+pub fn describe_holders(frameworks: &[Framework]) -> String {
+    let held = |framework: &Framework| {
+        let offered = framework.offered_resources.to_string();
+        (!offered.is_empty()).then(|| format!("'{}' holds offers of {offered}", framework.name))
+    };
+    let all: Vec<String> = frameworks.iter().filter_map(held).collect();
+    if all.is_empty() { String::new() } else { format!("; {}", all.join(", ")) }
+}
+
+fn single(resource: &Resource) -> Resources {
+    let mut all = Resources::none();
+    all.add_one(resource);
+    all
+}
+
+fn has(total: &Resources, want: &Resource) -> bool {
+    match &want.amount {
+        Amount::Scalar(amount) => total.scalar(&want.name) >= *amount,
+        _ => total.contains(&single(want)),
+    }
+}
+
+/// The unreserved resources of an agent, and those that are reserved for a role.
+fn parts<'a>(agent: &'a Agent, role: &str) -> impl Iterator<Item = &'a ResourceSummary> {
+    std::iter::once(&agent.unreserved_resources).chain(agent.reserved_resources.get(role))
+}
+
+/// All resources of an agent that a role can use.
+fn total(agent: &Agent, role: &str) -> Resources {
+    let mut total = Resources::none();
+    for (name, value) in parts(agent, role).flat_map(|part| &part.0) {
+        match value {
+            Value::Number(number) => {
+                if let Some(amount) = number.as_f64().and_then(Milli::from_f64) {
+                    total.add_one(&Resource::scalar(name, amount));
+                }
+            }
+            Value::String(text) => {
+                if let Ok(read) = parse(&format!("{name}:{text}"), &Role::star()) {
+                    total.add(&read);
+                }
+            }
+            _ => {}
+        }
+    }
+    total
+}
+
+#[cfg(test)]
+mod tests {
+    use client::{AgentList, FrameworkList, view};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn who_keeps_offers_is_named() {
+        let answer = json!({"frameworks": [
+            {"name": "marathon", "offered_resources": {"cpus": 2.0, "mem": 512.0, "gpus": 0}},
+            {"name": "idle", "offered_resources": {"cpus": 0}},
+        ]});
+        assert_eq!(
+            describe_holders(&view::<FrameworkList>(&answer).frameworks),
+            "; 'marathon' holds offers of cpus:2 mem:512"
+        );
+        assert_eq!(describe_holders(&[]), "");
+    }
+
+    #[test]
+    fn says_what_no_agent_has() {
+        let answer = json!({"slaves": [
+            {"hostname": "a", "unreserved_resources": {"cpus": 2.0, "mem": 512.0, "ports": "[31000-32000]"}},
+            {"hostname": "b", "unreserved_resources": {"cpus": 4.0, "mem": 256.0, "gpus": 0.0}},
+            {"hostname": "c", "reserved_resources": {"public": {"cpus": 1.0, "ports": "[443-443]"}}},
+        ]});
+        let of = |wanted: &str, role: &str| {
+            explain_shortage(
+                &view::<AgentList>(&answer).slaves,
+                &parse(wanted, &Role::star()).unwrap(),
+                &Role::new(role).unwrap(),
+            )
+        };
+        let check = |wanted: &str, expect: Option<&str>| assert_eq!(of(wanted, "*").as_deref(), expect);
+        check("cpus:2;mem:512;ports:[31000-31001]", None);
+        check("cpus:99;mem:32", Some("no agent offers cpus:99; the largest is b with cpus:4 mem:256"));
+        check(
+            "mem:600",
+            Some("no agent offers mem:600; the largest is a with cpus:2 mem:512 ports:[31000-32000]"),
+        );
+        check(
+            "cpus:4;mem:512",
+            Some("no agent offers cpus:4; mem:512; the largest is b with cpus:4 mem:256"),
+        );
+        check("ports:[80-80]", Some("no agent offers ports:[80-80]; the largest is b with cpus:4 mem:256"));
+        check(
+            "cpus:1;ports:[443-443]",
+            Some(
+                "no agent offers ports:[443-443]; the largest is b with cpus:4 mem:256; c offers it to --role=public",
+            ),
+        );
+        assert_eq!(of("cpus:1;ports:[443-443]", "public"), None);
+        let none = explain_shortage(&[], &Resources::none(), &Role::star());
+        assert_eq!(none.as_deref(), Some("no agent is registered with the master"));
+    }
+}

@@ -1,0 +1,125 @@
+//! Copies output files of a sandbox, through the agent's HTTP API, to standard output and error.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use client::Sandbox;
+use command_line::print;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Shortest interval between reads of a file without new data. The interval grows while the file is idle, because each
+/// read costs processor time of the master and the agent.
+const MIN_PAUSE: Duration = Duration::from_millis(150);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// Timeout for the agent after the task has terminated; then the rest of the output is given up.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Error message if our standard output or error fails.
+pub const WRITE_ERROR: &str = "cannot write the task's output";
+
+/// Output that is copied in steps.
+pub trait OutputCopy {
+    /// Reads new output. Returns false if there is none.
+    async fn read(&mut self) -> anyhow::Result<bool>;
+    /// Writes the output that was read.
+    async fn write(&mut self) -> anyhow::Result<()>;
+    /// Writes the output that was buffered until the end.
+    async fn finish(&mut self) -> anyhow::Result<()>;
+    /// The file that is being read, and the offset in it.
+    fn position(&self) -> (&'static str, u64);
+}
+
+/// Copies output until `ended` is true and all of it has been read. Fails if standard output fails, or if the agent
+/// stays unreachable after the task's end.
+pub async fn copy_to_end(mut copy: impl OutputCopy, mut ended: watch::Receiver<bool>) -> anyhow::Result<()> {
+    let (mut last_data, mut failing_since) = (Instant::now(), None);
+    loop {
+        let (is_last, begun) = (*ended.borrow_and_update(), Instant::now());
+        match copy.read().await {
+            Ok(true) => {
+                copy.write().await?;
+                (last_data, failing_since) = (Instant::now(), None);
+                continue;
+            }
+            Ok(false) if is_last => return copy.finish().await,
+            Ok(false) => failing_since = None,
+            Err(error) if is_last => {
+                let since = *failing_since.get_or_insert(begun);
+                if since.elapsed() > AGENT_TIMEOUT {
+                    let (file, offset) = copy.position();
+                    let what = format!(
+                        "the rest of the task's {file} (from byte {offset}) could not be read from its agent"
+                    );
+                    return Err(error.context(what));
+                }
+            }
+            Err(error) => tracing::debug!(error = %format!("{error:#}"), "output can't be read now"),
+        }
+        let pause = if is_last { MIN_PAUSE } else { pause_after(last_data.elapsed()) };
+        // Waits for the pause or the task's end. If the sender is dropped, `ended` doesn't change any more.
+        let _ = tokio::time::timeout(pause, wait(&mut ended, is_last)).await;
+    }
+}
+
+/// Copies one file unchanged.
+struct FileCopy {
+    sandbox: Sandbox,
+    /// `stdout` or `stderr`.
+    file: &'static str,
+    offset: u64,
+    data: Vec<u8>,
+}
+
+impl OutputCopy for FileCopy {
+    async fn read(&mut self) -> anyhow::Result<bool> {
+        self.data = self.sandbox.read(self.file, self.offset).await?.data;
+        self.offset += self.data.len() as u64;
+        Ok(!self.data.is_empty())
+    }
+
+    async fn write(&mut self) -> anyhow::Result<()> {
+        let data = std::mem::take(&mut self.data);
+        print::output(data, self.file == "stderr").await.context(WRITE_ERROR)
+    }
+
+    async fn finish(&mut self) -> anyhow::Result<()> {
+        Ok(())
+    }
+
+    fn position(&self) -> (&'static str, u64) {
+        (self.file, self.offset)
+    }
+}
+
+/// Copies `stdout` or `stderr` of the sandbox from `offset` on to our stream of that name. Ends when `ended` is true and
+/// all of it has been read.
+pub async fn follow(
+    sandbox: Sandbox,
+    file: &'static str,
+    offset: u64,
+    ended: watch::Receiver<bool>,
+) -> anyhow::Result<()> {
+    copy_to_end(FileCopy { sandbox, file, offset, data: Vec::new() }, ended).await
+}
+
+/// The next pause between reads of a file that has been idle for this time.
+fn pause_after(idle: Duration) -> Duration {
+    (idle / 8).clamp(MIN_PAUSE, MAX_PAUSE)
+}
+
+async fn wait(ended: &mut watch::Receiver<bool>, already: bool) {
+    if already || ended.changed().await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_files_are_read_less_often() {
+        let pauses = [0, 1, 4, 60].map(|seconds| pause_after(Duration::from_secs(seconds)).as_millis());
+        assert_eq!(pauses, [150, 150, 500, 2000]);
+    }
+}

@@ -1,0 +1,214 @@
+//! Handles timers, signals and output errors. Messages of the master are handled elsewhere.
+
+use std::time::Duration;
+
+use anyhow::{anyhow, ensure};
+use client::{Master, RoleQuotas};
+use command_line::print;
+use sdk::launch;
+use tokio::time::Instant;
+use wire::v1::TaskId;
+use wire::v1::scheduler::{Call, call};
+
+use super::super::offers;
+use super::super::options::{DETACHED_FAILOVER_TIMEOUT, RunOptions};
+use super::super::outcome::RunOutcome;
+use super::framework::framework;
+use super::streams::UserDetached;
+use super::task::Phase;
+use super::{Run, Step};
+
+/// How long to wait for the end of a killed task after its grace period, and the default grace period.
+const KILL_TIMEOUT: Duration = Duration::from_secs(15);
+const DEFAULT_GRACE: Duration = Duration::from_secs(3);
+/// Interval for repeating a KILL or RECONCILE without effect.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+impl Run {
+    /// Called every second: checks timeouts, and repeats messages that the master may have missed.
+    pub(super) async fn on_tick(&mut self) -> Step {
+        if self.framework.is_none() {
+            return self.give_up_connecting();
+        }
+        if let Some(outcome) = self.unexplained().or_else(|| self.give_up_killing()) {
+            return Ok(Some(outcome));
+        }
+        if self.kill_after_has_passed() {
+            self.note(match self.outage {
+                None => "--kill_after has passed; killing the task",
+                Some(_) => "--kill_after has passed; the task is killed as soon as the master answers",
+            });
+            return self.kill(1).await;
+        }
+        if self.outage.is_some() {
+            return self.wait_for_master();
+        }
+        match &self.phase {
+            Phase::WaitingForOffer(since) if since.elapsed() > Duration::from_secs(2) => {
+                return self.check_capacity().await;
+            }
+            Phase::WaitingForOffer(_) => {}
+            Phase::Launched(launched) => {
+                let is_unseen = !launched.seen && self.last_reconcile.elapsed() >= REPEAT_INTERVAL;
+                if is_unseen || self.killing.is_some_and(|(_, sent)| sent.elapsed() >= REPEAT_INTERVAL) {
+                    self.repeat_requests().await;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The outcome if the master is connected but doesn't report the end of a killed task in time.
+    fn give_up_killing(&mut self) -> Option<RunOutcome> {
+        let (code, _) = self.killing.filter(|_| self.outage.is_none())?;
+        let waited = self.kill_began?.elapsed();
+        if waited < self.options.task.base.kill_grace.unwrap_or(DEFAULT_GRACE).saturating_add(KILL_TIMEOUT) {
+            return None;
+        }
+        self.abandoned = true;
+        let message = format!(
+            "task {} has not exited {} s after it was killed; if its agent is away, the task may still run until that is \
+             back",
+            self.options.task.base.id,
+            waited.as_secs()
+        );
+        Some(RunOutcome { code, message: Some(message) })
+    }
+
+    /// Whether `--kill_after` has passed. The time also counts while the master is away.
+    fn kill_after_has_passed(&self) -> bool {
+        let Phase::Launched(launched) = &self.phase else { return false };
+        let since = launched.running_since.filter(|_| self.killing.is_none());
+        since.zip(self.options.kill_after).is_some_and(|(since, after)| since.elapsed() >= after)
+    }
+
+    /// Checks whether any agent is large enough; after `--wait` that is an error.
+    async fn check_capacity(&mut self) -> Step {
+        let Phase::WaitingForOffer(since) = self.phase else { return Ok(None) };
+        let Some(master) = self.detector.leader().borrow().clone() else { return Ok(None) };
+        let master = Master::new(&self.options.http, master.address);
+        let Ok(mut agents) = master.agents().await else { return Ok(None) };
+        agents.retain(|agent| self.has_volumes(&agent.id));
+        let hosts =
+            self.volume_agents.as_ref().map(|agents| Vec::from_iter(agents.values().cloned()).join(", "));
+        let only =
+            hosts.map(|hosts| format!("; the task's named volumes are on {hosts}")).unwrap_or_default();
+        let why = offers::explain_shortage(&agents, &self.options.task.base.resources, &self.options.role);
+        let why = why.map(|why| why + &only);
+        let roles: RoleQuotas = master.get("/roles").await.unwrap_or_default();
+        let quota = offers::explain_quota(&roles, &self.options.task.base.resources, &self.options.role);
+        match why {
+            Some(why) if since.elapsed() >= self.options.wait => return Err(anyhow!("{why}")),
+            Some(why) => {
+                let wait = self.options.wait.as_secs();
+                self.note_once(&format!("{why}; waiting {wait} s for one that does"));
+            }
+            None if let Some(quota) = quota => {
+                ensure!(!quota.is_permanent, "{}", quota.text);
+                self.note_once(&format!("waiting for resources: {}", quota.text));
+            }
+            None if since.elapsed() > Duration::from_secs(5) => {
+                let holders = offers::describe_holders(&master.frameworks().await.unwrap_or_default());
+                self.note_once(&format!(
+                    "waiting for resources: every agent that is large enough is in use{holders}{only}"
+                ));
+            }
+            None => {}
+        }
+        Ok(None)
+    }
+
+    fn note_once(&mut self, text: &str) {
+        if !std::mem::replace(&mut self.has_noted_wait, true) {
+            self.note(text);
+        }
+    }
+
+    /// Requests the task's state again, and repeats a KILL, since the master may have missed them.
+    pub(super) async fn repeat_requests(&mut self) {
+        let Phase::Launched(launched) = &self.phase else { return };
+        let task = TaskId { value: self.options.task.base.id.clone() };
+        let agent = Some(launched.agent.clone());
+        self.last_reconcile = Instant::now();
+        self.scheduler.call(launch::reconcile(vec![(task.clone(), agent.clone())])).await;
+        if let Some((_, sent)) = &mut self.killing {
+            *sent = Instant::now();
+            self.scheduler.call(launch::kill(task, agent, self.options.task.base.kill_grace)).await;
+        }
+    }
+
+    async fn kill(&mut self, code: u8) -> Step {
+        self.killing = Some((code, Instant::now()));
+        self.kill_began.get_or_insert_with(Instant::now);
+        match &self.phase {
+            Phase::WaitingForOffer(_) => Ok(Some(RunOutcome { code, message: None })),
+            Phase::Launched(launched) => {
+                let task = TaskId { value: self.options.task.base.id.clone() };
+                let kill =
+                    launch::kill(task, Some(launched.agent.clone()), self.options.task.base.kill_grace);
+                self.scheduler.call(kill).await;
+                Ok(None)
+            }
+        }
+    }
+
+    pub(super) async fn on_signal(&mut self, code: u8) -> Step {
+        self.interrupted.get_or_insert_with(Instant::now);
+        match (self.killing, &self.outage) {
+            (None, outage) => {
+                self.note(match outage {
+                    None => "killing the task; interrupt again to exit at once",
+                    Some(_) => {
+                        "no master answers; trying for a few seconds to kill the task; interrupt again to leave the \
+                         task running"
+                    }
+                });
+                self.kill(code).await
+            }
+            // The framework is torn down at exit, which kills the task.
+            (Some(_), None) => {
+                self.abandoned = true;
+                Ok(Some(RunOutcome { code, message: None }))
+            }
+            (Some(_), Some(_)) => Ok(Some(RunOutcome { code, ..self.without_master() })),
+        }
+    }
+
+    /// Handles an error of standard output or of reading the task's output.
+    pub(super) async fn on_output_error(&mut self, error: &anyhow::Error) -> Step {
+        if self.killing.is_some() {
+            return Ok(None);
+        }
+        if error.is::<UserDetached>() {
+            return self.detach().await;
+        }
+        if !print::is_closed_pipe(error) {
+            self.note(&format!("{error:#}; killing the task"));
+        }
+        self.kill(1).await
+    }
+
+    /// Leaves the task running, as with --detach.
+    async fn detach(&mut self) -> Step {
+        if self.outage.is_some() {
+            return Ok(Some(self.without_master()));
+        }
+        let Phase::Launched(launched) = &mut self.phase else { return Ok(None) };
+        if let Some(output) = &mut launched.output {
+            output.raw = None;
+        }
+        let (detach, failover_timeout) = (true, DETACHED_FAILOVER_TIMEOUT);
+        let framework_info = framework(&RunOptions { detach, failover_timeout, ..self.options.clone() });
+        let update = call::UpdateFramework { framework_info, ..call::UpdateFramework::default() };
+        let update =
+            Call { update_framework: Some(update), ..launch::call_of_type(call::Type::UpdateFramework) };
+        self.scheduler.call(update).await;
+        self.is_detached = true;
+        let id = &self.options.task.base.id;
+        // The task may have left the cursor in the middle of a line.
+        print::note(format_args!(
+            "\ntepui: left {id} running; `tepui attach {id}` returns to it, `tepui stop {id}` stops it"
+        ));
+        Ok(Some(RunOutcome { code: 0, message: None }))
+    }
+}

@@ -1,0 +1,318 @@
+//! One session of `tepui run`, from the subscription to the last byte of output.
+
+mod framework;
+mod local_events;
+mod outage;
+mod pull;
+mod streams;
+mod task;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use client::Master;
+use command_line::invocation::{CommandError, failed};
+use command_line::print;
+use command_line::signals::Signals;
+use coordination::LeaderDetector;
+use sdk::client::{Client, ClientError};
+use sdk::launch;
+use sdk::scheduler::{Scheduler, SchedulerEvent, error_chain};
+use sdk::session::{Notification, SessionOptions};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use wire::v1::scheduler::{Call, Event, call, event};
+
+use super::options::RunOptions;
+use super::outcome::RunOutcome;
+use super::{detached, team, volumes};
+use framework::framework;
+use outage::MasterOutage;
+use task::{LaunchedTask, Phase};
+
+const ZOOKEEPER_SESSION: Duration = Duration::from_secs(10);
+/// Time limit for reading the output of a task that is left running, and for the master to tear down the framework.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs the task and returns the exit code.
+pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
+    let mut signals = Signals::new().context("cannot listen for signals").map_err(failed)?;
+    // The task may run longer than the certificate and the token are valid.
+    tokio::spawn(options.http.follow_files());
+    let detector = options.master.detector(ZOOKEEPER_SESSION);
+    tokio::select! {
+        applied = team::apply_policy(&mut options, &*detector) => applied.map_err(failed)?,
+        exit_code = signals.next() => return Ok(exit_code),
+    }
+    let mut run = Run::start(options, detector);
+    run.unlocated_volumes = volumes::qualify(&mut run.options.task, run.options.role.as_str());
+    let mut tick = tokio::time::interval(Duration::from_secs(1));
+    let outcome = loop {
+        let step = tokio::select! {
+            event = run.scheduler.next() => run.on_scheduler_event(event).await,
+            _ = tick.tick() => run.on_tick().await,
+            exit_code = signals.next() => run.on_signal(exit_code).await,
+            Some(error) = run.broken_output.recv() => run.on_output_error(&error).await,
+        };
+        match step {
+            Ok(None) => {}
+            Ok(Some(outcome)) => break outcome,
+            Err(error) => {
+                run.leave().await;
+                return Err(failed(error));
+            }
+        }
+    };
+    if run.is_detached {
+        return run.print_detached().await;
+    }
+    run.drain().await;
+    let warning = run.leave().await;
+    let lacks_image = outcome.message.as_ref().is_some_and(|why| why.contains("Can't pull the image"));
+    let hint = run.options.hint.take().filter(|_| lacks_image);
+    for message in outcome.message.into_iter().chain(hint).chain(warning) {
+        print::note(format_args!("tepui: {message}"));
+    }
+    Ok(outcome.code)
+}
+
+type Step = anyhow::Result<Option<RunOutcome>>;
+
+struct Run {
+    options: RunOptions,
+    detector: Arc<dyn LeaderDetector>,
+    scheduler: Scheduler,
+    framework: Option<String>,
+    /// Set while no master is connected.
+    outage: Option<MasterOutage>,
+    /// The paths of the task's named volumes, until the agents were asked for them.
+    unlocated_volumes: Vec<String>,
+    /// The host names, by agent id, of the agents that have those volumes. `None` if any agent will do.
+    volume_agents: Option<BTreeMap<String, String>>,
+    phase: Phase,
+    tries: u32,
+    /// Set once the task is being killed: the exit code to return, and the time of the last KILL.
+    killing: Option<(u8, Instant)>,
+    /// Time of the first KILL.
+    kill_began: Option<Instant>,
+    /// Time of the first signal.
+    interrupted: Option<Instant>,
+    /// Whether this process exits before the task's end is known.
+    abandoned: bool,
+    /// Whether the user wants the task to keep running.
+    is_detached: bool,
+    /// Time of the last request for the task's state.
+    last_reconcile: Instant,
+    /// Whether the user was informed that the task waits for resources.
+    has_noted_wait: bool,
+    broken_output: mpsc::Receiver<anyhow::Error>,
+    output_errors: mpsc::Sender<anyhow::Error>,
+}
+
+impl Run {
+    fn start(options: RunOptions, detector: Arc<dyn LeaderDetector>) -> Run {
+        let client = Client::new(options.http.clone(), options.media);
+        let mut session = SessionOptions::new(framework(&options), options.seed);
+        session.backoff = Duration::from_millis(300);
+        session.max_backoff = Duration::from_secs(2);
+        let scheduler = Scheduler::start(&*detector, client, session);
+        let (output_errors, broken_output) = mpsc::channel(4);
+        let now = Instant::now();
+        Run {
+            options,
+            detector,
+            scheduler,
+            framework: None,
+            outage: Some(MasterOutage::since(now)),
+            unlocated_volumes: Vec::new(),
+            volume_agents: None,
+            phase: Phase::WaitingForOffer(now),
+            tries: 0,
+            killing: None,
+            kill_began: None,
+            interrupted: None,
+            abandoned: false,
+            is_detached: false,
+            last_reconcile: now,
+            has_noted_wait: false,
+            broken_output,
+            output_errors,
+        }
+    }
+
+    fn note(&self, text: &str) {
+        if self.options.quiet {
+            return;
+        }
+        let (is_raw, pull) = match &self.phase {
+            Phase::Launched(launched) => (launched.is_raw(), launched.pull.as_ref()),
+            Phase::WaitingForOffer(_) => (false, None),
+        };
+        // In raw mode a terminal doesn't return to the beginning of the line by itself.
+        let line = format!("tepui: {text}{}", if is_raw { "\r" } else { "" });
+        match pull {
+            Some(pull) => pull.print_above(&line),
+            None => print::note(line),
+        }
+    }
+
+    async fn on_scheduler_event(&mut self, event: Option<SchedulerEvent>) -> Step {
+        match event {
+            None => Err(anyhow!("the session with the master ended")),
+            Some(SchedulerEvent::Refused { call, error }) => self.refused(&call, &error).await,
+            Some(SchedulerEvent::Notice(notice)) => self.notice(notice).await,
+        }
+    }
+
+    async fn notice(&mut self, notice: Notification) -> Step {
+        match notice {
+            Notification::Subscribed { framework_id, again } => {
+                let outage = self.outage.take();
+                self.framework = Some(framework_id.as_str().to_owned());
+                self.locate_volumes().await?;
+                if again {
+                    let seconds = outage.map_or(0, |outage| outage.seconds());
+                    self.note(&format!("connected to the master again after {seconds} s"));
+                    self.repeat_requests().await;
+                }
+                Ok(None)
+            }
+            Notification::Disconnected { why } => self.on_disconnected(why),
+            Notification::Unreachable { why, .. } => self.on_unreachable(why),
+            Notification::Failed { why } => {
+                Err(anyhow!("the master at {} removed the framework: {why}", self.options.master))
+            }
+            Notification::NotSent(call) => self.not_launched(&call).await,
+            Notification::Event(event) => self.event(*event).await,
+        }
+    }
+
+    /// Finds the agents that have the task's named volumes. On any other it would get empty ones.
+    async fn locate_volumes(&mut self) -> anyhow::Result<()> {
+        let paths = std::mem::take(&mut self.unlocated_volumes);
+        let leader = self.detector.leader().borrow().clone();
+        if let Some(leader) = leader.filter(|_| !paths.is_empty()) {
+            let master = Master::new(&self.options.http, leader.address);
+            self.volume_agents = volumes::find_agents(&master, &paths).await?;
+        }
+        if let Some(agents) =
+            self.volume_agents.as_ref().filter(|agents| agents.len() > 1 && !paths.is_empty())
+        {
+            let hosts = Vec::from_iter(agents.values().cloned()).join(", ");
+            self.note(&format!(
+                "{hosts} each have their own {}; the task runs on any of them",
+                paths.join(", ")
+            ));
+        }
+        Ok(())
+    }
+
+    fn has_volumes(&self, agent_id: &str) -> bool {
+        self.volume_agents.as_ref().is_none_or(|agents| agents.contains_key(agent_id))
+    }
+
+    async fn refused(&mut self, call: &Call, error: &ClientError) -> Step {
+        tracing::warn!(
+            call = call.r#type().as_str_name(),
+            error = error_chain(error),
+            "the master refused a call"
+        );
+        self.not_launched(call).await
+    }
+
+    /// If an ACCEPT was lost or refused, the task waits for another offer.
+    async fn not_launched(&mut self, call: &Call) -> Step {
+        if call.r#type() == call::Type::Accept
+            && matches!(&self.phase, Phase::Launched(launched) if !launched.seen)
+        {
+            self.wait_for_another_offer().await;
+        }
+        Ok(None)
+    }
+
+    async fn wait_for_another_offer(&mut self) {
+        self.tries += 1;
+        self.options.set_attempt(self.tries);
+        self.phase = Phase::WaitingForOffer(Instant::now());
+        self.scheduler.call(launch::call_of_type(call::Type::Revive)).await;
+    }
+
+    async fn event(&mut self, event: Event) -> Step {
+        match event.r#type() {
+            event::Type::Offers => {
+                self.offers(event.offers.map(|offers| offers.offers).unwrap_or_default()).await;
+            }
+            event::Type::Update => {
+                if let Some(update) = event.update {
+                    return self.update(update.status).await;
+                }
+            }
+            _ => {}
+        }
+        Ok(None)
+    }
+
+    /// Leaves the task running, and prints how to find it.
+    async fn print_detached(&mut self) -> Result<u8, CommandError> {
+        // The agent would repeat the status until it is acknowledged.
+        let _ = tokio::time::timeout(EXIT_TIMEOUT, self.scheduler.flush()).await;
+        let Phase::Launched(launched) = &self.phase else { return Ok(1) };
+        if !self.options.detach {
+            return Ok(0);
+        }
+        let id = &self.options.task.base.id;
+        print::result(self.options.json, &launched.json(id, self.framework.as_deref()), id)
+            .map_err(failed)?;
+        self.note_namesakes().await;
+        Ok(0)
+    }
+
+    /// Warns about other tasks with the same name, since commands find tasks by name and `tepui stop` would refuse it.
+    async fn note_namesakes(&self) {
+        let Some(master) = self.detector.leader().borrow().clone() else { return };
+        let master = Master::new(&self.options.http, master.address);
+        let Ok(Ok(tasks)) = tokio::time::timeout(EXIT_TIMEOUT, master.tasks()).await else { return };
+        let (name, id) = (&self.options.task.base.name, &self.options.task.base.id);
+        let others = detached::namesakes(&tasks, name, id);
+        if !others.is_empty() {
+            self.note(&format!(
+                "other running tasks are named {name}, too; commands need the id {id} for this one"
+            ));
+        }
+    }
+
+    /// Waits until all output is copied; for a task that is left running, only the output so far.
+    async fn drain(&mut self) {
+        let Phase::Launched(LaunchedTask { output: Some(output), .. }) = &mut self.phase else { return };
+        output.ended.send_replace(true);
+        let limit = if self.abandoned { EXIT_TIMEOUT } else { Duration::MAX };
+        let copies = output.copies.drain(..).collect::<Vec<_>>();
+        let copied = async {
+            for copy in copies {
+                // A copy task fails only by a panic, which was printed.
+                let _ = copy.await;
+            }
+        };
+        // After the timeout the rest of the output is given up. A message explains how to get it.
+        let _ = tokio::time::timeout(limit, copied).await;
+        output.raw = None;
+        while let Ok(error) = self.broken_output.try_recv() {
+            if !print::is_closed_pipe(&error) {
+                print::note(format_args!("tepui: {error:#}"));
+            }
+        }
+    }
+
+    /// Tears the framework down. Returns a warning if the master doesn't answer and the task may keep running.
+    async fn leave(&mut self) -> Option<String> {
+        if self.outage.is_some() {
+            return None;
+        }
+        self.scheduler.call(launch::call_of_type(call::Type::Teardown)).await;
+        let confirmed = tokio::time::timeout(EXIT_TIMEOUT, self.scheduler.flush()).await.is_ok();
+        (self.abandoned && !confirmed)
+            .then(|| format!("the master at {} doesn't answer; {}", self.options.master, self.left_running()))
+    }
+}

@@ -1,0 +1,141 @@
+//! Applies the workload policy of the user's team to a task: its path, role and network are the defaults, and a
+//! violation is reported before the framework subscribes.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use client::{Master, Permissions, escape};
+use coordination::LeaderDetector;
+use model::{Milli, Resource};
+use sdk::launch::TaskDescription;
+use security::access::{PATH_LABEL, Path, PathPolicy, Role, Rule};
+use wire::v1::container_info::Type;
+use wire::v1::network_info::PortMapping;
+use wire::v1::{AgentId, NetworkInfo};
+
+use super::options::RunOptions;
+use super::{container, publish};
+use crate::secret::uses;
+
+/// Timeout of all requests for the policy. Without a response the task is sent as it is, and the master checks it.
+const POLICY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of a user's paths whose policies are requested.
+const MAX_PATHS: usize = 20;
+/// Default memory of `tepui run IMAGE` under a policy that allows no limit above the request.
+const IMAGE_MEMORY: Milli = Milli::from_millis(128_000);
+
+/// A path at which the task could run, and the policy there.
+struct Team {
+    path: Path,
+    policy: PathPolicy,
+}
+
+/// Completes and checks the task, if a policy applies to it.
+pub(super) async fn apply_policy(
+    options: &mut RunOptions,
+    detector: &dyn LeaderDetector,
+) -> anyhow::Result<()> {
+    let teams = tokio::time::timeout(POLICY_TIMEOUT, find_teams(options, detector)).await;
+    let mut teams = teams.ok().flatten().unwrap_or_default();
+    if let Some(labeled) = labeled_path(&options.task).filter(|_| !teams.is_empty()) {
+        let own = teams[0].path.clone();
+        // A secret's directory is only a default: tasks below it may use the secret too.
+        let secret = options.secrets.iter().find(|one| {
+            uses::deepest_dir(std::slice::from_ref(one))
+                .is_some_and(|directory| Path::of(&directory) == labeled)
+        });
+        teams.retain(|team| team.path == labeled || secret.is_some() && labeled.covers(&team.path));
+        match secret {
+            _ if !teams.is_empty() => {}
+            Some(secret) => bail!("tasks at {own} are not allowed to use the secret {}", secret.source),
+            None => {
+                bail!("you are not allowed to run tasks at {labeled}; without the label they run at {own}")
+            }
+        }
+    }
+    match teams.as_slice() {
+        [] => Ok(()),
+        [team] => join(options, team),
+        several => {
+            let choices: Vec<String> = several.iter().map(flag_of).collect();
+            bail!("you are in several teams; choose one with {}", choices.join(" or "))
+        }
+    }
+}
+
+fn flag_of(team: &Team) -> String {
+    match team.policy.policy.role.as_ref().filter(|role| Path::of(role) == team.path) {
+        Some(role) => format!("--role={role}"),
+        None => format!("--label={PATH_LABEL}={}", team.path),
+    }
+}
+
+pub(super) fn labeled_path(task: &TaskDescription) -> Option<Path> {
+    task.labels.iter().find(|(key, _)| key == PATH_LABEL).map(|(_, path)| Path::of(path))
+}
+
+/// The team of the task's path. If the user may not run tasks there, all teams of the user.
+async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Option<Vec<Team>> {
+    let leader = detector.leader().wait_for(Option::is_some).await.ok()?.clone()?;
+    let master = Master::new(&options.http, leader.address);
+    let labeled = labeled_path(&options.task);
+    // The master explains why it refuses a role.
+    let is_named = labeled.is_none() && options.is_role_given;
+    let path = labeled.unwrap_or_else(|| Path::of_role(options.role.as_str(), options.principal.as_deref()));
+    let Permissions { roles, policy, .. } = ask(&master, &path).await?;
+    let editable: Vec<Path> =
+        roles?.into_iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
+    if is_named || editable.iter().any(|own| own.covers(&path)) {
+        return Some(policy.map(|policy| Team { path, policy }).into_iter().collect());
+    }
+    let mut teams: Vec<Team> = Vec::new();
+    // The roles are in the order of their paths, so a path comes before those below it.
+    for path in editable.into_iter().take(MAX_PATHS) {
+        if teams.iter().all(|team| !team.path.covers(&path))
+            && let Some(policy) = ask(&master, &path).await?.policy
+        {
+            teams.push(Team { path, policy });
+        }
+    }
+    Some(teams)
+}
+
+async fn ask(master: &Master, path: &Path) -> Option<Permissions> {
+    master.get(&format!("/access/may?path={}", escape(path.as_str()))).await.ok()
+}
+
+fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
+    let restrictions = team.policy.restrictions();
+    if let Some(role) = restrictions.policy.role.as_ref().filter(|_| !options.is_role_given) {
+        options.role = model::Role::new(role)?;
+    }
+    options.task.labels.retain(|(key, _)| key != PATH_LABEL);
+    options.task.labels.push((PATH_LABEL.to_owned(), team.path.to_string()));
+    if let Some(network) = restrictions.policy.networks.first() {
+        join_by_default(&mut options.task, network);
+    }
+    restrictions.check_role(options.role.as_str())?;
+    if options.has_image_limits && !restrictions.allows(Rule::BeyondQuota) {
+        let task = &mut options.task.base;
+        task.limits.clear();
+        task.resources = task.resources.filter(|resource| &*resource.name != "mem");
+        task.resources.add_one(&Resource::scalar("mem", IMAGE_MEMORY));
+    }
+    let mut example = options.task.clone();
+    publish::apply(&vec![PortMapping::default(); options.ports.len()], &mut example);
+    let example = example.into_task_info(&AgentId::default(), &options.task.base.resources);
+    restrictions.check_task(&example)?;
+    Ok(restrictions.check_memory(None, &[example])?)
+}
+
+/// Puts a task without `--network` into this network, also if `--publish` implies the bridge.
+fn join_by_default(task: &mut TaskDescription, network: &str) {
+    let info = task.container_mut();
+    if !info.network_infos.is_empty() || info.docker.as_ref().is_some_and(|docker| docker.network.is_some()) {
+        return;
+    }
+    info.network_infos.push(NetworkInfo { name: Some(network.to_owned()), ..NetworkInfo::default() });
+    if info.r#type() == Type::Docker {
+        container::use_docker_type(task);
+    }
+}

@@ -1,0 +1,112 @@
+//! Reads definitions of apps and jobs from files, and parts of them from flags.
+
+use anyhow::{Context as _, anyhow};
+use api::fields::ObjectNames;
+use api::read_body;
+use clap::{Arg, ArgMatches, Command};
+use command_line::flags::{all_values, repeatable};
+use command_line::input::read_up_to;
+use command_line::invocation::{CommandError, failed, usage};
+use model::flags::{BadFlag, Setting, invalid_flag};
+use model::size::parse_bytes;
+use serde_json::Value;
+
+use crate::run::docker::env_files;
+use crate::run::options::environment;
+
+/// Size limit of a definition.
+const MAX_BYTES: u64 = 16 << 20;
+
+pub fn file_argument(help: &'static str) -> Arg {
+    Arg::new("file").value_name("FILE").help(help)
+}
+
+/// Adds the arguments for a program and its environment variables.
+pub fn program_arguments(command: Command, env_help: &'static str) -> Command {
+    let file_help = "File with a variable a line; those of --env win; repeatable.";
+    let argv = Arg::new("argv").last(true).num_args(0..).value_name("PROGRAM AND ARGUMENTS");
+    command
+        .arg(repeatable("env", "NAME=VALUE", env_help).short('e'))
+        .arg(repeatable("env_file", "FILE", file_help))
+        .args(crate::secret::uses::arguments())
+        .arg(argv.help("Program to run, with its arguments"))
+}
+
+/// The variables in `--env_file` and `--env`. The last one of a name counts.
+pub fn variables(matches: &ArgMatches) -> Result<Vec<(String, String)>, CommandError> {
+    let mut all = env_files(all_values(matches, "env_file").iter().map(String::as_str))?;
+    all.extend(environment(&all_values(matches, "env"))?);
+    Ok(all)
+}
+
+/// Reads the JSON in the FILE argument, if it is given. `-` is standard input.
+pub fn read_file(matches: &ArgMatches) -> Result<Option<Value>, CommandError> {
+    let Some(name) = matches.get_one::<String>("file") else { return Ok(None) };
+    let bytes = read_up_to(name, MAX_BYTES);
+    let bytes = bytes.map_err(|error| usage(format!("{name}: can't be read: {error}")))?;
+    if bytes.len() as u64 > MAX_BYTES {
+        return Err(failed(anyhow!(
+            "{name}: longer than {} MB, which is too long for a definition",
+            MAX_BYTES >> 20
+        )));
+    }
+    let value = read_body(&bytes).map_err(anyhow::Error::msg);
+    Ok(Some(value.with_context(|| format!("{name}: not a definition in JSON")).map_err(failed)?))
+}
+
+/// Refuses unknown fields before anything is created. The error names all of them.
+pub fn refuse_unknown(definition: &Value, names: &'static ObjectNames) -> Result<(), CommandError> {
+    let unknown: Vec<String> = names.unknown_fields(definition).iter().map(ToString::to_string).collect();
+    if unknown.is_empty() { Ok(()) } else { Err(usage(unknown.join("\n"))) }
+}
+
+/// Reads a flag with a number that is not negative. Memory is in MB, or has a unit as in 512M or 2G.
+pub fn amount(flag: &Setting<Option<String>>) -> Result<Option<f64>, BadFlag> {
+    flag.text().map(|text| parse_amount(flag.name(), text)).transpose()
+}
+
+/// Parses such a number. `name` is the flag for errors.
+pub fn parse_amount(name: &str, text: &str) -> Result<f64, BadFlag> {
+    let is_memory = name == "mem";
+    let amount = text.trim().parse().ok().or_else(|| megabytes(text).filter(|_| is_memory));
+    let amount = amount.filter(|amount: &f64| amount.is_finite() && *amount >= 0.0);
+    let expected = if is_memory {
+        "expected MB, or a size such as 512M or 2G"
+    } else {
+        "expected a number, such as 0.5"
+    };
+    amount.ok_or_else(|| invalid_flag(name, text, expected))
+}
+
+/// Parses a size with a unit, such as 64M, 64MB, 64Mi or 1g, into MB.
+fn megabytes(text: &str) -> Option<f64> {
+    let text = text.trim().to_ascii_lowercase().replace('i', "");
+    let bytes = parse_bytes(&text).or_else(|| parse_bytes(&format!("{text}B")))?;
+    #[allow(clippy::cast_precision_loss)]
+    Some(bytes as f64 / f64::from(1 << 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_may_have_a_unit() {
+        for (text, megabytes) in [
+            ("64", 64.0),
+            ("0.5", 0.5),
+            ("64M", 64.0),
+            ("64mb", 64.0),
+            ("64Mi", 64.0),
+            ("64MiB", 64.0),
+            ("2G", 2048.0),
+            ("512k", 0.5),
+        ] {
+            assert_eq!(parse_amount("mem", text), Ok(megabytes), "{text}");
+        }
+        for wrong in ["M", "-64", "", "64 parsecs"] {
+            assert!(parse_amount("mem", wrong).is_err(), "{wrong}");
+        }
+        assert!(parse_amount("cpus", "1G").is_err());
+    }
+}

@@ -1,0 +1,46 @@
+//! Finds and prints the output of a scheduler's tasks, read from their agents.
+
+use client::{Registration, Sandbox};
+use tokio::sync::watch;
+
+use crate::logs::LogOptions;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TaskLocation {
+    pub task: String,
+    pub executor: String,
+    pub agent: String,
+    /// The hostname of the agent.
+    pub host: String,
+}
+
+#[derive(Clone, Debug)]
+pub struct TaskLogs {
+    registration: Registration,
+    options: LogOptions,
+}
+
+impl TaskLogs {
+    pub fn new(registration: Registration, options: LogOptions) -> TaskLogs {
+        TaskLogs { registration, options }
+    }
+
+    /// The same for tasks that start later, of which all output is wanted.
+    #[must_use]
+    pub fn whole(self) -> TaskLogs {
+        TaskLogs { options: self.options.whole(), ..self }
+    }
+
+    /// Prints the output of a task until the task has terminated. `label` is written before each line.
+    pub async fn print(
+        self,
+        location: TaskLocation,
+        label: Option<String>,
+        ended: watch::Receiver<bool>,
+    ) -> anyhow::Result<()> {
+        let Registration { master, framework } = &self.registration;
+        let agent = master.agent_with_sandbox(&location.agent, &location.host).await?;
+        let sandbox = Sandbox::of_task(agent, framework, &location.executor, &location.task);
+        self.options.print(sandbox, label, ended).await
+    }
+}

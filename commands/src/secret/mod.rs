@@ -1,0 +1,37 @@
+//! `tepui secret …`: manages the secrets that the master keeps for tasks, one file for each command.
+
+mod delete;
+mod list;
+mod set;
+pub mod uses;
+
+use clap::{Arg, ArgMatches, Command};
+use command_line::connection::with_master;
+use command_line::flags::Flags;
+use command_line::group::{self, Member, members};
+use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
+use model::secrets::SecretPath;
+use sdk::http::{HttpRequest, HttpResponse};
+
+const COMMANDS: &[Member] = members![set, list, delete];
+const PATH: &str = "/secrets";
+
+pub fn describe(command: Command) -> Command {
+    group::describe(command, "Keep passwords and keys for apps, jobs and tasks, encrypted", COMMANDS)
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+fn path_argument() -> Arg {
+    Arg::new("path").required(true).value_name("PATH").help("Path of the secret, such as /shop/db-password")
+}
+
+fn path_of(matches: &ArgMatches) -> Result<SecretPath, CommandError> {
+    matches.get_one::<String>("path").map_or("", String::as_str).parse::<SecretPath>().map_err(usage)
+}
+
+fn send(flags: &Flags, request: &HttpRequest) -> Result<HttpResponse, CommandError> {
+    with_master(flags, async |master| master.send(request, "secrets").await)
+}

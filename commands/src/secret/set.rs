@@ -1,0 +1,103 @@
+//! `tepui secret set`: stores a value from standard input or a file.
+
+use std::io::{self, IsTerminal as _};
+use std::path::PathBuf;
+
+use clap::{Arg, ArgMatches, Command};
+use command_line::flags::{FlagSet, Flags};
+use command_line::input::read_up_to;
+use command_line::invocation::{CommandError, CommandResult, finish, usage};
+use command_line::process::forbid_core_files;
+use command_line::prompt::read_hidden;
+use command_line::{connection, print};
+use http::Method;
+use model::secrets::{MAX_SECRET_BYTES, SecretPath};
+use sdk::http::HttpRequest;
+use serde_json::json;
+
+use super::{PATH, path_argument, path_of, send};
+
+model::flags! {
+    pub struct SetFlags {
+        master: connection::MasterFlag,
+        /// File whose bytes are the value, unchanged; `-` is standard input.
+        from_file: Option<PathBuf>,
+        json: connection::JsonFlag,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<SetFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Create a secret or change its value; tasks get it when they start")
+        .arg(path_argument())
+        // Accepted to refuse it without printing it.
+        .arg(Arg::new("value").num_args(0..).hide(true))
+        .after_help(
+            "The value is read from standard input. Of a single line, the line end is removed. Tasks in the secret's \
+             directory and below it may use it.\n\nExample: openssl rand -hex 16 | tepui secret set /shop/db-password",
+        )
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    if matches.contains_id("value") {
+        return Err(usage(
+            "every user of this host can see arguments; give the value on standard input, or --from_file=FILE",
+        ));
+    }
+    forbid_core_files();
+    let (path, as_json) = (path_of(matches)?, flags.json()?);
+    let value = read_value(flags, &path)?;
+    if value.is_empty() {
+        return Err(usage(format!("the value is empty; {path} stays as it is")));
+    }
+    if value.len() > MAX_SECRET_BYTES {
+        return Err(usage(format!("a secret has at most {} kB", MAX_SECRET_BYTES >> 10)));
+    }
+    let request = HttpRequest::post(format!("{PATH}{path}"), "application/octet-stream", value.into());
+    send(flags, &HttpRequest { method: Method::PUT, ..request })?;
+    let text = format!("{path}: set for tasks in {} that start from now on", path.folder());
+    finish(print::result(as_json, &json!({"set": path.as_str()}), &text))
+}
+
+fn read_value(flags: &Flags, path: &SecretPath) -> Result<Vec<u8>, CommandError> {
+    let own: SetFlags = flags.typed();
+    let read = |name: &str| {
+        let shown = if name == "-" { "standard input" } else { name };
+        read_up_to(name, MAX_SECRET_BYTES as u64 + 2)
+            .map_err(|error| usage(format!("{shown}: can't be read: {error}")))
+    };
+    match own.from_file.text() {
+        Some(name) => read(name),
+        None if io::stdin().is_terminal() => {
+            read_hidden(&format!("Value of {path} (one line, not shown):"), "--from_file")
+                .map(without_line_end)
+        }
+        None => read("-").map(without_line_end),
+    }
+}
+
+/// Removes the end of a single line of text, which `echo` and editors add, and its byte order mark. Keys in PEM and
+/// binary data stay as they are.
+fn without_line_end(value: Vec<u8>) -> Vec<u8> {
+    let Ok(text) = std::str::from_utf8(&value) else { return value };
+    let line = text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(text);
+    if line.contains(['\n', '\0']) { value } else { line.trim_start_matches('\u{feff}').into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_line_loses_its_end() {
+        for given in ["hush", "hush\n", "hush\r\n", "\u{feff}hush\r\n"] {
+            assert_eq!(without_line_end(given.into()), b"hush");
+        }
+        for same in [&b" a "[..], b"a\nb\n", b"\xff\n", b"\0\n"] {
+            assert_eq!(without_line_end(same.into()), same);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The flags with which `tepui run`, apps and jobs use secrets.
+
+use clap::{Arg, ArgMatches};
+use command_line::flags::{all_values, repeatable};
+use command_line::invocation::{CommandError, usage};
+use model::flags::invalid_flag;
+use model::secrets::{SecretPath, SecretTarget, SecretUse};
+
+pub fn arguments() -> [Arg; 3] {
+    [
+        repeatable(
+            "secret_env",
+            "NAME=PATH",
+            "Environment variable with the value of a secret, such as PASSWORD=/shop/db-password; repeatable.",
+        ),
+        repeatable(
+            "secret_file",
+            "FILE=PATH",
+            "File in memory with the value of a secret; a relative FILE is in the sandbox; repeatable.",
+        ),
+        Arg::new("pull_secret").long("pull_secret").value_name("PATH").help(
+            "Secret with Docker's config.json for pulling the image; apps and jobs get the type MESOS.",
+        ),
+    ]
+}
+
+/// Reads the flags. Errors don't show what was given, which may be a value instead of a path.
+pub fn read(matches: &ArgMatches) -> Result<Vec<SecretUse>, CommandError> {
+    let source = |flag: &str, text: &str| {
+        text.parse::<SecretPath>().map(|path| path.to_string()).map_err(|why| invalid_flag(flag, "…", &why))
+    };
+    let mut all = Vec::new();
+    let [variable, file]: [fn(String) -> SecretTarget; 2] = [SecretTarget::Variable, SecretTarget::File];
+    let targets = [("secret_env", "NAME", variable), ("secret_file", "FILE", file)];
+    for (flag, word, target) in targets {
+        for text in all_values(matches, flag) {
+            let pair = text.split_once('=').filter(|(name, _)| !name.trim().is_empty());
+            let (name, path) = pair.ok_or_else(|| usage(format!("--{flag}: expected {word}=PATH")))?;
+            let new = SecretUse { source: source(flag, path)?, target: target(name.trim().to_owned()) };
+            all.retain(|old: &SecretUse| old.target != new.target);
+            all.push(new);
+        }
+    }
+    if let Some(path) = matches.get_one::<String>("pull_secret") {
+        all.push(SecretUse { source: source("pull_secret", path)?, target: SecretTarget::PullConfig });
+    }
+    Ok(all)
+}
+
+pub fn has_pull_secret(all: &[SecretUse]) -> bool {
+    all.iter().any(|one| one.target == SecretTarget::PullConfig)
+}
+
+/// The deepest directory of the secrets, as the path of a task that uses them.
+pub fn deepest_dir(all: &[SecretUse]) -> Option<String> {
+    let paths = all.iter().filter_map(|one| one.source.parse::<SecretPath>().ok());
+    paths.map(|path| path.folder().to_owned()).filter(|directory| directory != "/").max_by_key(String::len)
+}

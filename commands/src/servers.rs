@@ -1,0 +1,84 @@
+//! `tepui servers …`: lists and removes the servers of a cluster.
+
+use anyhow::bail;
+use clap::{Arg, ArgMatches, Command};
+use cluster::{ClusterView, HostInfo, ServerInfo};
+use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
+use command_line::flags::{FlagSet, Flags};
+use command_line::group::{self, Member};
+use command_line::invocation::{CommandResult, Invocation, run_async};
+use command_line::print::{self, TextTable};
+use serde_json::json;
+
+const COMMANDS: &[Member] = &[
+    Member {
+        name: "list",
+        flags: FlagSet::of::<ClusterApiFlags>(),
+        describe: |command| command.about("List the servers, with their state and their part in the storage"),
+        run: list,
+    },
+    Member {
+        name: "remove",
+        flags: FlagSet::of::<ClusterApiFlags>(),
+        describe: |command| {
+            command
+                .about("Remove a server that is stopped or lost, and revoke its certificate")
+                .arg(Arg::new("server").required(true).value_name("SERVER").help("Its address or name"))
+        },
+        run: remove,
+    },
+];
+
+pub fn describe(command: Command) -> Command {
+    group::describe(command, "List and remove the servers of a cluster", COMMANDS)
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let as_json = flags.json()?;
+    let api = ClusterApi::connect(flags)?;
+    run_async(async {
+        let servers: Vec<ServerInfo> = api.get("/cluster/servers").await?;
+        if as_json {
+            return Ok(print::json(&json!(servers))?);
+        }
+        let mut table = TextTable::new(&["ADDRESS", "NAME", "STATE", "STORAGE"]);
+        for server in servers {
+            let state = match (server.is_reachable, server.is_leader) {
+                (false, _) => "unreachable",
+                (true, true) => "leader",
+                (true, false) => "standby",
+            };
+            table.row([server.address.to_string(), server.name, state.to_owned(), server.storage]);
+        }
+        Ok(table.print()?)
+    })
+}
+
+fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let wanted = matches.get_one::<String>("server").map_or("", |text| text.trim());
+    let as_json = flags.json()?;
+    let api = ClusterApi::connect(flags)?;
+    run_async(async {
+        let ClusterView { mut servers, .. } = api.get("/cluster/view").await?;
+        servers.retain(|server| {
+            wanted.parse() == Ok(server.address) || server.name.eq_ignore_ascii_case(wanted)
+        });
+        let address = match &servers[..] {
+            [server] => server.address,
+            [] => bail!(
+                "no server has the address or name '{}'; see `tepui servers list`",
+                wanted.escape_debug()
+            ),
+            _ => {
+                bail!("several servers have the name '{wanted}'; give the address from `tepui servers list`")
+            }
+        };
+        let host: HostInfo = api.delete(&format!("/cluster/hosts/{address}?kind=server")).await?;
+        let text = format!("{address}: removed; erase its work directory, which has the keys of the cluster");
+        Ok(print::result(as_json, &json!(host), &text)?)
+    })
+}

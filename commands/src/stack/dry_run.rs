@@ -1,0 +1,174 @@
+//! Has Marathon and Chronos validate the definitions of a stack and compare them with their own, and finds the lines of
+//! their errors.
+
+use std::collections::BTreeSet;
+
+use client::{Diff, Rejected, StackDiff};
+use compose::stack::{Kind, Object, Stack};
+use compose::{Location, Node, Problem};
+use futures_util::future::join_all;
+use model::networks::Subnet;
+use model::overview::FieldChange;
+use serde_json::{Value, json};
+
+use super::secrets::NewSecret;
+use super::snapshot::{Key, Snapshot};
+use super::{Clients, Findings, MAX_PARALLEL};
+
+/// A stack with the sources of its objects, which only native definitions have.
+#[derive(Clone, Copy)]
+pub(super) struct Located<'a> {
+    pub stack: &'a Stack,
+    pub nodes: &'a [Node],
+}
+
+impl Located<'_> {
+    fn indexes(self, kind: Kind) -> Vec<usize> {
+        (0..self.stack.objects.len()).filter(|index| self.stack.objects[*index].kind == kind).collect()
+    }
+
+    /// A problem of an object, at the line of the field with this path.
+    fn problem(self, index: usize, path: &str, text: &str) -> Problem {
+        let object = &self.stack.objects[index];
+        let at = self.nodes.get(index).map_or(&object.location, |node| &node.nearest(path).at);
+        match path.trim_start_matches('/') {
+            "" => at.problem(format!("{}: {text}", Key::of(object))),
+            path => at.problem(format!("{}: {path}: {text}", Key::of(object))),
+        }
+    }
+
+    /// Locates an error of Marathon by its path, such as `/apps(3)/mem`, or else by the first app that its text names.
+    fn locate(self, path: &str, text: &str) -> Problem {
+        let in_list = [("/apps(", Kind::App), ("/pods(", Kind::Pod)].into_iter().find_map(|(list, kind)| {
+            let (position, rest) = path.strip_prefix(list)?.split_once(')')?;
+            Some(self.problem(*self.indexes(kind).get(position.parse::<usize>().ok()?)?, rest, text))
+        });
+        in_list.unwrap_or_else(|| {
+            let mut words = text.split([' ', ':', ',', ';', '\'']).filter(|word| word.starts_with('/'));
+            let named = words.find_map(|word| self.stack.objects.iter().position(|object| object.id == word));
+            let at = named.map(|index| self.problem(index, path, text).at);
+            at.unwrap_or_else(Location::default).problem(text)
+        })
+    }
+
+    /// Records the warnings of a dry run, and returns its changes.
+    fn accept(self, index: usize, diff: Diff, findings: &mut Findings) -> Vec<FieldChange> {
+        // Unknown fields have been reported as errors.
+        let warnings = diff.warnings.iter().filter(|warning| !warning.starts_with("unknown field"));
+        findings.warnings.extend(warnings.map(|warning| self.problem(index, "", warning)));
+        let obstacle = diff.obstacle.filter(|_| findings.errors.is_empty());
+        findings.notes.extend(obstacle.map(|obstacle| self.problem(index, "", &obstacle)));
+        diff.changes.unwrap_or_default()
+    }
+}
+
+/// The changed fields of each object. There are none for networks, and for definitions that are refused.
+pub(super) async fn compare(
+    clients: &Clients,
+    located: Located<'_>,
+    snapshot: &Snapshot,
+    secrets: &[NewSecret],
+    findings: &mut Findings,
+) -> anyhow::Result<Vec<Vec<FieldChange>>> {
+    let stack = located.stack;
+    let mut changes = vec![Vec::new(); stack.objects.len()];
+    let workloads = [located.indexes(Kind::App), located.indexes(Kind::Pod)].concat();
+    // Marathon would only repeat the error about a subnet.
+    let has_subnet = |object: &Object| {
+        object.definition["subnet"].as_str().is_some_and(|text| text.parse::<Subnet>().is_ok())
+    };
+    if !workloads.is_empty() && new_networks(stack, snapshot).all(has_subnet) {
+        let force = !super::plan::running(stack, snapshot).is_empty();
+        match clients.marathon.dry_run_all(&request(stack, snapshot, secrets), force).await? {
+            Ok(StackDiff { apps, pods, destroys_volumes }) => {
+                anyhow::ensure!(
+                    apps.len() + pods.len() == workloads.len(),
+                    "Marathon can't plan stacks; upgrade it"
+                );
+                for (index, diff) in workloads.into_iter().zip(apps.into_iter().chain(pods)) {
+                    changes[index] = located.accept(index, diff, findings);
+                }
+                findings.errors.extend(destroys_volumes.iter().map(|volume| {
+                    Location::default().problem(format!(
+                        "the volume {} on {} belongs to an app that is being deleted; wait until that has finished",
+                        volume.persistence_id, volume.host
+                    ))
+                }));
+            }
+            Err(errors) => {
+                // Marathon's message about persistent volumes names no app.
+                let resident = stack.objects.iter().position(|object| changes_volumes(object, snapshot));
+                findings.errors.extend(errors.iter().map(|Rejected { path, text }| match resident {
+                    Some(index) if text.starts_with("Persistent volumes") => located.problem(index, "", text),
+                    _ => located.locate(path, text),
+                }));
+            }
+        }
+    }
+    let jobs = located.indexes(Kind::Job);
+    if !jobs.is_empty() {
+        clients.chronos.require_dry_runs().await?;
+    }
+    for jobs in jobs.chunks(MAX_PARALLEL) {
+        let requests = jobs.iter().map(|index| clients.chronos.dry_run(&stack.objects[*index].definition));
+        for (index, result) in jobs.iter().copied().zip(join_all(requests).await) {
+            match result? {
+                Ok(diff) => changes[index] = located.accept(index, diff, findings),
+                Err(errors) => {
+                    let locate = |Rejected { path, text }: &Rejected| located.problem(index, path, text);
+                    findings.errors.extend(errors.iter().map(locate));
+                }
+            }
+        }
+    }
+    Ok(changes)
+}
+
+/// Whether an app has other persistent volumes than in the cluster.
+fn changes_volumes(app: &Object, snapshot: &Snapshot) -> bool {
+    let paths = |json: &Value| -> BTreeSet<String> {
+        let volumes = json["container"]["volumes"].as_array().into_iter().flatten();
+        volumes
+            .filter(|one| one["persistent"].is_object())
+            .map(|one| one["containerPath"].to_string())
+            .collect()
+    };
+    app.kind == Kind::App && snapshot.find(app).is_some_and(|old| paths(&old.json) != paths(&app.definition))
+}
+
+fn new_networks<'a>(stack: &'a Stack, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Object> {
+    stack.objects.iter().filter(|object| object.kind == Kind::Network && snapshot.find(object).is_none())
+}
+
+/// The body of Marathon's dry run, with the networks and secrets that will exist by the time of the change.
+fn request(stack: &Stack, snapshot: &Snapshot, secrets: &[NewSecret]) -> Value {
+    let of_kind = |kind| stack.objects.iter().filter(move |object: &&Object| object.kind == kind);
+    let definitions = |kind| of_kind(kind).map(|object| &object.definition).collect::<Vec<_>>();
+    json!({
+        "apps": definitions(Kind::App),
+        "pods": definitions(Kind::Pod),
+        "networks": new_networks(stack, snapshot).map(|network| &network.definition).collect::<Vec<_>>(),
+        "secrets": secrets.iter().map(|secret| &secret.path).collect::<Vec<_>>(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stack::native;
+
+    #[test]
+    fn errors_of_marathon_get_their_lines() {
+        let text = "- name: job\n- id: web\n- id: web2\n  container:\n    docker:\n      image: 7\n";
+        let native = native::read("shop".to_owned(), &compose::parse("a.yaml", text.as_bytes()).unwrap());
+        let located = Located { stack: &native.stack, nodes: &native.nodes };
+        let shown = |path, text| located.locate(path, text).to_string();
+        assert_eq!(
+            shown("/apps(1)/container/docker/image", "expected a string"),
+            "a.yaml:6: app /web2: container/docker/image: expected a string"
+        );
+        assert_eq!(shown("/apps(0)", "no command"), "a.yaml:2: app /web: no command");
+        assert_eq!(shown("/", "/web2: forbidden"), "a.yaml:3: /web2: forbidden");
+        assert_eq!(shown("/", "no service port"), "no service port");
+    }
+}

@@ -1,0 +1,110 @@
+//! Plans the networks of a stack. A network can't be changed, so it is either created or used as it is. No I/O.
+
+use compose::stack::{Kind, Object, Stack};
+use master::logic::NewNetwork;
+use model::networks::Subnet;
+use model::overview::NamedNetwork;
+use serde_json::json;
+
+use super::Findings;
+use super::snapshot::{Deployed, Snapshot};
+use crate::team::subnet::first_free;
+
+/// Prefix length of a chosen subnet: 1,022 addresses.
+const PREFIX: u8 = 22;
+
+pub(super) fn needs_subnet(object: &Object, snapshot: &Snapshot) -> bool {
+    object.kind == Kind::Network && object.definition["subnet"].is_null() && snapshot.find(object).is_none()
+}
+
+/// Checks the networks, and gives new ones without a subnet one that overlaps none of `taken`.
+pub(super) fn complete(
+    stack: &mut Stack,
+    snapshot: &Snapshot,
+    mut taken: Vec<Subnet>,
+    findings: &mut Findings,
+) {
+    let given = stack
+        .objects
+        .iter()
+        .filter_map(|object| object.definition["subnet"].as_str()?.parse::<Subnet>().ok());
+    taken.extend(given);
+    for network in stack.objects.iter_mut().filter(|object| object.kind == Kind::Network) {
+        let problem = |why: &str| network.location.problem(format!("network {}: {why}", network.id));
+        if let Some(deployed) = snapshot.find(network) {
+            findings.errors.extend(difference(network, deployed).as_deref().map(problem));
+            if deployed.owner() != Some(&stack.name) {
+                findings
+                    .warnings
+                    .push(problem("it exists outside of this stack, and is shared with whatever uses it"));
+            }
+            continue;
+        }
+        if needs_subnet(network, snapshot) {
+            let Some(subnet) = first_free(&taken, PREFIX) else {
+                findings
+                    .errors
+                    .push(problem("no subnet is free; create the network with `tepui network create`"));
+                continue;
+            };
+            taken.push(subnet);
+            network.definition["subnet"] = json!(subnet.to_string());
+        }
+        let parsed = serde_json::from_value::<NamedNetwork>(network.definition.clone());
+        let checked = parsed.map_err(|error| error.to_string()).and_then(|parsed| NewNetwork::parse(&parsed));
+        findings.errors.extend(checked.err().as_deref().map(problem));
+    }
+}
+
+/// Describes the first given setting that the existing network doesn't have.
+fn difference(network: &Object, deployed: &Deployed) -> Option<String> {
+    let mut wanted: NamedNetwork = match serde_json::from_value(network.definition.clone()) {
+        Ok(wanted) => wanted,
+        Err(error) => return Some(error.to_string()),
+    };
+    if wanted.subnet.is_empty() {
+        deployed.json["subnet"].as_str()?.clone_into(&mut wanted.subnet);
+    }
+    let wanted = match NewNetwork::parse(&wanted) {
+        Ok(wanted) => wanted,
+        Err(why) => return Some(why),
+    };
+    let settings = [
+        ("subnet", json!(wanted.subnet.to_string())),
+        ("gateway", json!(wanted.gateway.to_string())),
+        ("range", json!(wanted.range.to_string())),
+        ("vni", network.definition["vni"].clone()),
+    ];
+    let mut given = settings.iter().filter(|(field, _)| !network.definition[field].is_null());
+    let (field, _) = given.find(|(field, value)| deployed.json[field] != *value)?;
+    let current = &deployed.json[field];
+    Some(format!(
+        "its {field} is {current} and can't be changed; use another name, or remove the network first"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stack::fixtures::{snapshot, stack};
+
+    #[test]
+    fn new_networks_get_free_subnets_and_existing_ones_stay() {
+        let mut stack = stack(json!([
+            {"kind": "network", "name": "a"}, {"kind": "network", "name": "b"},
+            {"name": "c", "subnet": "10.216.4.0/24"}, {"kind": "network", "name": "same"},
+            {"name": "changed", "subnet": "10.2.0.0/24"}, {"name": "bad", "subnet": "10.3.0.0/30"},
+        ]));
+        let snapshot = snapshot(
+            json!([{"name": "same", "subnet": "10.0.0.0/24"}, {"name": "changed", "subnet": "10.1.0.0/24"}]),
+        );
+        let mut findings = Findings::default();
+        complete(&mut stack, &snapshot, vec!["10.216.0.1/32".parse().unwrap()], &mut findings);
+        let subnets: Vec<_> =
+            stack.objects[..2].iter().map(|network| &network.definition["subnet"]).collect();
+        assert_eq!(subnets, ["10.216.8.0/22", "10.216.12.0/22"]);
+        let [changed, bad] = &findings.errors[..] else { panic!("{findings:?}") };
+        assert!(changed.message.starts_with("network changed: its subnet is \"10.1.0.0/24\""), "{changed}");
+        assert!(bad.message.contains("from /8 to /29"), "{bad}");
+    }
+}

@@ -1,0 +1,367 @@
+//! The plan of an `apply`, and the decisions that compare a stack with the cluster. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::Deployment;
+use command_line::print::visible;
+use compose::stack::{Kind, Object, Stack};
+use model::overview::FieldChange;
+use serde_json::{Value, json};
+
+use super::Findings;
+use super::placement::PlacedVolume;
+use super::removal::{Removal, Stop};
+use super::secrets::{self, NewSecret};
+use super::snapshot::{Key, Snapshot};
+use crate::app::status;
+
+/// What happens to an object of the stack.
+#[derive(Clone, Debug)]
+pub(super) enum Action {
+    Keep,
+    Create,
+    Update(Vec<FieldChange>),
+    /// Run an unchanged one-shot job that hasn't succeeded.
+    Rerun,
+}
+
+impl Action {
+    /// Whether the definition is sent.
+    pub fn is_change(&self) -> bool {
+        matches!(self, Action::Create | Action::Update(_))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub stack: Stack,
+    /// One for each object.
+    pub actions: Vec<Action>,
+    /// The indexes of the jobs, with parents before their children.
+    pub job_order: Vec<usize>,
+    pub volumes: Vec<PlacedVolume>,
+    pub secrets: Vec<NewSecret>,
+    /// Whether a deployment of the stack is running already. It is awaited, or replaced if its definitions change.
+    pub is_resumed: bool,
+    /// Apps and pods to be pruned that are part of that deployment. They are stopped first, so that they can't block it.
+    pub blockers: Vec<Stop>,
+    /// Apps to be pruned whose volume or port another app takes over. They must have ended before it starts.
+    pub predecessors: Vec<Stop>,
+    pub removal: Removal,
+    /// Texts that [`Plan::describe`] must not print.
+    pub passwords: Vec<String>,
+}
+
+impl Plan {
+    pub fn steps(&self) -> impl Iterator<Item = (&Object, &Action)> {
+        self.stack.objects.iter().zip(&self.actions)
+    }
+
+    pub fn has_changes(&self) -> bool {
+        let has_action = self.actions.iter().any(|action| !matches!(action, Action::Keep));
+        has_action || !self.volumes.is_empty() || !self.secrets.is_empty() || !self.removal.is_empty()
+    }
+
+    /// A line for each change.
+    pub fn describe(&self) -> String {
+        let mut lines: Vec<String> = self
+            .volumes
+            .iter()
+            .map(|volume| format!("+ volume {} on {}", volume.path, volume.host))
+            .collect();
+        lines.extend(self.secrets.iter().map(|secret| format!("+ secret {}", secret.path)));
+        for (object, action) in self.steps() {
+            let key = Key::of(object);
+            match action {
+                Action::Keep => {}
+                Action::Create => lines.push(format!("+ {key}")),
+                Action::Rerun => lines.push(format!("~ {key}: runs, because it hasn't succeeded yet")),
+                Action::Update(changes) => {
+                    lines.push(format!("~ {key}"));
+                    lines.extend(
+                        changes
+                            .iter()
+                            .map(|change| format!("    {}", describe_change(change, &self.passwords))),
+                    );
+                }
+            }
+        }
+        lines.iter().map(|line| visible(line) + "\n").collect::<String>() + &self.removal.describe()
+    }
+}
+
+fn describe_change(change: &FieldChange, passwords: &[String]) -> String {
+    let field = &change.field;
+    let entry = |value: &Value| value.as_str().and_then(secrets::without_digest).map(str::to_owned);
+    if entry(&change.old).is_some_and(|old| Some(old) == entry(&change.new)) {
+        return format!("{field}: content changed");
+    }
+    // The variables of pods and jobs may be passwords, and only those of apps can be told by their field.
+    let has_variables = |value: &Value| value.to_string().contains("\"environment");
+    let is_hidden = |value: &Value| has_variables(value) || mentions(value, passwords);
+    if field.contains("environment") || is_hidden(&change.old) || is_hidden(&change.new) {
+        return format!("{field}: changed");
+    }
+    status::change(change)
+}
+
+fn mentions(value: &Value, texts: &[String]) -> bool {
+    match value {
+        Value::String(own) => texts.iter().any(|text| own.contains(text)),
+        Value::Array(items) => items.iter().any(|item| mentions(item, texts)),
+        Value::Object(fields) => fields.values().any(|field| mentions(field, texts)),
+        _ => false,
+    }
+}
+
+/// Refuses to change apps, pods and jobs that don't belong to the stack, unless they are adopted.
+pub(super) fn check_ownership(stack: &Stack, snapshot: &Snapshot, adopts: bool, findings: &mut Findings) {
+    for object in stack.objects.iter().filter(|object| object.kind != Kind::Network) {
+        let key = Key::of(object);
+        let owner = match snapshot.find(object).map(|deployed| deployed.owner()) {
+            Some(Some(other)) if other != stack.name => format!("the stack {other}"),
+            Some(None) => "no stack".to_owned(),
+            _ => continue,
+        };
+        if !adopts {
+            let why = format!(
+                "{key} exists and belongs to {owner}; --adopt moves it into the stack {}",
+                stack.name
+            );
+            findings.errors.push(object.location.problem(why));
+        }
+    }
+}
+
+/// Gives apps and pods without a number of instances their current one, so that `apply` doesn't undo scaling.
+pub(super) fn keep_counts(stack: &mut Stack, snapshot: &Snapshot) {
+    for object in &mut stack.objects {
+        let Some(count) = snapshot.find(object).map(|deployed| deployed.count()) else { continue };
+        let parent = match object.kind {
+            Kind::App => &mut object.definition,
+            Kind::Pod => &mut object.definition["scaling"],
+            Kind::Job | Kind::Network => continue,
+        };
+        if (parent.is_null() || parent.is_object()) && parent["instances"].is_null() {
+            parent["instances"] = count;
+        }
+    }
+}
+
+/// The action for an object, from the result of its dry run.
+pub(super) fn action(object: &Object, snapshot: &Snapshot, changes: Vec<FieldChange>) -> Action {
+    let Some(deployed) = snapshot.find(object) else { return Action::Create };
+    let has_succeeded = deployed.json["successCount"] != 0 && deployed.json["errorsSinceLastSuccess"] == 0;
+    if !changes.is_empty() {
+        Action::Update(changes)
+    } else if object.one_shot && !has_succeeded {
+        Action::Rerun
+    } else {
+        Action::Keep
+    }
+}
+
+/// The request for a job. A changed one-shot job forgets its successes, so that an interrupted `apply` still runs it.
+pub(super) fn job_body(job: &Object) -> Value {
+    let mut body = job.definition.clone();
+    if job.one_shot {
+        body["successCount"] = json!(0);
+    }
+    body
+}
+
+pub(super) fn parents(job: &Value) -> impl Iterator<Item = &str> {
+    let names = job["parents"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    names.map(str::trim).filter(|name| !name.is_empty())
+}
+
+/// Sorts jobs so that parents come before their children. The second list has the jobs in or after a cycle.
+pub(super) fn sort_jobs<'a>(jobs: &BTreeMap<&'a str, &Value>) -> (Vec<&'a str>, Vec<&'a str>) {
+    let mut children = BTreeMap::<&str, Vec<&'a str>>::new();
+    let mut waiting = BTreeMap::<&'a str, usize>::new();
+    for (name, job) in jobs {
+        for parent in parents(job).filter(|parent| jobs.contains_key(parent)) {
+            children.entry(parent).or_default().push(name);
+            *waiting.entry(name).or_default() += 1;
+        }
+    }
+    let mut sorted: Vec<&str> = jobs.keys().copied().filter(|name| !waiting.contains_key(name)).collect();
+    let mut next = 0;
+    while let Some(name) = sorted.get(next).copied() {
+        next += 1;
+        for child in children.remove(name).unwrap_or_default() {
+            waiting.entry(child).and_modify(|count| *count -= 1);
+            sorted.extend((waiting[child] == 0).then_some(child));
+        }
+    }
+    (sorted, waiting.into_iter().filter(|(_, count)| *count > 0).map(|(name, _)| name).collect())
+}
+
+/// The indexes of the stack's jobs in the order in which Chronos accepts them. `removed` can't be parents.
+pub(super) fn order_jobs(
+    stack: &Stack,
+    snapshot: &Snapshot,
+    removed: &[Key],
+    findings: &mut Findings,
+) -> Vec<usize> {
+    let own = stack.objects.iter().enumerate().filter(|(_, object)| object.kind == Kind::Job);
+    let indexes: BTreeMap<&str, usize> = own.map(|(index, job)| (job.id.as_str(), index)).collect();
+    let others = snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::Job && !removed.contains(key));
+    let mut jobs: BTreeMap<&str, &Value> = others.map(|(key, job)| (key.id.as_str(), &job.json)).collect();
+    jobs.extend(indexes.iter().map(|(name, index)| (*name, &stack.objects[*index].definition)));
+    let (sorted, cyclic) = sort_jobs(&jobs);
+    for job in indexes.values().map(|index| &stack.objects[*index]) {
+        let mut refuse =
+            |why: String| findings.errors.push(job.location.problem(format!("job {}: {why}", job.id)));
+        for parent in parents(&job.definition).filter(|parent| !jobs.contains_key(parent)) {
+            refuse(format!("its parent {parent} doesn't exist, or is being pruned"));
+        }
+        if cyclic.contains(&job.id.as_str()) {
+            refuse("its parents form a cycle".to_owned());
+        }
+    }
+    sorted.iter().filter_map(|name| indexes.get(name).copied()).collect()
+}
+
+/// The stack's objects that are no longer in the files. `disabled` are the services of inactive profiles.
+pub(super) fn leftovers(stack: &Stack, snapshot: &Snapshot, disabled: &BTreeSet<Key>) -> Vec<Key> {
+    let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
+    snapshot
+        .owned_by(&stack.name)
+        .filter(|key| !defined.contains(key) && !disabled.contains(key))
+        .cloned()
+        .collect()
+}
+
+/// The running deployments of the stack's apps and pods.
+pub(super) fn running<'a>(stack: &Stack, snapshot: &'a Snapshot) -> Vec<&'a Deployment> {
+    let ids: BTreeSet<&String> = stack.objects.iter().map(|object| &object.id).collect();
+    snapshot.deployments.iter().filter(|one| one.affected().any(|id| ids.contains(id))).collect()
+}
+
+/// Refuses to replace a running deployment that also changes apps of others.
+pub(super) fn check_deployments(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
+    let defined: BTreeSet<&String> = plan.stack.objects.iter().map(|object| &object.id).collect();
+    let is_foreign = |id: &&String| {
+        let owner = snapshot.at_path(id).map(|(_, deployed)| deployed.owner());
+        !defined.contains(id) && owner.is_some_and(|owner| owner != Some(&plan.stack.name))
+    };
+    for deployment in running(&plan.stack, snapshot) {
+        let changed =
+            plan.steps().find(|(object, action)| action.is_change() && deployment.affects(&object.id));
+        if let (Some((object, _)), Some(other)) = (changed, deployment.affected().find(is_foreign)) {
+            findings.errors.push(object.location.problem(format!(
+                "{} is locked by the deployment {}, which also changes {other}; wait for it, or undo it with `tepui \
+                 app rollback {other}`",
+                object.id, deployment.id
+            )));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+
+    use super::*;
+    use crate::stack::fixtures::{snapshot, stack};
+
+    fn messages(findings: &Findings) -> Vec<&str> {
+        findings.errors.iter().map(|error| error.message.as_str()).collect()
+    }
+
+    #[test]
+    fn objects_of_others_need_adoption_and_are_no_leftovers() {
+        let stack = stack(json!([{"id": "/a"}, {"id": "/b"}, {"id": "/c"}, {"id": "/new"}]));
+        let snapshot = snapshot(json!([
+            {"id": "/a"}, {"id": "/b", "labels": {}}, {"id": "/c", "labels": {"tepui.stack": "blog"}},
+            {"id": "/old"}, {"id": "/debug"}, {"id": "/other", "labels": {}},
+        ]));
+        let mut findings = Findings::default();
+        check_ownership(&stack, &snapshot, true, &mut findings);
+        check_ownership(&stack, &snapshot, false, &mut findings);
+        assert_eq!(
+            messages(&findings),
+            [
+                "app /b exists and belongs to no stack; --adopt moves it into the stack shop",
+                "app /c exists and belongs to the stack blog; --adopt moves it into the stack shop",
+            ]
+        );
+        let disabled = [Key::new(Kind::App, "/debug")].into();
+        assert_eq!(leftovers(&stack, &snapshot, &disabled), [Key::new(Kind::App, "/old")]);
+    }
+
+    #[test]
+    fn an_omitted_count_keeps_its_value() {
+        let mut stack = stack(json!([
+            {"id": "/a"}, {"id": "/b", "instances": 1}, {"id": "/c"}, {"id": "/d"}, {"id": "/p", "containers": []},
+        ]));
+        let snapshot = snapshot(json!([
+            {"id": "/a", "instances": 5}, {"id": "/b", "instances": 5},
+            {"id": "/c", "instances": 3, "labels": {"TEPUI_INSTANCES": "all"}},
+            {"id": "/d", "instances": 0, "labels": {"tepui.stack.stopped": "2"}},
+            {"id": "/p", "instances": 4, "containers": []},
+        ]));
+        keep_counts(&mut stack, &snapshot);
+        let counts: Vec<&Value> = stack.objects[..4].iter().map(|app| &app.definition["instances"]).collect();
+        assert_eq!(json!(counts), json!([5, 1, "all", 2]));
+        assert_eq!(stack.objects[4].definition["scaling"], json!({"instances": 4}));
+    }
+
+    #[test]
+    fn a_one_shot_job_runs_until_it_has_succeeded() {
+        let job = Object { one_shot: true, ..stack(json!([{"name": "migrate"}])).objects.remove(0) };
+        let reruns = |successes: u32, errors: u32| {
+            let deployed =
+                json!({"name": "migrate", "successCount": successes, "errorsSinceLastSuccess": errors});
+            matches!(action(&job, &snapshot(json!([deployed])), Vec::new()), Action::Rerun)
+        };
+        assert_eq!([reruns(0, 0), reruns(1, 1), reruns(1, 0)], [true, true, false]);
+    }
+
+    #[test]
+    fn parents_are_sent_first_and_must_exist() {
+        let stack = stack(json!([
+            {"name": "a", "parents": ["b", "old"]}, {"name": "b"},
+            {"name": "c", "parents": ["gone"]}, {"name": "d", "parents": ["loop"]},
+        ]));
+        let snapshot =
+            snapshot(json!([{"name": "old"}, {"name": "gone"}, {"name": "loop", "parents": ["d"]}]));
+        let mut findings = Findings::default();
+        assert_eq!(order_jobs(&stack, &snapshot, &[Key::new(Kind::Job, "gone")], &mut findings), [1, 2, 0]);
+        assert_eq!(
+            messages(&findings),
+            ["job c: its parent gone doesn't exist, or is being pruned", "job d: its parents form a cycle"]
+        );
+    }
+
+    #[test]
+    fn only_deployments_of_the_stack_are_replaced() {
+        let is_refused = |action: Action, other: &str| {
+            let mut snapshot =
+                snapshot(json!([{"id": "/a"}, {"id": "/old"}, {"id": "/other", "labels": {}}]));
+            snapshot.deployments = view(&json!([{"id": "d1", "affectedApps": ["/a", other]}]));
+            let plan = Plan { stack: stack(json!([{"id": "/a"}])), actions: vec![action], ..Plan::default() };
+            let mut findings = Findings::default();
+            check_deployments(&plan, &snapshot, &mut findings);
+            !findings.errors.is_empty()
+        };
+        assert!(is_refused(Action::Update(Vec::new()), "/other"));
+        assert!(!is_refused(Action::Update(Vec::new()), "/old"));
+        assert!(!is_refused(Action::Keep, "/other"));
+    }
+
+    #[test]
+    fn contents_and_variables_are_not_printed() {
+        let shown = |field: &str, old: &str, new: &str| {
+            let change = FieldChange { field: field.to_owned(), old: json!(old), new: json!(new) };
+            describe_change(&change, &["hunter2".to_owned()])
+        };
+        let old = "/shop/stack-a.conf-0123456789abcdef";
+        assert_eq!(shown("source", old, "/shop/stack-a.conf-fedcba9876543210"), "source: content changed");
+        assert_eq!(shown("environment.PASSWORD", "a", "b"), "environment.PASSWORD: changed");
+        assert_eq!(shown("cmd", "a", "b"), "cmd: a -> b");
+        assert_eq!(shown("cmd", "redis -a hunter1", "redis -a hunter2"), "cmd: changed");
+        assert_eq!(shown("env.DB", "", "host=a password=b"), "env.DB: (not shown) -> (not shown)");
+    }
+}

@@ -1,0 +1,239 @@
+//! Decides what `delete` and `--prune` do to each object and its data. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::PathId;
+use command_line::print::visible;
+use compose::stack::{Kind, Stack};
+use model::named_volumes::NamedVolume;
+use serde_json::{Value, json};
+
+use super::agents::AgentState;
+use super::placement::PlacedVolume;
+use super::plan::sort_jobs;
+use super::snapshot::{Key, Snapshot};
+
+/// Lists the volumes of a workload that its stack must never delete. The files may be gone by then.
+const EXTERNAL_LABEL: &str = "tepui.stack.external-volumes";
+
+/// The objects to remove.
+pub(super) struct Selection<'a> {
+    pub keys: Vec<Key>,
+    /// What the files define.
+    pub stack: &'a Stack,
+    /// Whether that stays, as with `--prune`.
+    pub is_stack_kept: bool,
+    /// `--volumes`.
+    pub destroys: bool,
+}
+
+/// An app or pod to be scaled to 0.
+#[derive(Debug)]
+pub(super) struct Stop {
+    pub key: Key,
+    /// Its number of instances before.
+    pub count: Value,
+}
+
+impl Stop {
+    pub fn of(key: &Key, snapshot: &Snapshot) -> Stop {
+        Stop { key: key.clone(), count: snapshot.objects[key].count() }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Removal {
+    /// In the order of their deletion.
+    pub deleted: Vec<Key>,
+    /// Resident apps and pods, whose deletion would destroy their volumes.
+    pub stopped: Vec<Stop>,
+    /// Descriptions of the persistent volumes that are destroyed with their apps.
+    pub persistent: Vec<String>,
+    pub volumes: Vec<PlacedVolume>,
+    /// What stays, and why.
+    pub remarks: Vec<String>,
+}
+
+impl Removal {
+    pub fn plan(selection: &Selection<'_>, snapshot: &Snapshot, agents: &[AgentState]) -> Removal {
+        let mut removal = Removal::default();
+        let mut jobs = BTreeMap::new();
+        for key in selection.keys.iter().filter(|key| key.kind != Kind::Network) {
+            let deployed = &snapshot.objects[key];
+            match &deployed.volumes {
+                _ if key.kind == Kind::Job => drop(jobs.insert(key.id.as_str(), &deployed.json)),
+                Some(_) if !selection.destroys && deployed.is_stopped() => {}
+                Some(_) if !selection.destroys => removal.stopped.push(Stop::of(key, snapshot)),
+                volumes => {
+                    let volumes = volumes.iter().flatten();
+                    removal
+                        .persistent
+                        .extend(volumes.map(|one| format!("{} on {}", one.persistence_id, one.host)));
+                    removal.deleted.push(key.clone());
+                }
+            }
+        }
+        // Children go first: Chronos gives them the schedule of a deleted parent.
+        let jobs = sort_jobs(&jobs).0.into_iter().rev().map(|name| Key::new(Kind::Job, name));
+        removal.deleted.splice(0..0, jobs);
+        let staying = staying(selection, snapshot);
+        for key in selection.keys.iter().filter(|key| key.kind == Kind::Network) {
+            match staying.iter().find(|(_, json)| uses_network(json, &key.id)) {
+                Some((user, _)) => removal.remarks.push(format!("{key} stays, because {user} uses it")),
+                None => removal.deleted.push(key.clone()),
+            }
+        }
+        removal.add_named_volumes(selection, snapshot, &staying, agents);
+        removal
+    }
+
+    fn add_named_volumes(
+        &mut self,
+        selection: &Selection<'_>,
+        snapshot: &Snapshot,
+        staying: &BTreeMap<Key, &Value>,
+        agents: &[AgentState],
+    ) {
+        let mut workloads: Vec<&Value> =
+            selection.keys.iter().map(|key| &snapshot.objects[key].json).collect();
+        // The files still name the volumes of a stack that was deleted before.
+        workloads.extend(selection.stack.objects.iter().map(|object| &object.definition));
+        let mut paths: BTreeSet<String> = workloads.iter().flat_map(|json| named_volumes(json)).collect();
+        for json in &workloads {
+            for path in json["labels"][EXTERNAL_LABEL].as_str().unwrap_or_default().split(',') {
+                paths.remove(path);
+            }
+        }
+        let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect();
+        paths.retain(|path| !mounted.contains(path));
+        let remark = |path: &String| format!("volume {path} stays; `tepui volume delete {path}` removes it");
+        if !selection.destroys {
+            return self.remarks.extend(paths.iter().filter(|_| !self.deleted.is_empty()).map(remark));
+        }
+        // Nothing tells whether a volume without a definition was the stack's own, or external.
+        let directory = format!("/{}", selection.stack.name);
+        let is_left = |path: &&String| {
+            let is_inside = path.rsplit_once('/').is_some_and(|(parent, _)| parent == directory);
+            is_inside && !paths.contains(*path) && !mounted.contains(*path)
+        };
+        self.remarks.extend(
+            agents.iter().flat_map(|state| state.volumes.iter().flatten()).filter(is_left).map(remark),
+        );
+        for state in agents.iter().filter(|_| !paths.is_empty()) {
+            let own = paths.iter().filter(|path| state.has_volume(path));
+            self.volumes.extend(own.map(|path| PlacedVolume::new(path, state)));
+            if state.volumes.is_none() {
+                self.remarks
+                    .push(format!("volumes on {} stay, because it is unreachable", state.agent.hostname));
+            }
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.deleted.is_empty() && self.stopped.is_empty() && self.volumes.is_empty()
+    }
+
+    pub fn destroyed_count(&self) -> usize {
+        self.persistent.len() + self.volumes.len()
+    }
+
+    /// A line for each change.
+    pub fn describe(&self) -> String {
+        let stopped =
+            self.stopped.iter().map(|stop| format!("~ {}: scaled to 0, to keep its volumes", stop.key));
+        let lines = (self.deleted.iter().map(|key| format!("- {key}")))
+            .chain(stopped)
+            .chain(self.persistent.iter().map(|volume| format!("- volume {volume}")))
+            .chain(self.volumes.iter().map(|volume| format!("- volume {} on {}", volume.path, volume.host)));
+        lines.map(|line| visible(&line) + "\n").collect()
+    }
+}
+
+/// The definitions that exist after the removal.
+fn staying<'a>(selection: &Selection<'a>, snapshot: &'a Snapshot) -> BTreeMap<Key, &'a Value> {
+    let removed: BTreeSet<&Key> = selection.keys.iter().collect();
+    let others = snapshot.objects.iter().filter(|(key, _)| !removed.contains(key));
+    let mut staying: BTreeMap<Key, &Value> = others.map(|(key, one)| (key.clone(), &one.json)).collect();
+    let kept = selection.stack.objects.iter().filter(|_| selection.is_stack_kept);
+    staying.extend(kept.map(|object| (Key::of(object), &object.definition)));
+    staying
+}
+
+fn uses_network(workload: &Value, name: &str) -> bool {
+    let lists = [&workload["networks"], &workload["container"]["networkInfos"]];
+    lists.into_iter().filter_map(Value::as_array).flatten().any(|network| network["name"] == name)
+}
+
+/// The paths of the named volumes that an app or a job mounts.
+pub(super) fn named_volumes(workload: &Value) -> Vec<String> {
+    let text = |field: &str| workload[field].as_str().unwrap_or_default();
+    let path = PathId::new(&format!("{}/{}/{}", text("group"), text("name"), text("id")));
+    let home = path.top().unwrap_or_else(PathId::root);
+    let volumes = workload["container"]["volumes"].as_array().into_iter().flatten();
+    let named = volumes.filter_map(|volume| NamedVolume::new(volume["external"]["name"].as_str()?).ok());
+    named.filter_map(|volume| Some(volume.path(path.as_str(), home.as_str()).ok()?.to_string())).collect()
+}
+
+/// Records the external volumes of a Compose project on the workloads that mount them.
+pub(super) fn label_external_volumes(stack: &mut Stack) {
+    for set in &stack.placement_sets {
+        for member in &set.members {
+            let definition = &mut stack.objects[*member].definition;
+            let mut own = named_volumes(definition);
+            own.retain(|path| set.volumes.iter().any(|volume| volume.external && volume.path == *path));
+            if !own.is_empty() {
+                definition["labels"][EXTERNAL_LABEL] = json!(own.join(","));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::overview::VolumeRow;
+
+    use super::*;
+    use crate::stack::fixtures::{agent, snapshot, stack};
+
+    fn mounts(names: &[&str]) -> Value {
+        json!({"volumes": names.iter().map(|name| json!({"external": {"name": name}})).collect::<Vec<_>>()})
+    }
+
+    /// Removes all objects of the stack that aren't in `kept`.
+    fn removed(kept: Value, destroys: bool) -> Vec<String> {
+        let labels = json!({"tepui.stack": "shop", EXTERNAL_LABEL: "/shop/extern"});
+        let mut snapshot = snapshot(json!([
+            {"id": "/shop/db", "instances": 2},
+            {"id": "/shop/web", "container": mounts(&["files", "shop/shared", "extern"]), "labels": labels},
+            {"id": "/shop/other", "container": mounts(&["shared"]), "labels": {}},
+            {"name": "a"}, {"name": "b", "parents": ["a"]},
+            {"name": "blue", "subnet": "10.0.0.0/24"},
+        ]));
+        let volume =
+            VolumeRow { persistence_id: "p1".to_owned(), host: "a1".to_owned(), ..VolumeRow::default() };
+        snapshot.objects.get_mut(&Key::new(Kind::App, "/shop/db")).unwrap().volumes = Some(vec![volume]);
+        let keys = snapshot.owned_by("shop").cloned().collect();
+        let selection = Selection { keys, stack: &stack(kept), is_stack_kept: true, destroys };
+        let agents = [agent("a1", 64, &["/shop/files", "/shop/shared", "/shop/extern", "/shop/unrelated"])];
+        Removal::plan(&selection, &snapshot, &agents).describe().lines().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn data_stays_without_the_flag() {
+        let stopped = "~ app /shop/db: scaled to 0, to keep its volumes";
+        assert_eq!(
+            removed(json!([]), false),
+            ["- job b", "- job a", "- app /shop/web", "- network blue", stopped]
+        );
+    }
+
+    #[test]
+    fn only_own_and_unused_volumes_are_destroyed() {
+        let lines = removed(json!([]), true);
+        assert_eq!(lines[2], "- app /shop/db");
+        assert_eq!(lines[5..], ["- volume p1 on a1", "- volume /shop/files on a1"]);
+        let user =
+            json!([{"id": "/shop/new", "container": mounts(&["files"]), "networks": [{"name": "blue"}]}]);
+        assert_eq!(removed(user, true)[3..], ["- app /shop/web", "- volume p1 on a1"]);
+    }
+}

@@ -1,0 +1,135 @@
+//! The entries of the secret store that carry a stack's files. An entry's name ends with a digest of its content, so
+//! it never changes, and an earlier version of an app still finds its own.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, ensure};
+use api::PathId;
+use client::{Master, SecretList, app_path, escape, json_request, parse};
+use compose::stack::{Kind, Stack};
+use http::Method;
+use ring::digest::{SHA256, digest};
+use sdk::http::HttpRequest;
+use serde_json::{Value, json};
+
+use super::snapshot::Snapshot;
+use super::{Clients, Findings};
+
+const PATH: &str = "/secrets";
+const FEATURE: &str = "secrets";
+const DIGEST_LENGTH: usize = 16;
+
+/// An entry that doesn't exist yet.
+#[derive(Debug)]
+pub(super) struct NewSecret {
+    pub path: String,
+    /// Index into the stack's secrets.
+    pub entry: usize,
+}
+
+/// The path of an entry without its digest; `None` for any other text.
+pub(super) fn without_digest(path: &str) -> Option<&str> {
+    let (prefix, digest) = path.rsplit_once('-')?;
+    let is_digest = digest.len() == DIGEST_LENGTH && digest.bytes().all(|byte| byte.is_ascii_hexdigit());
+    (is_digest && prefix.rsplit('/').next()?.starts_with("stack-")).then_some(prefix)
+}
+
+async fn list(master: &Master) -> anyhow::Result<BTreeSet<String>> {
+    Ok(master.get::<SecretList>(PATH).await?.secrets.into_iter().map(|secret| secret.path).collect())
+}
+
+/// Names the stack's entries by their digests, and checks its external secrets. Returns the entries to create.
+pub(super) async fn resolve(
+    master: &Master,
+    stack: &mut Stack,
+    findings: &mut Findings,
+) -> anyhow::Result<Vec<NewSecret>> {
+    if stack.secrets.is_empty() && stack.external_secrets.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut known = list(master).await?;
+    for missing in stack.external_secrets.iter().filter(|secret| !known.contains(&secret.path)) {
+        let path = &missing.path;
+        let why = format!("there is no secret {path}; create it with `tepui secret set {path}`");
+        findings.errors.push(missing.location.problem(why));
+    }
+    let mut new = Vec::new();
+    for (entry, digest) in digests(master, stack).await?.iter().enumerate() {
+        let path = stack.name_secret(entry, digest);
+        if known.insert(path.clone()) {
+            new.push(NewSecret { path, entry });
+        }
+    }
+    Ok(new)
+}
+
+/// Asks the master for keyed digests. A plain hash in a name would expose a weak password.
+async fn digests(master: &Master, stack: &Stack) -> anyhow::Result<Vec<String>> {
+    if stack.secrets.is_empty() {
+        return Ok(Vec::new());
+    }
+    let hash =
+        |content: &[u8]| digest(&SHA256, content).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    let hashes: Vec<String> = stack.secrets.iter().map(|secret| hash(&secret.content)).collect();
+    let request = json_request(PATH, &json!({"directory": format!("/{}", stack.name), "hashes": hashes}));
+    let reply = master.send(&request, FEATURE).await.context("mounted files need the secret store")?;
+    let mut answer: Value = parse(&reply.body)?;
+    let digests: Vec<String> = serde_json::from_value(answer["digests"].take())?;
+    ensure!(digests.len() == hashes.len(), "{PATH} at {}: unexpected response", reply.from);
+    Ok(digests)
+}
+
+pub(super) async fn create(master: &Master, path: &str, content: &[u8]) -> anyhow::Result<()> {
+    let path = format!("{PATH}{}?allow_empty=true", escape(path));
+    let request = HttpRequest::post(path, "application/octet-stream", content.to_vec().into());
+    master.send(&HttpRequest { method: Method::PUT, ..request }, FEATURE).await.map(drop)
+}
+
+/// Deletes the stack's entries that no job and no stored version of an app or pod uses.
+pub(super) async fn prune(clients: &Clients, name: &str) -> anyhow::Result<()> {
+    let directory = PathId::new(name);
+    let mut unused = list(&clients.master).await?;
+    unused.retain(|path| {
+        without_digest(path).is_some() && PathId::new(path).parent().as_ref() == Some(&directory)
+    });
+    if unused.is_empty() {
+        return Ok(());
+    }
+    let snapshot = Snapshot::fetch(clients).await?;
+    snapshot.objects.values().for_each(|deployed| remove_mentioned(&deployed.json, &mut unused));
+    for key in snapshot.objects.keys().filter(|key| matches!(key.kind, Kind::App | Kind::Pod)) {
+        let id = PathId::new(&key.id);
+        if !unused.is_empty() && directory.contains(&id) {
+            // A value of an earlier version is either in the current one, or in the changes since.
+            let versions = clients.marathon.get(&format!("{}/versions?embed=changes", app_path(&id))).await?;
+            remove_mentioned(&versions, &mut unused);
+        }
+    }
+    for path in unused {
+        let request = HttpRequest::get(format!("{PATH}{}", escape(&path)));
+        clients.master.send(&HttpRequest { method: Method::DELETE, ..request }, FEATURE).await?;
+    }
+    Ok(())
+}
+
+fn remove_mentioned(json: &Value, paths: &mut BTreeSet<String>) {
+    match json {
+        Value::String(text) => drop(paths.remove(text)),
+        Value::Array(items) => items.iter().for_each(|item| remove_mentioned(item, paths)),
+        Value::Object(fields) => fields.values().for_each(|value| remove_mentioned(value, paths)),
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_of_users_are_no_entries() {
+        assert_eq!(without_digest("/shop/stack-a.conf-0123456789abcdef"), Some("/shop/stack-a.conf"));
+        for other in ["/shop/stack-password", "/shop/key-0123456789abcdef", "/stack-a/b-0123456789abcdef"] {
+            assert_eq!(without_digest(other), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The apps, pods, jobs, networks and deployments of the cluster, as far as the user may see them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use anyhow::bail;
+use client::{Deployment, Volumes};
+use compose::stack::{Kind, LABEL, Object, Stack};
+use model::overview::{Networks, VolumeRow};
+use serde_json::{Value, json};
+
+use super::{Clients, warn};
+
+/// Marks an app or pod that was scaled to 0 instead of being deleted. Its value is the number of instances before.
+pub(super) const STOPPED_LABEL: &str = "tepui.stack.stopped";
+
+/// The identity of an object.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Key {
+    pub kind: Kind,
+    pub id: String,
+}
+
+impl Key {
+    pub fn new(kind: Kind, id: &str) -> Key {
+        Key { kind, id: id.to_owned() }
+    }
+
+    pub fn of(object: &Object) -> Key {
+        Key::new(object.kind, &object.id)
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind, self.id)
+    }
+}
+
+/// An object in the cluster.
+#[derive(Debug)]
+pub(super) struct Deployed {
+    /// As its API lists it. A pod has the form of an app.
+    pub json: Value,
+    /// The persistent volumes of a resident app or pod; `None` for all others.
+    pub volumes: Option<Vec<VolumeRow>>,
+}
+
+impl Deployed {
+    pub fn label(&self, name: &str) -> Option<&str> {
+        self.json["labels"][name].as_str()
+    }
+
+    pub fn owner(&self) -> Option<&str> {
+        self.label(LABEL)
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        self.label(STOPPED_LABEL).is_some() && self.json["instances"] == 0
+    }
+
+    /// The number of instances, or `"all"`. For a stopped app, that from before.
+    pub fn count(&self) -> Value {
+        let stopped = self.label(STOPPED_LABEL).filter(|_| self.is_stopped());
+        match stopped.or_else(|| self.label(api::labels::INSTANCES_LABEL)) {
+            Some(text) => text.parse::<u32>().map_or_else(|_| json!(text), Value::from),
+            None => self.json["instances"].clone(),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Snapshot {
+    pub objects: BTreeMap<Key, Deployed>,
+    pub deployments: Vec<Deployment>,
+    pub networks: Networks,
+    /// Why the jobs are unknown, in a cluster that may have no Chronos.
+    pub chronos_error: Option<String>,
+}
+
+impl Snapshot {
+    pub async fn fetch(clients: &Clients) -> anyhow::Result<Snapshot> {
+        let Clients { marathon, chronos, master, .. } = clients;
+        let (apps, resident, deployments, networks, jobs) = tokio::join!(
+            Box::pin(marathon.get::<BTreeMap<String, Vec<Value>>>("/v2/apps")),
+            Box::pin(marathon.get::<Volumes>("/v2/volumes")),
+            Box::pin(marathon.get("/v2/deployments")),
+            Box::pin(master.networks()),
+            Box::pin(chronos.get::<Vec<Value>>("/jobs")),
+        );
+        let mut snapshot = Snapshot { deployments: deployments?, networks: networks?, ..Snapshot::default() };
+        let mut resident: BTreeMap<_, _> =
+            resident?.apps.into_iter().map(|app| (app.id, app.volumes)).collect();
+        for json in apps?.remove("apps").unwrap_or_default() {
+            let kind = if json["pod"].is_null() { Kind::App } else { Kind::Pod };
+            let key = Key::new(kind, json["id"].as_str().unwrap_or_default());
+            let volumes = resident.remove(&key.id);
+            snapshot.objects.insert(key, Deployed { json, volumes });
+        }
+        let jobs = match jobs {
+            Err(error) if clients.is_chronos_optional => {
+                snapshot.chronos_error = Some(format!("{error:#}"));
+                Vec::new()
+            }
+            jobs => jobs?,
+        };
+        let networks = snapshot.networks.networks.iter().map(|network| (Kind::Network, json!(network)));
+        for (kind, json) in networks.chain(jobs.into_iter().map(|job| (Kind::Job, job))) {
+            let key = Key::new(kind, json["name"].as_str().unwrap_or_default());
+            snapshot.objects.insert(key, Deployed { json, volumes: None });
+        }
+        Ok(snapshot)
+    }
+
+    /// Fails if the stack has jobs, but there is no Chronos. `removes`: the command looks for jobs to remove.
+    pub fn check_jobs(&self, stack: &Stack, removes: bool) -> anyhow::Result<()> {
+        match &self.chronos_error {
+            Some(error) if stack.objects.iter().any(|object| object.kind == Kind::Job) => bail!("{error}"),
+            Some(error) if removes => warn(format_args!("no job is removed: {error}")),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub fn find(&self, object: &Object) -> Option<&Deployed> {
+        self.objects.get(&Key::of(object))
+    }
+
+    /// The app or pod with this path.
+    pub fn at_path(&self, id: &str) -> Option<(&Key, &Deployed)> {
+        [Kind::App, Kind::Pod].into_iter().find_map(|kind| self.objects.get_key_value(&Key::new(kind, id)))
+    }
+
+    pub fn owned_by<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Key> {
+        self.objects.iter().filter(move |(_, deployed)| deployed.owner() == Some(stack)).map(|(key, _)| key)
+    }
+}

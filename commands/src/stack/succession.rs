@@ -1,0 +1,92 @@
+//! Notices renamed services and volumes. To the cluster they are new objects beside the old ones. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose::stack::{Kind, Object, Stack};
+
+use super::Findings;
+use super::removal::{Stop, named_volumes};
+use super::snapshot::{Deployed, Key, Snapshot};
+
+/// The `leftovers` that have a volume or a host port of a new app, and must stop before it starts. Without `prunes` a
+/// shared volume is an error: two copies of a database would corrupt it.
+pub(super) fn predecessors(
+    stack: &Stack,
+    snapshot: &Snapshot,
+    leftovers: &[Key],
+    prunes: bool,
+    findings: &mut Findings,
+) -> Vec<Stop> {
+    let is_new =
+        |object: &&Object| object.kind == Kind::App && snapshot.find(object).is_none_or(Deployed::is_stopped);
+    let volumes: BTreeMap<String, &Object> = (stack.objects.iter().filter(is_new))
+        .flat_map(|app| named_volumes(&app.definition).into_iter().map(move |path| (path, app)))
+        .collect();
+    let published = stack.published_ports.iter().filter(|one| is_new(&&stack.objects[one.object]));
+    let ports: BTreeSet<u64> = published.map(|one| one.port.into()).collect();
+    let mut stops = Vec::new();
+    for key in leftovers.iter().filter(|key| key.kind == Kind::App) {
+        let old = &snapshot.objects[key].json;
+        let shared = named_volumes(old).into_iter().find_map(|path| volumes.get_key_value(&path));
+        let mut mappings = old["container"]["portMappings"].as_array().into_iter().flatten();
+        let has_port = mappings.any(|one| one["hostPort"].as_u64().is_some_and(|port| ports.contains(&port)));
+        if prunes && (shared.is_some() || has_port) {
+            stops.push(Stop::of(key, snapshot));
+        } else if let Some((path, new)) = shared.filter(|_| old["instances"] != 0) {
+            findings.errors.push(new.location.problem(format!(
+                "{} would use the volume {path} together with {}, which is no longer in the files; --prune stops that \
+                 one first",
+                new.id, key.id
+            )));
+        }
+    }
+    stops
+}
+
+/// Reports the volumes that the stack's workloads give up, since their data would seem to be lost.
+pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut Findings) {
+    let mut seen: BTreeSet<String> =
+        stack.objects.iter().flat_map(|object| named_volumes(&object.definition)).collect();
+    for object in &stack.objects {
+        let before = snapshot.find(object).map(|deployed| named_volumes(&deployed.json));
+        for path in before.into_iter().flatten().filter(|path| seen.insert(path.clone())) {
+            let text = format!("{} no longer mounts the volume {path}; its data stays there", object.id);
+            findings.notes.push(object.location.problem(text));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::stack::fixtures::{snapshot, stack};
+
+    fn app(id: &str, volume: &str) -> Value {
+        json!({"id": id, "instances": 1, "container": {"volumes": [{"external": {"name": volume}}]}})
+    }
+
+    #[test]
+    fn a_renamed_service_never_runs_beside_its_predecessor() {
+        let snapshot = snapshot(json!([app("/shop/db", "data"), app("/shop/old", "other")]));
+        let stack = stack(json!([app("/shop/pg", "data")]));
+        let leftovers: Vec<Key> = snapshot.objects.keys().cloned().collect();
+        let mut findings = Findings::default();
+        let stops = predecessors(&stack, &snapshot, &leftovers, true, &mut findings);
+        assert_eq!(stops.iter().map(|stop| stop.key.id.as_str()).collect::<Vec<_>>(), ["/shop/db"]);
+        assert_eq!(findings.errors, []);
+        assert!(predecessors(&stack, &snapshot, &leftovers, false, &mut findings).is_empty());
+        assert_eq!(findings.errors.len(), 1);
+    }
+
+    #[test]
+    fn a_renamed_volume_is_reported() {
+        let snapshot = snapshot(json!([app("/shop/db", "data"), app("/shop/web", "files")]));
+        let stack = stack(json!([app("/shop/db", "new"), app("/shop/web", "files")]));
+        let mut findings = Findings::default();
+        note_unmounted(&stack, &snapshot, &mut findings);
+        let [note] = &findings.notes[..] else { panic!("{findings:?}") };
+        assert_eq!(note.message, "/shop/db no longer mounts the volume /shop/data; its data stays there");
+    }
+}

@@ -1,0 +1,86 @@
+//! `tepui task attach`: connects this terminal to a running task.
+
+use std::io::IsTerminal as _;
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+use client::{Master, Task, has_label};
+use command_line::connection::{self, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::CommandResult;
+use command_line::print;
+use model::task_input::LABEL;
+
+use super::{exit_code, find_running, task_argument, task_of};
+use crate::container_io::attach::{Input, Streams, attach};
+
+model::flags! {
+    pub struct AttachFlags {
+        master: connection::MasterFlag,
+        /// Pass the standard input on, if the task reads one. --no-stdin only watches.
+        stdin: bool = "true",
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<AttachFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Connect the terminal with a running task")
+        .after_help(
+            "Prints the task's output from now on, and passes on what is typed if the task was started with a \
+             terminal or an open standard input (`tepui run -i`). Ctrl-P Ctrl-Q leaves the task running. Exit code: \
+             that of the task.",
+        )
+        .arg(task_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: AttachFlags = flags.typed();
+    let (is_typed, wanted) = (own.stdin.get()?, task_of(matches));
+    with_master(flags, async |master| attach_task(&master, wanted, is_typed).await)
+}
+
+async fn attach_task(master: &Master, wanted: &str, is_typed: bool) -> anyhow::Result<ExitCode> {
+    let task = find_running(master, wanted).await?;
+    let client = task.containers();
+    let end = tokio::spawn(client.clone().wait(task.container.clone()));
+    let output = client.attach_output(&task.container, None).await?;
+    let (is_terminal, is_open) = accepted_input(&task.description);
+    let input = match is_typed && (is_terminal || is_open) {
+        true => Input::Typed { detaches: std::io::stdin().is_terminal() },
+        false => Input::Others,
+    };
+    if input == (Input::Typed { detaches: true }) {
+        print::note(format_args!("tepui: attached to {}; Ctrl-P Ctrl-Q leaves it running", task.id));
+    }
+    exit_code(attach(&client, &task.container, output, Streams { input, is_terminal }).await?, end, &task.id)
+        .await
+}
+
+/// Whether a task has a terminal, and whether its standard input is open without one.
+fn accepted_input(task: &Task) -> (bool, bool) {
+    (task.container.tty_info.is_some(), has_label(&task.labels, LABEL))
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_a_task_reads_is_in_its_description() {
+        let accepted_input = |task| accepted_input(&view(&task));
+        assert_eq!(accepted_input(json!({})), (false, false));
+        let container = json!({"type": "MESOS", "tty_info": {"window_size": {"rows": 1, "columns": 2}}});
+        assert_eq!(accepted_input(json!({"container": container})), (true, false));
+        assert_eq!(
+            accepted_input(json!({"labels": [{"key": "tepui.stdin", "value": "open"}]})),
+            (false, true)
+        );
+        assert_eq!(accepted_input(json!({"labels": [{"key": "tepui.stdin"}]})), (false, false));
+    }
+}

@@ -1,0 +1,291 @@
+//! `tepui task cp`: copies files into and out of a task. tepui runs at both ends, so the task's image needs no program
+//! for it.
+
+use std::ffi::{OsStr, OsString};
+use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::bail;
+use clap::{Arg, ArgMatches, Command};
+use client::Master;
+use command_line::connection::{self, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandError, CommandResult, usage};
+use command_line::print;
+use hyper::body::{Buf as _, Bytes};
+use runtime::copy::{self, CopyScope};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+use wire::v1::{CommandInfo, ContainerId};
+
+use super::{RunningTask, find_running};
+use crate::container_io::{ContainerClient, ContainerEnd, OutputReader, StdinPart};
+
+model::flags! {
+    pub struct CpFlags {
+        master: connection::MasterFlag,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<CpFlags>();
+
+/// Maximum size of the error output that is kept from the process in the task.
+const MAX_ERROR_OUTPUT: usize = 16 << 10;
+
+pub(super) fn describe(command: Command) -> Command {
+    let endpoint = |name: &'static str, help: &'static str| {
+        Arg::new(name).required(true).value_parser(clap::value_parser!(OsString)).help(help)
+    };
+    command
+        .about("Copy files and directories to or from a running task")
+        .after_help(
+            "One of the two is TASK:PATH. A relative PATH begins in the task's working directory. A directory is copied \
+             with all that is in it; DIRECTORY/. is only what is in it. `-` prints a file, or makes one of the standard \
+             input.\n\nExamples:\n  tepui cp web:/var/log/web.log .\n  tepui cp site web:/srv       makes /srv/site\n  \
+             tepui cp site/. web:/srv     puts the files of site into /srv\n  tepui cp web:/etc/hosts - | less\n  date | \
+             tepui cp - web:stamp",
+        )
+        .arg(endpoint("from", "What to copy: a local path, or TASK:PATH"))
+        .arg(endpoint("to", "Where to: a directory that is there, or a new name; local, or TASK:PATH"))
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Endpoint {
+    Local(PathBuf),
+    InTask { task: String, path: String },
+}
+
+/// Parses source and target. A file name with a colon can be given as `./a:b`. The path of an app, as in
+/// `shop/web:/srv`, is recognised only if neither end is in a task otherwise.
+fn endpoints(from: &OsStr, to: &OsStr) -> Result<(Endpoint, Endpoint), CommandError> {
+    let is_of_app = |text: &OsStr| text.as_bytes().contains(&b':') && !Path::new(text).exists();
+    match (endpoint(from, false)?, endpoint(to, false)?) {
+        (Endpoint::Local(here), Endpoint::Local(_)) if is_of_app(to) => {
+            Ok((Endpoint::Local(here), endpoint(to, true)?))
+        }
+        (Endpoint::Local(_), Endpoint::Local(here)) if is_of_app(from) => {
+            Ok((endpoint(from, true)?, Endpoint::Local(here)))
+        }
+        endpoints => Ok(endpoints),
+    }
+}
+
+fn endpoint(text: &OsStr, may_be_app: bool) -> Result<Endpoint, CommandError> {
+    let here = || Ok(Endpoint::Local(text.into()));
+    let bytes = text.as_bytes();
+    let Some(colon) = bytes.iter().position(|byte| *byte == b':') else { return here() };
+    let has_slash = bytes[..colon].contains(&b'/');
+    if colon == 0 || has_slash && (!may_be_app || bytes.starts_with(b".")) {
+        return here();
+    }
+    let Some((task, path)) = text.to_str().and_then(|text| text.split_once(':')) else {
+        return Err(usage(format!("{}: a path in a task has to be valid UTF-8", text.display())));
+    };
+    let path = if path.is_empty() { "." } else { path };
+    Ok(Endpoint::InTask { task: task.to_owned(), path: path.to_owned() })
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let text = |name: &str| matches.get_one::<OsString>(name).map_or(OsStr::new(""), OsString::as_os_str);
+    match endpoints(text("from"), text("to"))? {
+        (Endpoint::InTask { task, path }, Endpoint::Local(to)) => {
+            with_master(flags, async |master| download(&master, &task, path, to).await)?;
+        }
+        (Endpoint::Local(from), Endpoint::InTask { task, path }) => {
+            with_master(flags, async |master| Box::pin(upload(&master, &task, from, path)).await)?;
+        }
+        (Endpoint::Local(_), Endpoint::Local(_)) => {
+            return Err(usage("one of the two has to be in a task: TASK:PATH"));
+        }
+        _ => return Err(usage("a copy from one task to another needs two steps")),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+struct CopyProcess {
+    client: ContainerClient,
+    id: ContainerId,
+    output: OutputReader,
+    errors: Vec<u8>,
+}
+
+impl CopyProcess {
+    async fn start(task: &RunningTask, verb: &str, path: String) -> anyhow::Result<CopyProcess> {
+        let (client, id) = (task.containers(), task.nested_id()?);
+        let command = CommandInfo {
+            shell: Some(false),
+            value: Some(copy::PROGRAM.to_owned()),
+            arguments: vec![copy::PROGRAM.to_owned(), verb.to_owned(), path],
+            ..CommandInfo::default()
+        };
+        let output = client.launch(&id, command, None, None).await?;
+        Ok(CopyProcess { client, id, output, errors: Vec::new() })
+    }
+
+    /// The next part of the copied data. Error output is kept.
+    async fn next(&mut self) -> anyhow::Result<Option<Bytes>> {
+        while let Some(part) = self.output.next().await? {
+            if !part.is_error {
+                return Ok(Some(part.data));
+            }
+            let room = MAX_ERROR_OUTPUT.saturating_sub(self.errors.len());
+            self.errors.extend(part.data.iter().take(room));
+        }
+        Ok(None)
+    }
+
+    /// Waits for the process, and reports its errors.
+    async fn finish(self, task: &RunningTask) -> anyhow::Result<()> {
+        let errors = String::from_utf8_lossy(&self.errors).trim().to_owned();
+        match self.client.wait(self.id).await? {
+            ContainerEnd::Code(0) => {
+                errors.lines().for_each(note);
+                Ok(())
+            }
+            ContainerEnd::Unknown => bail!("task {} has ended", task.id),
+            ContainerEnd::Code(_) if !errors.is_empty() => bail!("task {}: {errors}", task.id),
+            ContainerEnd::Code(code) => bail!("task {}: the copy ended with exit code {code}", task.id),
+        }
+    }
+}
+
+fn note(text: &str) {
+    print::note(format_args!("tepui: {text}"));
+}
+
+async fn download(master: &Master, wanted: &str, from: String, to: PathBuf) -> anyhow::Result<()> {
+    let task = find_running(master, wanted).await?;
+    let is_content = copy::is_content(Path::new(&from));
+    let requested = Path::new(&from).file_name().map(OsStr::to_owned);
+    let mut other = CopyProcess::start(&task, copy::GET, from).await?;
+    let (sender, parts) = mpsc::channel(4);
+    let receiving = spawn_blocking(move || {
+        let mut parts = PartReader { parts, part: Bytes::new() };
+        if to.as_os_str() == "-" {
+            return copy::receive_content(&mut parts, &mut print::Stdout);
+        }
+        let what = if is_content { CopyScope::Content } else { CopyScope::Whole(requested.as_deref()) };
+        copy::receive(&mut parts, &to, what, &mut note)
+    });
+    let mut is_over = true;
+    while let Some(part) = other.next().await? {
+        if sender.send(part).await.is_err() {
+            // The local side has failed, and returns the error.
+            is_over = false;
+            break;
+        }
+    }
+    drop(sender);
+    let received = receiving.await?;
+    if is_over {
+        // An error in the task is the cause of the local one.
+        other.finish(&task).await?;
+    }
+    Ok(received?)
+}
+
+async fn upload(master: &Master, wanted: &str, from: PathBuf, to: String) -> anyhow::Result<()> {
+    let task = find_running(master, wanted).await?;
+    let verb = if copy::is_content(&from) { copy::FILL } else { copy::PUT };
+    let mut other = CopyProcess::start(&task, verb, to).await?;
+    let (sender, mut parts) = mpsc::channel(4);
+    let (done, mut sent) = oneshot::channel();
+    // On a thread that is not joined, because standard input may stay idle after the process in the task has terminated.
+    std::thread::spawn(move || {
+        let mut writer = BufWriter::with_capacity(16 << 10, PartWriter(sender));
+        let copied = if from.as_os_str() == "-" {
+            copy::send_content(&mut io::stdin(), "stdin", &mut writer)
+        } else {
+            copy::send(&from, &mut writer, &mut note)
+        };
+        // Sent before the writer is dropped, so that the result is there when the receiver of the parts sees their end.
+        let _ = done.send(copied.and_then(|()| writer.flush()));
+    });
+    let (client, id) = (other.client.clone(), other.id.clone());
+    {
+        let (feeding, ending) = (client.send_input(&id, &mut parts, false), other.next());
+        tokio::pin!(feeding, ending);
+        tokio::select! {
+            fed = &mut feeding => {
+                fed?;
+                ending.await?;
+            }
+            ended = &mut ending => {
+                ended?;
+            }
+        }
+    }
+    if let Ok(Err(error)) = sent.try_recv() {
+        return Err(error.into());
+    }
+    other.finish(&task).await
+}
+
+struct PartReader {
+    parts: mpsc::Receiver<Bytes>,
+    part: Bytes,
+}
+
+impl Read for PartReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.part.is_empty() {
+            match self.parts.blocking_recv() {
+                Some(part) => self.part = part,
+                None => return Ok(0),
+            }
+        }
+        let length = self.part.len().min(buffer.len());
+        self.part.copy_to_slice(&mut buffer[..length]);
+        Ok(length)
+    }
+}
+
+struct PartWriter(mpsc::Sender<StdinPart>);
+
+impl Write for PartWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self.0.blocking_send(StdinPart::Bytes(Bytes::copy_from_slice(bytes)));
+        sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_colon_before_any_slash_names_a_task() {
+        let here = |path: &str| Some(Endpoint::Local(path.into()));
+        let there =
+            |task: &str, path: &str| Some(Endpoint::InTask { task: task.to_owned(), path: path.to_owned() });
+        for (text, expected) in [
+            ("a", here("a")),
+            ("./a:b", here("./a:b")),
+            ("/a:b", here("/a:b")),
+            ("a/b:c", here("a/b:c")),
+            (":a", here(":a")),
+            ("web:/srv", there("web", "/srv")),
+            ("web:a:b", there("web", "a:b")),
+            ("web:", there("web", ".")),
+        ] {
+            assert_eq!(endpoint(OsStr::new(text), false).ok(), expected, "{text}");
+        }
+        assert_eq!(
+            endpoint(OsStr::from_bytes(b"a\xff"), false).ok(),
+            Some(Endpoint::Local(OsStr::from_bytes(b"a\xff").into()))
+        );
+        assert!(endpoint(OsStr::from_bytes(b"web:\xff"), false).is_err());
+        let both = |from: &str, to: &str| endpoints(OsStr::new(from), OsStr::new(to)).ok();
+        assert_eq!(both("site", "/shop/web:/srv"), here("site").zip(there("/shop/web", "/srv")));
+        assert_eq!(both("shop/web:log", "."), there("shop/web", "log").zip(here(".")));
+        assert_eq!(both("./a:b", "web:/srv"), here("./a:b").zip(there("web", "/srv")));
+    }
+}

@@ -1,0 +1,173 @@
+//! Finds the tasks that a user's text refers to. Pure.
+
+use anyhow::{anyhow, bail};
+use api::{InstanceId, PathId};
+use client::Task;
+use command_line::print::visible;
+
+use super::names::{JOB_PREFIX, fixed_name};
+
+/// Maximum number of tasks that an error about several matches lists.
+const MAX_SHOWN: usize = 5;
+
+/// The only task that matches. Several are an error.
+pub fn find<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<&'a Task> {
+    match find_all(all, wanted)?[..] {
+        [task] => Ok(task),
+        ref several => {
+            let ids: Vec<String> = several.iter().take(MAX_SHOWN).map(|task| visible(&task.id)).collect();
+            let more = if several.len() > MAX_SHOWN { ", …" } else { "" };
+            let (count, ids) = (several.len(), ids.join(", "));
+            Err(anyhow!(
+                "'{wanted}' matches {count} tasks: {ids}{more}; give one of these ids, or its first characters"
+            ))
+        }
+    }
+}
+
+/// Like [`find`], but of several instances of one app it picks a running one: a healthy one if possible, and of those
+/// the oldest, which is the least likely to be a failing new version. Also returns whether there was a choice.
+pub fn pick<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<(&'a Task, bool)> {
+    let found = find_all(all, wanted)?;
+    let app = app_of(found[0]);
+    let is_one_app = app.is_some() && found.iter().all(|task| app_of(task) == app);
+    let rank = |task: &&&Task| {
+        let health = task.statuses.iter().rev().find_map(|status| status.healthy);
+        (task.state != "TASK_RUNNING", health == Some(false), health.is_none())
+    };
+    match found.iter().min_by_key(rank).filter(|_| is_one_app) {
+        Some(task) => Ok((task, found.len() > 1)),
+        None => Ok((find(all, wanted)?, false)),
+    }
+}
+
+fn app_of(task: &Task) -> Option<PathId> {
+    InstanceId::of_task(&task.id).map(|instance| instance.app)
+}
+
+/// All matching tasks, at least one: the task with this id, or else those with this name, or else those whose ids begin
+/// with the text. Terminal tasks are left out if others match; if all tasks of a name are terminal, the newest is returned.
+pub fn find_all<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<Vec<&'a Task>> {
+    if wanted.trim().is_empty() {
+        // Every id begins with an empty text: `tepui kill "$TASK"` would kill the only task that there is.
+        bail!("the id of the task is empty");
+    }
+    if let Some(task) = all.iter().rev().find(|task| task.id == wanted) {
+        return Ok(vec![task]);
+    }
+    let path = name_of_app(wanted);
+    let app = PathId::new(wanted);
+    let is_named = |task: &&Task| {
+        let name = task.name.as_str();
+        // The path of the root is empty, like the names that some frameworks give their tasks.
+        let is_app = name == path && !path.is_empty();
+        // The tasks of a pod have the names of its containers.
+        let is_app = is_app || app_of(task).is_some_and(|own| own == app);
+        name == wanted
+            || is_app
+            || name.strip_prefix(JOB_PREFIX) == Some(wanted)
+            || fixed_name(task).is_some_and(|name| name == wanted)
+    };
+    let active = |tasks: &[&'a Task]| -> Vec<&'a Task> {
+        tasks.iter().copied().filter(|task| !task.is_terminal()).collect()
+    };
+    let named: Vec<&Task> = all.iter().filter(is_named).collect();
+    if let Some(&newest) = named.last() {
+        return Ok(Some(active(&named)).filter(|tasks| !tasks.is_empty()).unwrap_or_else(|| vec![newest]));
+    }
+    let near: Vec<&Task> = all.iter().filter(|task| task.id.starts_with(wanted)).collect();
+    if near.is_empty() {
+        bail!("no task '{wanted}'; `tepui task list --all` lists all tasks");
+    }
+    Ok(Some(active(&near)).filter(|tasks| !tasks.is_empty()).unwrap_or(near))
+}
+
+/// Marathon: the tasks of `/shop/web` have the name `web.shop`.
+fn name_of_app(path: &str) -> String {
+    PathId::new(path).segments().rev().collect::<Vec<_>>().join(".")
+}
+
+#[cfg(test)]
+mod tests {
+    use client::{TaskList, view};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn found(answer: &Value, wanted: &str) -> String {
+        find(&view::<TaskList>(answer).tasks, wanted)
+            .map_or_else(|error| error.to_string(), |task| task.id.clone())
+    }
+
+    #[test]
+    fn tasks_are_found_by_the_beginning_of_their_id() {
+        let answer = json!({"tasks": [{"id": "web-1"}, {"id": "web-12"}, {"id": "db"}]});
+        assert_eq!([found(&answer, "d"), found(&answer, "web-1")], ["db", "web-1"]);
+        assert!(found(&answer, "web").contains("matches 2 tasks: web-1, web-12; "));
+        let answer = json!({"tasks": [
+            {"id": "web-1", "state": "TASK_FINISHED"}, {"id": "web-2", "state": "TASK_RUNNING"},
+            {"id": "web-3", "state": "TASK_KILLED"},
+        ]});
+        assert_eq!(found(&answer, "web"), "web-2");
+        assert!(found(&answer, "x").contains("no task 'x'"));
+        for root in ["/", ".", ".."] {
+            assert!(found(&json!({"tasks": [{"id": "db", "name": ""}]}), root).contains("no task"), "{root}");
+        }
+        for nothing in ["", " "] {
+            assert!(found(&json!({"tasks": [{"id": "web-1"}]}), nothing).contains("empty"));
+        }
+    }
+
+    #[test]
+    fn a_healthy_running_instance_is_picked() {
+        let uuid = |last: u8| format!("2c2ab1f{last}-5d4e-4f6b-9a3c-0d9f1e6b7a58");
+        let task = |id: String, name: &str, state: &str, healthy: bool| json!({"id": id, "name": name, "state": state, "statuses": [{"healthy": healthy}]});
+        let web =
+            |last: u8, state, healthy| task(format!("shop_web.{}", uuid(last)), "web.shop", state, healthy);
+        let tasks: Vec<Task> = view(&json!([
+            web(1, "TASK_KILLING", true),
+            web(2, "TASK_RUNNING", false),
+            web(3, "TASK_RUNNING", true),
+            web(4, "TASK_RUNNING", true),
+            task(format!("shop_pod.instance-{}.a", uuid(5)), "a", "TASK_RUNNING", true),
+            task(format!("shop_pod.instance-{}.b", uuid(5)), "b", "TASK_RUNNING", true),
+        ]));
+        let picked = |wanted| pick(&tasks, wanted).ok().map(|(task, _)| fixed_name(task).unwrap());
+        assert_eq!(picked("shop/web").unwrap(), "shop_web.2c2ab1f3");
+        assert_eq!(picked("/shop/pod").unwrap(), "shop_pod.2c2ab1f5.a");
+        assert_eq!(picked("shop_pod.2c2ab1f5.b").unwrap(), "shop_pod.2c2ab1f5.b");
+        assert_eq!(picked("shop_"), None, "tasks of two apps");
+    }
+
+    #[test]
+    fn names_come_before_the_beginnings_of_ids() {
+        let task = |id: &str, name: &str, state: &str| json!({"id": id, "name": name, "state": state});
+        let answer = json!({"tasks": [
+            task("web-1", "web", "TASK_FINISHED"),
+            task("web-2", "web", "TASK_FAILED"),
+            task("website-1", "website", "TASK_RUNNING"),
+            task("x.1", "db.shop", "TASK_RUNNING"),
+            task("shop_api.1", "api.shop", "TASK_RUNNING"),
+            task("shop_api.2", "api.shop", "TASK_RUNNING"),
+            task("shop_api.3", "api.shop", "TASK_KILLED"),
+            task("ct:1:0:backup:", "ChronosTask:backup", "TASK_RUNNING"),
+        ]});
+        for (wanted, id) in [
+            ("web", "web-2"),
+            ("webs", "website-1"),
+            ("db.shop", "x.1"),
+            ("shop/db", "x.1"),
+            ("/shop/db", "x.1"),
+            ("backup", "ct:1:0:backup:"),
+        ] {
+            assert_eq!(found(&answer, wanted), id, "{wanted}");
+        }
+        for several in ["api.shop", "shop/api", "/shop/api", "shop_api"] {
+            assert!(
+                found(&answer, several).contains("matches 2 tasks: shop_api.1, shop_api.2; "),
+                "{several}"
+            );
+            assert_eq!(find_all(&view::<TaskList>(&answer).tasks, several).unwrap().len(), 2);
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! `tepui task kill`: sends a signal to tasks.
+
+use std::process::ExitCode;
+
+use anyhow::bail;
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use client::{Master, call_request};
+use command_line::connection::{self, with_master};
+use command_line::flags::{FlagSet, Flags, all_values};
+use command_line::invocation::CommandResult;
+use command_line::print;
+use http::StatusCode;
+use model::flags::{BadFlag, invalid_flag};
+use serde_json::json;
+use wire::v1::agent::{Call, call};
+
+use super::{RunningTask, find_launched, task_argument};
+
+model::flags! {
+    pub struct KillFlags {
+        master: connection::MasterFlag,
+        json: connection::JsonFlag,
+        /// TERM (15): SIGTERM, and SIGKILL after the grace period. KILL (9): SIGKILL at once. Others are refused.
+        signal: String = "TERM",
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<KillFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    let nine = Arg::new("nine").short('9').action(ArgAction::SetTrue).conflicts_with("signal");
+    command
+        .about("Kill tasks")
+        .mut_arg("signal", |signal| signal.short('s'))
+        .arg(nine.help("The same as --signal=KILL."))
+        .arg(task_argument().num_args(1..))
+}
+
+/// Parses a signal that can be sent to a whole task.
+fn signal(text: &str) -> Result<u32, BadFlag> {
+    let name = text.trim().to_ascii_uppercase();
+    match name.strip_prefix("SIG").unwrap_or(&name) {
+        "TERM" | "15" => Ok(15),
+        "KILL" | "9" => Ok(9),
+        other => {
+            let why = format!(
+                "a task gets only TERM or KILL; its own process gets others by `tepui exec TASK kill -{other} 1`"
+            );
+            Err(invalid_flag("signal", text, &why))
+        }
+    }
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: KillFlags = flags.typed();
+    let text = if matches.get_flag("nine") { "KILL" } else { own.signal.text() };
+    let (signal, as_json) = (signal(text)?, flags.json()?);
+    let wanted = all_values(matches, "task");
+    let has_failed = with_master(flags, async |master| {
+        let mut has_failed = false;
+        for task in &wanted {
+            match kill(&master, task, signal, as_json).await {
+                // If a task has just exited, the others are killed all the same.
+                Err(error) if wanted.len() > 1 && !print::is_closed_pipe(&error) => {
+                    print::note(format_args!("tepui: {error:#}"));
+                    has_failed = true;
+                }
+                killed => killed?,
+            }
+        }
+        Ok(has_failed)
+    })?;
+    Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+async fn kill(master: &Master, wanted: &str, signal: u32, as_json: bool) -> anyhow::Result<()> {
+    let task = find_launched(master, wanted).await?;
+    send_signal(&task, signal).await?;
+    let id = &task.id;
+    let text = format!("signal {signal} sent to task {id}");
+    Ok(print::result(as_json, &json!({"id": id, "signal": signal}), &text)?)
+}
+
+/// Sends a signal through the task's agent, because the master has no call that kills one task of another framework.
+pub(super) async fn send_signal(task: &RunningTask, signal: u32) -> anyhow::Result<()> {
+    let (agent, container) = (&task.agent, &task.container.value);
+    let kill =
+        call::KillContainer { container_id: task.container.clone(), signal: Some(i32::try_from(signal)?) };
+    let call = Call {
+        r#type: Some(call::Type::KillContainer.into()),
+        kill_container: Some(kill),
+        ..Call::default()
+    };
+    let reply = agent.send(&call_request("/api/v1", &call)).await?;
+    match reply.status {
+        status if status.is_success() => Ok(()),
+        StatusCode::NOT_FOUND => bail!("agent {agent} has no container {container}: the task has just ended"),
+        status => bail!("agent {agent} did not kill container {container}: {status} {}", reply.message()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signals_have_names_and_numbers() {
+        for (text, number) in
+            [("KILL", Some(9)), ("sigkill", Some(9)), ("9", Some(9)), ("TERM", Some(15)), ("HUP", None)]
+        {
+            assert_eq!(signal(text).ok(), number, "{text}");
+        }
+        assert!(signal("HUP").unwrap_err().to_string().contains("kill -HUP 1"));
+    }
+}

@@ -1,0 +1,108 @@
+//! `tepui task logs`: prints the output of tasks.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::bail;
+use clap::{ArgMatches, Command};
+use client::{Master, Outage, Sandbox, Task};
+use command_line::connection::{self, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::CommandResult;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::find::find_all;
+use super::{task_argument, task_of};
+use crate::logs::{self, LogOptions, label, report};
+
+model::flags! {
+    pub struct LogsFlags {
+        master: connection::MasterFlag,
+        logs: logs::LogFlags,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
+/// Interval for polling task states.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) fn describe(command: Command) -> Command {
+    logs::describe(command)
+        .about("Print the output of a task")
+        .after_help(
+            "Standard output and standard error go to your own. If several running tasks have the name, such as the \
+             instances of an app, each line begins with the one that wrote it.",
+        )
+        .arg(task_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (wanted, options) = (task_of(matches), LogOptions::read(flags)?);
+    with_master(flags, async |master| print(&master, options, wanted).await)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn print(master: &Master, options: LogOptions, wanted: &str) -> anyhow::Result<()> {
+    let answer = master.tasks().await?;
+    let (tasks, follows) = (find_all(&answer, wanted)?, options.follows);
+    let (count, mut lost) = (tasks.len(), 0);
+    let (mut ends, mut copies) = (Vec::new(), JoinSet::new());
+    for &task in &tasks {
+        let (end, ended) = watch::channel(!follows || task.is_terminal());
+        let label = (count > 1).then(|| label(&task.id));
+        let master = master.clone();
+        let (description, options) = (task.clone(), options.clone());
+        let copy = async move {
+            let Task { id, executor_id, framework_id, slave_id, .. } = &description;
+            let executor = if executor_id.is_empty() { id } else { executor_id };
+            let sandbox = Sandbox::of_task(master.agent(slave_id).await?, framework_id, executor, id);
+            options.print(sandbox, label, ended).await
+        };
+        if follows {
+            ends.push((task.clone(), end));
+            copies.spawn(copy);
+            continue;
+        }
+        let copied = copy.await;
+        if count == 1 {
+            return copied;
+        }
+        lost += usize::from(copied.is_err());
+        report(copied)?;
+    }
+    if lost > 0 {
+        bail!("the output of {lost} of {count} tasks can't be read");
+    }
+    let copied = async {
+        while let Some(copied) = copies.join_next().await {
+            let copied = copied?;
+            if count == 1 {
+                return copied;
+            }
+            report(copied)?;
+        }
+        anyhow::Ok(())
+    };
+    tokio::select! {
+        copied = copied => copied,
+        ended = wait_for_ends(master, &ends) => ended,
+    }
+}
+
+/// Reports the termination of each task through its channel. Returns only if the master has not responded for a minute.
+async fn wait_for_ends(master: &Master, tasks: &[(Task, watch::Sender<bool>)]) -> anyhow::Result<()> {
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
+    let mut outage = Outage::default();
+    loop {
+        tick.tick().await;
+        let Some(answer) = outage.tolerate(master.tasks().await)? else { continue };
+        for (task, end) in tasks {
+            let is_same = |one: &&Task| one.id == task.id && one.framework_id == task.framework_id;
+            // A task that the master no longer knows terminated long ago.
+            let is_over = answer.iter().rev().find(is_same).is_none_or(Task::is_terminal);
+            end.send_if_modified(|ended| !std::mem::replace(ended, is_over) && is_over);
+        }
+    }
+}

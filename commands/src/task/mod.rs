@@ -1,0 +1,169 @@
+//! `tepui task …`: manages tasks of all frameworks, one file for each command.
+
+mod attach;
+mod cp;
+mod exec;
+mod find;
+mod kill;
+mod list;
+mod logs;
+mod names;
+mod stop;
+mod table;
+mod top;
+
+use std::process::ExitCode;
+
+use anyhow::{anyhow, bail};
+use clap::{Arg, ArgMatches, Command};
+use client::{AgentClient, FrameworkList, Master, Task};
+use command_line::group::{self, Member, members};
+use command_line::invocation::{CommandResult, Invocation};
+use command_line::print;
+use tokio::task::JoinHandle;
+use wire::v1::ContainerId;
+
+use crate::container_io::attach::Outcome;
+use crate::container_io::{ContainerClient, ContainerEnd};
+use find::{find, pick};
+
+const COMMANDS: &[Member] = members![list, logs, exec, attach, cp, top, stop, kill];
+
+pub fn describe(command: Command) -> Command {
+    group::describe(command, "List and kill tasks, print their output, and run commands in them", COMMANDS)
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+pub fn task_argument() -> Arg {
+    Arg::new("task")
+        .required(true)
+        .value_name("TASK")
+        .help("Name of the task, or path of its app such as shop/web; or its id, of which the first characters are enough")
+}
+
+pub fn task_of(matches: &ArgMatches) -> &str {
+    matches.get_one::<String>("task").map_or("", String::as_str)
+}
+
+/// A task that has not terminated.
+pub struct RunningTask {
+    pub id: String,
+    pub description: Task,
+    pub container: ContainerId,
+    pub agent: AgentClient,
+}
+
+pub async fn find_running(master: &Master, wanted: &str) -> anyhow::Result<RunningTask> {
+    let (task, agent) = find_active(master, wanted).await?;
+    let container = task.container_id().map(str::to_owned);
+    RunningTask::new(task, container, agent)
+}
+
+/// Like [`find_running`], but picks one of several instances of an app, and says which.
+pub async fn pick_running(master: &Master, wanted: &str) -> anyhow::Result<RunningTask> {
+    let tasks = master.tasks().await?;
+    let (task, is_choice) = pick(&tasks, wanted)?;
+    let agent = agent_of_active(master, task).await?;
+    let running = RunningTask::new(task.clone(), task.container_id().map(str::to_owned), agent)?;
+    if is_choice {
+        print::note(format_args!("tepui: using {}", print::visible(&running.name())));
+    }
+    Ok(running)
+}
+
+/// Finds a task that runs or is being launched. Until it runs, only its agent knows the container.
+async fn find_launched(master: &Master, wanted: &str) -> anyhow::Result<RunningTask> {
+    let (task, agent) = find_active(master, wanted).await?;
+    let container = match task.container_id() {
+        Some(container) => Some(container.to_owned()),
+        None => container_at(&agent.get("/state").await?, &task).map(str::to_owned),
+    };
+    RunningTask::new(task, container, agent)
+}
+
+/// Finds a task that has not terminated, and its agent.
+async fn find_active(master: &Master, wanted: &str) -> anyhow::Result<(Task, AgentClient)> {
+    let tasks = master.tasks().await?;
+    let task = find(&tasks, wanted)?;
+    Ok((task.clone(), agent_of_active(master, task).await?))
+}
+
+async fn agent_of_active(master: &Master, task: &Task) -> anyhow::Result<AgentClient> {
+    if task.is_terminal() {
+        bail!("task {} has ended: {}", task.id, task.state);
+    }
+    master.agent(&task.slave_id).await
+}
+
+impl RunningTask {
+    fn new(description: Task, container: Option<String>, agent: AgentClient) -> anyhow::Result<RunningTask> {
+        let id = description.id.clone();
+        let value = container.ok_or_else(|| anyhow!("task {id} has no container yet"))?;
+        Ok(RunningTask { id, description, container: ContainerId { value, parent: None }, agent })
+    }
+
+    /// Its name in `tepui ps`, or its id.
+    pub fn name(&self) -> String {
+        names::fixed_name(&self.description).unwrap_or_else(|| self.id.clone())
+    }
+
+    pub fn containers(&self) -> ContainerClient {
+        ContainerClient::new(self.agent.clone())
+    }
+
+    fn nested_id(&self) -> anyhow::Result<ContainerId> {
+        let mut random = [0; 8];
+        getrandom::fill(&mut random).map_err(|error| anyhow!("no random bytes: {error}"))?;
+        let value = format!("tepui-{:016x}", u64::from_le_bytes(random));
+        Ok(ContainerId { value, parent: Some(Box::new(self.container.clone())) })
+    }
+}
+
+/// The exit code of a command that was attached to a container of a task, and exits with its code.
+async fn exit_code(
+    outcome: Outcome,
+    end: JoinHandle<anyhow::Result<ContainerEnd>>,
+    task: &str,
+) -> anyhow::Result<ExitCode> {
+    Ok(match outcome {
+        Outcome::Detached => ExitCode::SUCCESS,
+        Outcome::Interrupted(code) => ExitCode::from(code),
+        Outcome::Ended => match end.await?? {
+            ContainerEnd::Code(code) => ExitCode::from(code),
+            ContainerEnd::Unknown => {
+                print::note(format_args!("tepui: task {task} has ended"));
+                // The exit code after SIGKILL.
+                ExitCode::from(137)
+            }
+        },
+    })
+}
+
+/// The id of a task's container in the agent's `/state`. A task with a command has an executor of the same id.
+fn container_at<'a>(agent: &'a FrameworkList, task: &Task) -> Option<&'a str> {
+    let framework = agent.frameworks.iter().find(|one| one.id == task.framework_id)?;
+    let executor = framework.executors.iter().find(|one| one.id == task.id)?;
+    Some(executor.container.as_str()).filter(|id| !id.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn agents_know_containers_that_do_not_run_yet() {
+        let agent = json!({"frameworks": [
+            {"id": "F1", "executors": [{"id": "web", "container": "c1"}]},
+            {"id": "F2", "executors": [{"id": "db", "container": "c2"}, {"id": "web", "container": "c3"}]},
+        ]});
+        let task = |framework: &str, id: &str| view::<Task>(&json!({"framework_id": framework, "id": id}));
+        assert_eq!(container_at(&view(&agent), &task("F2", "web")), Some("c3"));
+        assert_eq!(container_at(&view(&agent), &task("F1", "db")), None);
+    }
+}

@@ -1,0 +1,136 @@
+//! `tepui task top`: shows the resource usage of running tasks, the busiest first.
+
+mod screen;
+mod usage;
+
+use std::collections::BTreeSet;
+use std::io::{IsTerminal as _, stdin, stdout};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{ArgMatches, Command};
+use client::{ExecutorUsage, Master};
+use command_line::connection::{self, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::CommandResult;
+use command_line::print;
+use command_line::signals::Signals;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::container_io::{StdinPart, read_stdin};
+use screen::Screen;
+use usage::Snapshot;
+
+model::flags! {
+    pub struct TopFlags {
+        master: connection::MasterFlag,
+        json: connection::JsonFlag,
+        /// Refresh interval.
+        interval: Duration = "2secs",
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<TopFlags>();
+
+/// Maximum number of concurrent requests to agents.
+const MAX_REQUESTS: usize = 64;
+/// Timeout for an agent. If it passes, only that agent's tasks are missing.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Shortest refresh interval, since agents serve two requests a second.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+/// Ctrl-C, Ctrl-D and q. In raw mode a terminal passes the first two on as bytes.
+const QUIT: [u8; 4] = [3, 4, b'q', b'Q'];
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("Show the resource usage of running tasks, busiest first").after_help(
+        "On a terminal this is shown until you press q. Otherwise it is printed once, after one interval. CPU is in \
+         percent of one processor.",
+    )
+}
+
+pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let own: TopFlags = flags.typed();
+    let interval = own.interval.get()?.max(MIN_INTERVAL);
+    let as_json = flags.json()?;
+    let is_watched = !as_json && stdin().is_terminal() && stdout().is_terminal();
+    let code = with_master(flags, async |master| {
+        if is_watched {
+            return watch(&master, interval).await;
+        }
+        let before = take_snapshot(&master).await?;
+        sleep(interval).await;
+        let now = take_snapshot(&master).await?;
+        let usages = now.usages(&before);
+        if as_json {
+            print::json(&usage::json(&usages))?;
+        } else {
+            usage::table(&usages).print()?;
+        }
+        Ok(0)
+    })?;
+    Ok(ExitCode::from(code))
+}
+
+/// Shows the usage until the user quits. Returns the exit code.
+async fn watch(master: &Master, interval: Duration) -> anyhow::Result<u8> {
+    let mut signals = Signals::new()?;
+    let screen = Screen::enter()?;
+    let mut keys = read_stdin(false);
+    tokio::select! {
+        ended = refresh(master, interval, &screen) => ended,
+        () = quit(&mut keys) => Ok(0),
+        code = signals.next() => Ok(code),
+    }
+}
+
+/// Refreshes the screen until an error.
+async fn refresh(master: &Master, interval: Duration, screen: &Screen) -> anyhow::Result<u8> {
+    let mut before = Snapshot::default();
+    loop {
+        let now = take_snapshot(master).await?;
+        screen.show(&now.summary(), &usage::table(&now.usages(&before)))?;
+        before = now;
+        sleep(interval).await;
+    }
+}
+
+async fn quit(keys: &mut mpsc::Receiver<StdinPart>) {
+    while let Some(typed) = keys.recv().await {
+        if let StdinPart::Bytes(bytes) = typed
+            && bytes.iter().any(|key| QUIT.contains(key))
+        {
+            return;
+        }
+    }
+    // Standard input has ended, so the user can't quit with a key.
+    std::future::pending::<()>().await;
+}
+
+/// Fetches tasks and agents from the master, and the usage from the agents that have tasks.
+async fn take_snapshot(master: &Master) -> anyhow::Result<Snapshot> {
+    let tasks = master.tasks().await?;
+    let agents = master.agents().await?;
+    let busy: BTreeSet<&String> =
+        tasks.iter().filter(|task| !task.is_terminal()).map(|task| &task.slave_id).collect();
+    let described = agents.iter().filter(|agent| busy.contains(&agent.id));
+    let (mut requests, mut statistics) = (JoinSet::new(), Vec::new());
+    for agent in described {
+        let Ok(agent) = master.client_for(agent) else { continue };
+        if requests.len() >= MAX_REQUESTS {
+            statistics.extend(next(&mut requests).await);
+        }
+        requests
+            .spawn(async move { timeout(AGENT_TIMEOUT, agent.get("/monitor/statistics")).await.ok()?.ok() });
+    }
+    while !requests.is_empty() {
+        statistics.extend(next(&mut requests).await);
+    }
+    Ok(Snapshot::new(&tasks, &agents, &statistics))
+}
+
+async fn next(requests: &mut JoinSet<Option<Vec<ExecutorUsage>>>) -> Vec<ExecutorUsage> {
+    requests.join_next().await.and_then(Result::ok).flatten().unwrap_or_default()
+}

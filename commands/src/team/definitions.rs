@@ -1,0 +1,129 @@
+//! The apps, pods and jobs at a team's path, including those without a running task.
+
+use std::fmt;
+
+use anyhow::Context as _;
+use client::{App, AppList, Chronos, Job, Marathon};
+use command_line::connection::{ChronosFlag, Connection, MarathonFlag};
+use command_line::flags::Flags;
+use command_line::invocation::CommandError;
+use model::flags::Setting;
+use security::access::Path;
+
+use crate::policy::workloads::{Workloads, named};
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Definition {
+    kind: &'static str,
+    path: Path,
+    /// The role for which its persistent volumes are reserved, if it has any.
+    volume_role: Option<String>,
+}
+
+impl Definition {
+    /// Reads an app or a pod.
+    fn of_app(app: &App) -> Definition {
+        let mut volumes = app.container.volumes.iter().chain(&app.volumes);
+        let is_resident = volumes.any(|volume| volume.persistent.is_some());
+        let volume_role = is_resident.then(|| app.role.clone());
+        Definition { kind: "app", path: Path::of(&app.id), volume_role }
+    }
+
+    fn of_job(job: &Job) -> Definition {
+        let path = Path::of(&format!("{}/{}", job.group, job.name));
+        Definition { kind: "job", path, volume_role: None }
+    }
+}
+
+impl fmt::Display for Definition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind, self.path)
+    }
+}
+
+pub(super) struct Schedulers<'a> {
+    flags: &'a Flags,
+    marathon: Marathon,
+    chronos: Chronos,
+}
+
+impl Schedulers<'_> {
+    pub(super) fn from_flags(flags: &Flags) -> Result<Schedulers<'_>, CommandError> {
+        let connection = Connection::new(flags);
+        Ok(Schedulers { flags, marathon: connection.marathon()?, chronos: connection.chronos()? })
+    }
+
+    /// Asks the schedulers that the cluster has for their definitions at a path.
+    pub(super) async fn definitions(
+        &self,
+        workloads: &Workloads,
+        path: &Path,
+    ) -> anyhow::Result<Vec<Definition>> {
+        let MarathonFlag { marathon, .. } = self.flags.typed();
+        let ChronosFlag { chronos, .. } = self.flags.typed();
+        // Each flag has the name of its framework.
+        let exists = |flag: &Setting<String>| {
+            ![marathon.default_text(), chronos.default_text()].contains(&flag.text())
+                || workloads.frameworks().any(|framework| framework.framework_info.name == flag.name())
+        };
+        let mut found = Vec::new();
+        if exists(&marathon) {
+            let AppList { apps } = self.marathon.get("/v2/apps").await.context("check --marathon")?;
+            let pods: Vec<App> = self.marathon.get("/v2/pods").await.context("check --marathon")?;
+            found.extend(apps.iter().chain(&pods).map(Definition::of_app));
+        }
+        if exists(&chronos) {
+            let jobs: Vec<Job> = self.chronos.get("/jobs").await.context("check --chronos")?;
+            found.extend(jobs.iter().map(Definition::of_job));
+        }
+        found.retain(|definition| path.covers(&definition.path));
+        found.sort();
+        found.dedup();
+        Ok(found)
+    }
+}
+
+/// Advice for definitions that are older than their team, and so lack its role and network.
+pub(super) fn migration_warnings(team: &str, older: &[Definition]) -> Vec<String> {
+    let names: Vec<String> = older.iter().map(ToString::to_string).collect();
+    let all = (!older.is_empty()).then(|| {
+        format!(
+            "warning: these are older than the team, and start no new tasks until they have its role and network: {}. \
+             Submit them again: `tepui app update ID FILE --replace`, `tepui job create FILE`",
+            named(&names)
+        )
+    });
+    let resident = older.iter().filter_map(|Definition { path, volume_role, .. }| {
+        let role = volume_role.as_ref().filter(|role| *role != team)?;
+        Some(format!(
+            "warning: the volumes of {path} can't move to the team's role. To keep using them, outside the quota: \
+             tepui policy set {path} --role={role}"
+        ))
+    });
+    all.into_iter().chain(resident).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn older_definitions_are_named_with_their_remedies() {
+        let volumes = json!([{"persistent": {"size": 10}}]);
+        let older = [
+            Definition::of_app(&view(
+                &json!({"id": "/shop/db", "role": "marathon", "container": {"volumes": volumes}}),
+            )),
+            Definition::of_app(&view(&json!({"id": "/shop/pod", "role": "shop", "volumes": volumes}))),
+            Definition::of_job(&view(&json!({"group": "/shop", "name": "night"}))),
+        ];
+        let warnings = migration_warnings("shop", &older);
+        assert_eq!(warnings.len(), 2);
+        assert!(warnings[0].contains("app /shop/db, app /shop/pod, job /shop/night"));
+        assert!(warnings[1].ends_with("tepui policy set /shop/db --role=marathon"));
+        assert!(migration_warnings("shop", &[]).is_empty());
+    }
+}

@@ -1,0 +1,35 @@
+//! `tepui team list`: lists teams.
+
+use clap::{ArgMatches, Command};
+use command_line::connection::{self, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, finish};
+use command_line::print::{self, TextTable};
+use serde_json::json;
+
+use super::fetch_teams;
+use crate::policy::cell;
+use crate::role;
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("List the teams that you may view")
+}
+
+pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let as_json = flags.json()?;
+    let teams = with_master(flags, async |master| fetch_teams(&master).await)?;
+    let mut table = TextTable::new(&["TEAM", "MEMBERS", "QUOTA", "USED", "ALLOWED"]).with_whole_last_column();
+    for team in &teams {
+        let members = cell(&team.members);
+        table.row([
+            team.name.clone(),
+            members,
+            role::cell(&team.quota),
+            role::cell(&team.used),
+            cell(&team.policy.allow),
+        ]);
+    }
+    finish(if as_json { print::json(&json!({"teams": teams})) } else { table.print() })
+}

@@ -1,0 +1,54 @@
+//! `tepui volume list`: lists named and persistent volumes in use, orphaned and trashed.
+
+use std::time::Duration;
+
+use clap::{ArgMatches, Command};
+use command_line::connection::{self, Connection, MarathonFlag, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, finish};
+use command_line::print::{self, TextTable};
+use serde_json::json;
+
+use super::{Kind, Volume, fetch_all};
+
+model::flags! {
+    pub struct ListFlags {
+        master: connection::MasterFlag,
+        marathon: MarathonFlag,
+        json: connection::JsonFlag,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ListFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("List the named and persistent volumes of registered agents: in use, orphaned and trashed")
+}
+
+pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let marathon = Connection::new(flags).marathon()?;
+    let as_json = flags.json()?;
+    let volumes = with_master(flags, async |master| fetch_all(&master, &marathon).await)?;
+    finish(if as_json { print::json(&json!({"volumes": volumes})) } else { table(volumes).print() })
+}
+
+fn table(volumes: Vec<Volume>) -> TextTable {
+    let mut table = TextTable::new(&["ID", "STATE", "APP", "HOST", "SIZE", "DESTROYED", "VOLUME"])
+        .with_whole_last_column();
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    for one in volumes {
+        let destroyed = one.destroyed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let destroyed = destroyed.map(|since_epoch| print::utc(since_epoch.as_secs()));
+        table.row([
+            one.id,
+            one.state,
+            or_dash(one.app),
+            one.host,
+            or_dash((one.kind == Kind::Persistent).then(|| print::mebibytes(one.size))),
+            or_dash(destroyed),
+            one.volume,
+        ]);
+    }
+    table
+}

@@ -1,0 +1,80 @@
+//! `tepui volume purge`: deletes the data of a trashed or orphaned volume at once.
+
+use anyhow::{Context as _, bail};
+use api::labels::RESERVATION_LABEL;
+use clap::{ArgMatches, Command};
+use client::Master;
+use command_line::connection::{Connection, with_master};
+use command_line::flags::Flags;
+use command_line::invocation::{CommandResult, finish};
+use command_line::print::{self, visible};
+use serde_json::json;
+use wire::query::encode;
+
+use super::{
+    ORPHANED, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, label,
+    volume_argument, volume_of,
+};
+use crate::reservation;
+use crate::reservation::release::release;
+
+pub(super) use super::list::FLAGS;
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("Delete the data of a trashed or orphaned volume for good").arg(volume_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let marathon = Connection::new(flags).marathon()?;
+    let as_json = flags.json()?;
+    let volume = with_master(flags, async |master| {
+        let volume =
+            find(&fetch_all(&master, &marathon).await?, volume_of(matches), |one| !is_live_named(one))?
+                .clone();
+        purge(&master, &volume).await.map(|()| volume)
+    })?;
+    let text = format!("{} on {}: purged", volume.volume, volume.host);
+    finish(print::result(as_json, &json!({"purged": volume}), &visible(&text)))
+}
+
+async fn purge(master: &Master, volume: &Volume) -> anyhow::Result<()> {
+    let agent = master.agent(&volume.agent_id).await?;
+    let name = visible(&volume.volume);
+    let id = match (volume.state.as_str(), &volume.app) {
+        (TRASHED, _) => volume.id.clone(),
+        (ORPHANED, _) => {
+            release_orphan(master, volume).await?;
+            let entries = fetch_trash(&agent).await?;
+            let entry =
+                entries.iter().rev().find(|entry| entry.volume == volume.volume && !entry.is_restored);
+            let entry = entry.with_context(|| {
+                format!("{name} is destroyed, but not in the trash; see `tepui volume list`")
+            })?;
+            entry.id.clone()
+        }
+        _ if is_live_named(volume) => {
+            bail!("{name} is not in the trash; `tepui volume delete` moves it there")
+        }
+        (_, Some(app)) => bail!("{name} belongs to {}; `tepui app wipe` moves it to the trash", visible(app)),
+        (_, None) => {
+            bail!("{name} is neither trashed nor orphaned; `tepui reservation release` moves it to the trash")
+        }
+    };
+    change_trash(&agent, &format!("action=purge&id={}", encode(&id))).await
+}
+
+/// Destroys an orphan, and with the last volume of its reservation releases the other resources.
+async fn release_orphan(master: &Master, volume: &Volume) -> anyhow::Result<()> {
+    release(master, &volume.id, true).await?;
+    let mut rows = reservation::fetch(master, "agent_id", &volume.agent_id).await?;
+    rows.retain(|row| label(row, RESERVATION_LABEL) == volume.reservation.as_deref());
+    if rows.iter().all(|row| row.volume.is_none()) {
+        for row in rows {
+            // Marathon releases them, too, and may be first.
+            if let Err(error) = release(master, &row.id, false).await {
+                tracing::debug!("{error:#}");
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,192 @@
+//! `tepui volume restore`: gives a trashed, orphaned or replaced volume to an app, or brings a named one back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use api::{PathId, ReservationId, Uuid};
+use clap::{Arg, ArgMatches, Command};
+use client::{AgentClient, AppVolumes, Marathon, Master, Volumes};
+use command_line::connection::{self, Connection, MarathonFlag, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, finish};
+use command_line::print::{self, visible};
+use http::Method;
+use serde_json::{Value, json};
+use wire::query::encode;
+
+use super::{
+    Kind, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, volume_argument,
+    volume_of,
+};
+use crate::app::app_of;
+
+model::flags! {
+    pub struct RestoreFlags {
+        master: connection::MasterFlag,
+        marathon: MarathonFlag,
+        json: connection::JsonFlag,
+        /// The instance that gets the volume, if the app has several.
+        instance: Option<String>,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RestoreFlags>();
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Marathon gives a volume up sooner, unless its `--task_reservation_timeout` was raised.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) fn describe(command: Command) -> Command {
+    let app = "App that gets the volume, with the other volumes of the same instance. Without it, the next volume that \
+               a framework creates with the same role and id gets the data";
+    command
+        .about("Give a trashed, orphaned or replaced volume to an app, or bring a named volume back from the trash")
+        .arg(volume_argument())
+        .arg(Arg::new("app").value_name("APP").help(app))
+        .after_help("The app's instance restarts on the volume's agent. The volumes that it had are kept as replaced.")
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: RestoreFlags = flags.typed();
+    let marathon = Connection::new(flags).marathon()?;
+    let as_json = flags.json()?;
+    let app = matches.contains_id("app").then(|| app_of(matches)).transpose()?;
+    let instance = own.instance.text().map(str::trim);
+    let volume = with_master(flags, async |master| {
+        let all = fetch_all(&master, &marathon).await?;
+        let volume = find(&all, volume_of(matches), |one| !is_live_named(one))?;
+        match &app {
+            _ if volume.kind == Kind::Named => {
+                let name = visible(&volume.volume);
+                ensure!(volume.state == TRASHED, "{name} is not in the trash");
+                ensure!(
+                    app.is_none(),
+                    "{name} is a named volume, which belongs to no app; leave the app out"
+                );
+                let agent = master.agent(&volume.agent_id).await?;
+                change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
+            }
+            Some(app) => {
+                Restore { master: &master, marathon: &marathon, app, instance }.run(&all, volume).await?;
+            }
+            None => {
+                ensure!(
+                    volume.state == TRASHED && parts(volume).is_none(),
+                    "name the app that is to get the volume"
+                );
+                let agent = master.agent(&volume.agent_id).await?;
+                assign(&agent, volume, &volume.role, &volume.volume).await?;
+            }
+        }
+        Ok(volume.clone())
+    })?;
+    let text = match &app {
+        Some(app) => format!("{app}: restored {} on {}", volume.volume, volume.host),
+        None if volume.kind == Kind::Named => format!("{} on {}: restored", volume.volume, volume.host),
+        None => format!("{} on {} gets its data back when it is created again", volume.volume, volume.host),
+    };
+    finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))
+}
+
+/// The name of one of Marathon's volumes, and the uuid of its reservation.
+fn parts(volume: &Volume) -> Option<(&str, &str)> {
+    volume.volume.split_once('#')?.1.rsplit_once('#')
+}
+
+async fn assign(agent: &AgentClient, entry: &Volume, role: &str, volume: &str) -> anyhow::Result<()> {
+    let [id, role, volume] = [entry.id.as_str(), role, volume].map(encode);
+    change_trash(agent, &format!("action=restore&id={id}&role={role}&volume={volume}")).await
+}
+
+struct Restore<'a> {
+    master: &'a Master,
+    marathon: &'a Marathon,
+    app: &'a PathId,
+    instance: Option<&'a str>,
+}
+
+impl Restore<'_> {
+    async fn run(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<()> {
+        let reservation = match &volume.reservation {
+            Some(reservation) => reservation.clone(),
+            None if volume.state == TRASHED => self.recreate(all, volume).await?,
+            None => bail!("{} belongs to another framework", visible(&volume.volume)),
+        };
+        self.marathon.send(Method::PUT, "/v2/volumes", Some(&self.body(&reservation, volume))).await.map(drop)
+    }
+
+    fn body(&self, reservation: &str, volume: &Volume) -> Value {
+        json!({"app": self.app, "reservation": reservation, "agentId": volume.agent_id, "instance": self.instance})
+    }
+
+    async fn fetch_app(&self) -> anyhow::Result<AppVolumes> {
+        let known: Volumes = self.marathon.get("/v2/volumes").await?;
+        let found = known.apps.into_iter().find(|app| app.id == self.app.as_str());
+        found
+            .with_context(|| format!("there is no app {} with persistent volumes; create it first", self.app))
+    }
+
+    /// Makes volumes of the app from a trashed one and those of the same reservation. Returns their reservation.
+    async fn recreate(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<String> {
+        let app = self.fetch_app().await?;
+        let names: Vec<&str> = app.names.iter().map(String::as_str).collect();
+        let sibling = |name: &str| {
+            let wanted = Some((name, parts(volume)?.1));
+            all.iter()
+                .find(|one| one.state == TRASHED && one.agent_id == volume.agent_id && parts(one) == wanted)
+        };
+        let entries: BTreeMap<&str, &Volume> = match names[..] {
+            [only] => [(only, volume)].into(),
+            _ => names.iter().filter_map(|name| Some((*name, sibling(name)?))).collect(),
+        };
+        ensure!(
+            entries.values().any(|entry| entry.id == volume.id),
+            "{} has the volumes {}; none has the name of {}",
+            self.app,
+            visible(&names.join(", ")),
+            visible(&volume.volume)
+        );
+        let mut bytes = [0; 16];
+        getrandom::fill(&mut bytes)
+            .map_err(|error| anyhow::anyhow!("failed to get random bytes: {error}"))?;
+        let id =
+            ReservationId { app: self.app.clone(), uuid: Uuid::from_bytes(model::random::uuid_v4(bytes)) };
+        let agent = self.master.agent(&volume.agent_id).await?;
+        for (name, entry) in &entries {
+            assign(&agent, entry, &app.role, &id.volume_id(name)).await?;
+        }
+        let mut body = self.body(&id.name(), volume);
+        let disks = entries.iter().filter_map(|(name, entry)| Some((*name, entry.disk.as_ref()?)));
+        body["disks"] = json!(disks.collect::<BTreeMap<_, _>>());
+        self.marathon.send(Method::POST, "/v2/volumes", Some(&body)).await?;
+        let created = tokio::time::timeout(CREATE_TIMEOUT, self.wait_for_data(&agent, &id, &entries)).await;
+        created.with_context(|| {
+            format!("{} has not taken the data from its trash; see its log", visible(&volume.host))
+        })??;
+        Ok(id.name())
+    }
+
+    /// Waits until Marathon has seen the new volumes, and the agent has moved the data there.
+    async fn wait_for_data(
+        &self,
+        agent: &AgentClient,
+        id: &ReservationId,
+        entries: &BTreeMap<&str, &Volume>,
+    ) -> anyhow::Result<()> {
+        let suffix = id.uuid.to_string();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let app = self.fetch_app().await?;
+            let new = app.volumes.iter().find(|one| one.persistence_id.ends_with(&suffix));
+            let new = new.context(
+                "the agent has no free disk of the right type and size; the data is still in the trash",
+            )?;
+            let trash = fetch_trash(agent).await?;
+            let is_restored = |entry: &&Volume| trash.iter().any(|one| one.id == entry.id && one.is_restored);
+            if new.state != "being created" && entries.values().all(is_restored) {
+                return Ok(());
+            }
+        }
+    }
+}

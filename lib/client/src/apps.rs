@@ -1,0 +1,258 @@
+//! The parts of Marathon's responses that commands use.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use model::image_pull::PullSummary;
+use model::overview::{AppRow, EndedInstance, ExpectedPorts, FieldChange, VolumeRow};
+use sdk::explanation::Explanation;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+use super::json::{IdOnly, NameOnly, WithJson, responses};
+
+responses! {
+    struct AppList { apps: Vec<App> }
+    struct SingleApp { app: Option<WithJson<App>> }
+    /// An app with its instances. Marathon presents pods in the same form, with their definition in `pod`.
+    #[serde(rename_all = "camelCase")]
+    struct App {
+        id: String,
+        role: String,
+        cmd: String,
+        args: Vec<String>,
+        instances: u64,
+        cpus: f64,
+        mem: f64,
+        disk: f64,
+        gpus: f64,
+        labels: BTreeMap<String, Value>,
+        constraints: Vec<Vec<String>>,
+        networks: Vec<NameOnly>,
+        health_checks: Vec<IgnoredAny>,
+        container: AppContainer,
+        pod: Option<Pod>,
+        /// Only in the entries of `/v2/pods`.
+        volumes: Vec<Volume>,
+        version: String,
+        version_info: VersionInfo,
+        deployments: Vec<IdOnly>,
+        tasks: Vec<Instance>,
+        tasks_running: u64,
+        tasks_healthy: u64,
+        tasks_unhealthy: u64,
+        last_task_failure: Option<Failure>,
+    }
+    struct AppContainer  { docker: Docker, volumes: Vec<Volume> }
+    struct Docker { image: Option<String> }
+    struct Volume { persistent: Option<IgnoredAny> }
+    struct Pod { containers: Vec<PodContainer> }
+    struct PodContainer { name: String, image: Option<IdOnly> }
+    #[serde(rename_all = "camelCase")]
+    struct VersionInfo { last_config_change_at: Option<String> }
+
+    /// `/v2/tasks`.
+    struct InstanceList { tasks: Vec<Instance> }
+    /// An instance, or one of the `containers` of a pod's instance.
+    #[serde(rename_all = "camelCase")]
+    struct Instance {
+        id: String,
+        app_id: String,
+        slave_id: String,
+        host: String,
+        ports: Vec<u64>,
+        ip_addresses: Vec<IpAddress>,
+        state: String,
+        version: String,
+        started_at: String,
+        health_check_results: Vec<HealthResult>,
+        containers: Vec<Instance>,
+    }
+    #[serde(rename_all = "camelCase")]
+    struct IpAddress { ip_address: String }
+    #[serde(rename_all = "camelCase")]
+    struct HealthResult { alive: Option<bool>, last_failure_cause: Option<String> }
+    #[serde(rename_all = "camelCase")]
+    struct Failure {
+        task_id: String,
+        slave_id: String,
+        host: String,
+        state: String,
+        message: String,
+        timestamp: String,
+        version: String,
+    }
+
+    struct Group {
+        id: String,
+        apps: Vec<IdOnly>,
+        pods: Vec<IdOnly>,
+        groups: Vec<Group>,
+    }
+
+    /// The response to a change: its deployment, or the new definition with its deployments.
+    #[serde(rename_all = "camelCase")]
+    struct Accepted {
+        id: String,
+        /// Time of the change.
+        version: String,
+        deployment_id: String,
+        deployments: Vec<IdOnly>,
+    }
+    #[serde(rename_all = "camelCase")]
+    struct Deployment {
+        id: String,
+        version: String,
+        affected_apps: Vec<String>,
+        affected_pods: Vec<String>,
+        current_actions: Vec<Action>,
+    }
+    struct Action { app: Option<String>, pod: Option<String> }
+
+    /// The versions of an app, newest first. Only tepui's Marathon sends the other fields.
+    #[serde(rename_all = "camelCase")]
+    struct Versions { versions: Vec<String>, changes: Vec<Diff>, rollback_version: Option<String> }
+    /// The changes of a version or a dry run.
+    #[serde(rename_all = "camelCase")]
+    struct Diff {
+        changes: Option<Vec<FieldChange>>,
+        replaces_instances: bool,
+        finished: Option<bool>,
+        warnings: Vec<String>,
+        /// The reason why the new instances fit on no agent.
+        obstacle: Option<String>,
+    }
+
+    /// The dry run of many apps and pods, in the order of the request.
+    #[serde(rename_all = "camelCase")]
+    struct StackDiff { apps: Vec<Diff>, pods: Vec<Diff>, destroys_volumes: Vec<VolumeRow> }
+
+    /// `/v2/queue`.
+    struct Queue { queue: Vec<WithJson<Queued>> }
+    #[serde(rename_all = "camelCase")]
+    struct Queued { app: Option<IdOnly>, pod: Option<IdOnly>, processed_offers_summary: OfferSummary }
+    #[serde(rename_all = "camelCase")]
+    struct OfferSummary {
+        processed_offers_count: u64,
+        unused_offers_count: u64,
+        reject_summary_last_offers: Vec<Rejection>,
+    }
+    struct Rejection { reason: String, declined: u64 }
+
+    /// `/v2/volumes`. Only a client that may view all apps gets `reservations`.
+    #[serde(rename_all = "camelCase")]
+    struct Volumes { framework_id: Option<String>, reservations: Option<Vec<String>>, apps: Vec<AppVolumes> }
+    struct AppVolumes {
+        id: String,
+        role: String,
+        names: Vec<String>,
+        volumes: Vec<VolumeRow>,
+    }
+
+    /// `/overview/apps?id=…`.
+    struct Details {
+        apps: Vec<AppRow>,
+        explanation: Option<Explanation>,
+        volumes: Vec<VolumeRow>,
+        ended: Vec<EndedInstance>,
+        expected_ports: Option<ExpectedPorts>,
+        pull: Option<PullSummary>,
+    }
+    /// `/overview/addresses`.
+    struct AddressList { addresses: Vec<Address>, names: Vec<String> }
+    struct Address {
+        address: String,
+        url: String,
+        command: String,
+        ip: String,
+    }
+}
+
+impl App {
+    /// Whether this version has the current definition, not one from before a change.
+    pub fn is_current(&self, version: &str) -> bool {
+        self.version_info.last_config_change_at.as_deref().is_none_or(|config| config == version)
+    }
+
+    /// The instances of the current definition.
+    pub fn new_instances(&self) -> impl Iterator<Item = &Instance> {
+        self.tasks.iter().filter(|task| self.is_current(&task.version))
+    }
+
+    /// The number of instances of earlier definitions.
+    pub fn old_count(&self) -> usize {
+        self.tasks.len() - self.new_instances().count()
+    }
+
+    pub fn lacks_instances(&self) -> bool {
+        (self.new_instances().filter(|task| task.is_running()).count() as u64) < self.instances
+    }
+
+    pub fn pod_containers(&self) -> impl Iterator<Item = &PodContainer> {
+        self.pod.iter().flat_map(|pod| &pod.containers)
+    }
+
+    /// The last failure of an instance, if it happened after `version`, the time of a change.
+    pub fn failure_since(&self, version: &str) -> Option<&Failure> {
+        self.last_task_failure.as_ref().filter(|failure| failure.timestamp.as_str() > version)
+    }
+}
+
+impl Deployment {
+    /// The ids of its apps and pods.
+    pub fn affected(&self) -> impl Iterator<Item = &String> {
+        self.affected_apps.iter().chain(&self.affected_pods)
+    }
+
+    pub fn affects(&self, id: &str) -> bool {
+        self.affected().any(|own| own == id)
+    }
+}
+
+impl Instance {
+    pub fn is_running(&self) -> bool {
+        self.state == "TASK_RUNNING"
+    }
+
+    /// None before the first health check.
+    pub fn is_healthy(&self) -> Option<bool> {
+        let results = &self.health_check_results;
+        (!results.is_empty()).then(|| results.iter().all(|result| result.alive == Some(true)))
+    }
+
+    /// One task for each container of a pod, or the instance itself for an app.
+    pub fn tasks(&self) -> &[Instance] {
+        if self.containers.is_empty() { std::slice::from_ref(self) } else { &self.containers }
+    }
+}
+
+impl Failure {
+    /// Whether the pull of an image failed ahead of a launch, so that there is no task.
+    pub fn is_pull(&self) -> bool {
+        self.task_id.is_empty()
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.message.is_empty() { "" } else { ": " };
+        write!(f, "{} on {}{separator}{}", self.state, self.host, self.message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::view;
+
+    #[test]
+    fn instances_of_pods_have_several_tasks() {
+        let ids = |instance: Value| -> Vec<String> {
+            view::<Instance>(&instance).tasks().iter().map(|task| task.id.clone()).collect()
+        };
+        assert_eq!(ids(json!({"id": "web.1"})), ["web.1"]);
+        assert_eq!(ids(json!({"id": "i", "containers": [{"id": "i.a"}, {"id": "i.b"}]})), ["i.a", "i.b"]);
+    }
+}

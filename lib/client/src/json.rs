@@ -1,0 +1,98 @@
+//! Reads JSON responses into types, and writes JSON requests.
+
+use std::ops::Deref;
+
+use sdk::http::HttpRequest;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+/// Declares response types with public fields. The server may be an older tepui, Mesos, Marathon or Chronos, so unknown
+/// keys are ignored, and a key that is missing, null or of another type gets its default value.
+macro_rules! responses {
+    ($($(#[$attribute:meta])* struct $name:ident { $($(#[$key:meta])* $field:ident: $type:ty),* $(,)? })*) => {$(
+        #[derive(Clone, Debug, Default, serde::Deserialize)]
+        #[serde(default)]
+        $(#[$attribute])*
+        pub struct $name {
+            $($(#[$key])* #[serde(deserialize_with = "crate::json::lenient")] pub $field: $type,)*
+        }
+    )*};
+}
+pub(super) use responses;
+
+responses! {
+    struct IdOnly { id: String }
+    struct NameOnly { name: String }
+}
+
+/// A type that any JSON can be read as.
+pub trait Response: DeserializeOwned + Default {}
+
+impl<T: DeserializeOwned + Default> Response for T {}
+
+/// Only for reading from a [`Value`]: a text parser can't continue after an error.
+pub fn lenient<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
+    Ok(T::deserialize(from).unwrap_or_default())
+}
+
+/// Reads JSON of any shape; the default value if it doesn't fit.
+pub fn view<T: Response>(json: &Value) -> T {
+    T::deserialize(json).unwrap_or_default()
+}
+
+/// Fails if the body is not JSON or doesn't fit the type. An unreadable list must not pass for an empty one: commands
+/// conclude from a missing entry that it is gone.
+pub fn parse<T: Response>(body: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_value(serde_json::from_slice(body)?)
+}
+
+/// A POST request.
+pub fn json_request(path: &str, body: &Value) -> HttpRequest {
+    HttpRequest::post(path, wire::media::JSON, body.to_string().into())
+}
+
+/// A value with the JSON that it was read from: for `--json`, and for definitions that are sent back.
+#[derive(Clone, Debug, Default)]
+pub struct WithJson<T> {
+    pub json: Value,
+    pub typed: T,
+}
+
+impl<T> Deref for WithJson<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.typed
+    }
+}
+
+impl<'de, T: Response> Deserialize<'de> for WithJson<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let json = Value::deserialize(from)?;
+        Ok(WithJson { typed: view(&json), json })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::Agent;
+
+    #[test]
+    fn unexpected_keys_are_tolerated_and_kept_for_json_output() {
+        let json = json!({"id": {"value": "S0"}, "hostname": "a1", "pid": null, "resources": [], "new": 1});
+        let agent: WithJson<Agent> = view(&json);
+        assert_eq!((agent.id.as_str(), agent.hostname.as_str(), agent.port), ("", "a1", None));
+        assert_eq!(agent.json, json);
+    }
+
+    #[test]
+    fn an_unreadable_list_is_an_error() {
+        use model::overview::Agents;
+        assert!(parse::<Agents>(json!(Agents::default()).to_string().as_bytes()).is_ok());
+        assert!(parse::<Agents>(br#"{"agents": [7]}"#).is_err());
+    }
+}

@@ -1,0 +1,238 @@
+//! Client for Marathon's HTTP API.
+
+use anyhow::{Context as _, ensure};
+use api::PathId;
+use http::{Method, StatusCode};
+use model::overview::VolumeRow;
+use sdk::http::HttpResponse;
+use serde_json::Value;
+
+use super::apps::{Accepted, AddressList, App, Details, Diff, SingleApp, StackDiff, Versions, Volumes};
+use super::scheduler::{ErrorBody, ErrorDetail, Info, Rejected, SchedulerClient, is_rejection};
+use super::{Masters, Registration, Response, WithJson, escape, needs_credentials, parse, view};
+use crate::text::visible;
+
+/// Response header with the deployment of a change. For pods it is the only source.
+const DEPLOYMENT: &str = "marathon-deployment-id";
+
+#[derive(Debug)]
+pub struct Marathon(pub SchedulerClient);
+
+impl Marathon {
+    pub async fn get<T: Response>(&self, path: &str) -> anyhow::Result<T> {
+        self.read(&self.0.send(Method::GET, path, None).await?)
+    }
+
+    /// Sends a change, and fills in `deployment_id` from wherever the response has it.
+    pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Accepted> {
+        let response = self.0.send(method, path, body).await?;
+        let header = response.headers.get(DEPLOYMENT).and_then(|id| id.to_str().ok());
+        Ok(with_deployment(self.read(&response)?, header))
+    }
+
+    /// The changes that a PUT of `body` to `path` with `query` would make. None if this Marathon has no dry runs.
+    pub async fn dry_run(
+        &self,
+        path: &str,
+        body: &Value,
+        query: &str,
+    ) -> anyhow::Result<Option<WithJson<Diff>>> {
+        // Not PUT, which a Marathon that ignores `dryRun` would apply.
+        let response = self.0.send(Method::POST, &format!("{path}?dryRun=true{query}"), Some(body)).await?;
+        (response.status != StatusCode::METHOD_NOT_ALLOWED).then(|| self.read(&response)).transpose()
+    }
+
+    /// The changes that sending all definitions of `body` would make, or the reasons why they would be refused.
+    pub async fn dry_run_all(
+        &self,
+        body: &Value,
+        force: bool,
+    ) -> anyhow::Result<Result<StackDiff, Vec<Rejected>>> {
+        let path = format!("/v2/apps?dryRun=true&partialUpdate=false&force={force}");
+        let response = self.0.send(Method::POST, &path, Some(body)).await?;
+        if !is_rejection(response.status) {
+            return self.read(&response).map(Ok);
+        }
+        let details: Vec<ErrorDetail> = view(&parse::<ErrorBody>(&response.body).unwrap_or_default().details);
+        if details.is_empty() {
+            return Ok(Err(vec![Rejected {
+                path: String::new(),
+                text: refusal(response.status, &response.body),
+            }]));
+        }
+        Ok(Err(details
+            .iter()
+            .map(|one| Rejected { path: one.path.clone(), text: detail_text(one) })
+            .collect()))
+    }
+
+    pub async fn app(&self, id: &PathId) -> anyhow::Result<WithJson<App>> {
+        self.find_app(id).await?.with_context(|| format!("there is no app {id}; `tepui app list` shows all"))
+    }
+
+    pub async fn find_app(&self, id: &PathId) -> anyhow::Result<Option<WithJson<App>>> {
+        let response = self.0.send(Method::GET, &app_path(id), None).await?;
+        if response.status == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        Ok(self.read::<SingleApp>(&response)?.app)
+    }
+
+    /// The persistent volumes of all apps in a group. Empty after an error.
+    pub async fn volumes_below(&self, group: &PathId) -> Vec<VolumeRow> {
+        let all: Volumes = self.get("/v2/volumes").await.unwrap_or_default();
+        let apps = all.apps.into_iter().filter(|app| group.contains(&PathId::new(&app.id)));
+        apps.flat_map(|app| app.volumes).collect()
+    }
+
+    pub async fn versions(&self, id: &PathId) -> anyhow::Result<Versions> {
+        self.get(&format!("{}/versions?embed=changes", app_path(id))).await
+    }
+
+    /// Empty after an error, and from a Marathon other than tepui's.
+    pub async fn details(&self, id: &PathId) -> Details {
+        self.get(&format!("/overview/apps?id={}", escape(id.as_str()))).await.unwrap_or_default()
+    }
+
+    /// Empty after an error, and from a Marathon other than tepui's.
+    pub async fn addresses(&self, app: &str) -> AddressList {
+        self.get(&format!("/overview/addresses?id={}", escape(app))).await.unwrap_or_default()
+    }
+
+    /// Whether the workload policy of an app lists networks. False after an error.
+    pub async fn has_policy_network(&self, app: &str) -> bool {
+        let info = self.get::<Info>(&format!("/v2/info?policyOf={}", escape(app))).await;
+        info.is_ok_and(|info| !info.policy.networks.is_empty())
+    }
+
+    /// `masters` overrides those that Marathon reports.
+    pub async fn registration(&self, masters: Option<Masters>) -> anyhow::Result<Registration> {
+        let info: Info = self.get("/v2/info").await?;
+        self.0.registration(info.framework_id, &info.marathon_config.master, masters).await
+    }
+
+    pub async fn problem(&self) -> Option<String> {
+        self.0.problem().await
+    }
+
+    fn read<T: Response>(&self, response: &HttpResponse) -> anyhow::Result<T> {
+        ensure!(response.status.is_success(), refusal(response.status, &response.body));
+        self.0.parse(response)
+    }
+}
+
+pub fn app_path(id: &PathId) -> String {
+    format!("/v2/apps{}", escape(id.as_str()))
+}
+
+pub fn pod_path(id: &PathId) -> String {
+    format!("/v2/pods{}", escape(id.as_str()))
+}
+
+pub fn group_path(id: &PathId) -> String {
+    format!("/v2/groups{}", escape(id.as_str()))
+}
+
+fn with_deployment(mut change: Accepted, header: Option<&str>) -> Accepted {
+    if change.deployment_id.is_empty() {
+        let in_app = change.deployments.first().map(|deployment| deployment.id.as_str());
+        change.deployment_id = header.or(in_app).unwrap_or_default().to_owned();
+    }
+    change
+}
+
+fn refusal(status: StatusCode, body: &[u8]) -> String {
+    if status == StatusCode::UNAUTHORIZED {
+        return needs_credentials("Marathon");
+    }
+    let error: ErrorBody = parse(body).unwrap_or_default();
+    let deployments: Vec<&str> = error.deployments.iter().map(|deployment| deployment.id.as_str()).collect();
+    if status == StatusCode::CONFLICT && !deployments.is_empty() {
+        return format!(
+            "another change is under way (deployment {}); wait for its end, or replace it with --force",
+            visible(&deployments.join(", "))
+        );
+    }
+    let message = match error.message.as_str() {
+        "" => visible(&format!("{status} {}", String::from_utf8_lossy(body).trim())),
+        message => visible(message),
+    };
+    let details: Vec<String> = match error.details {
+        Value::String(detail) => vec![detail],
+        list => view::<Vec<ErrorDetail>>(&list).iter().map(describe_detail).collect(),
+    };
+    match &details[..] {
+        [] => message,
+        [only] => format!("{message}: {}", visible(only)),
+        all => all.iter().fold(format!("{message}:"), |text, one| format!("{text}\n  {}", visible(one))),
+    }
+}
+
+fn describe_detail(detail: &ErrorDetail) -> String {
+    format!("{}: {}", detail.path, detail_text(detail))
+}
+
+fn detail_text(detail: &ErrorDetail) -> String {
+    // Codes such as `error.expected.jsstring` precede a text with the same meaning.
+    let texts: Vec<String> =
+        detail.errors.iter().filter(|error| !error.starts_with("error.")).cloned().collect();
+    let shown = if texts.is_empty() { &detail.errors } else { &texts };
+    shown.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn refusals_say_what_is_wrong_and_what_helps() {
+        let check = |status: u16, body: Value, expect: &str| {
+            let status = StatusCode::from_u16(status).unwrap();
+            assert_eq!(refusal(status, body.to_string().as_bytes()), expect);
+        };
+        let mem =
+            json!({"path": "/mem", "errors": ["error.expected.jsnumber", "expected a number, found \"x\""]});
+        check(
+            422,
+            json!({"message": "Invalid JSON", "details": [mem]}),
+            "Invalid JSON: /mem: expected a number, found \"x\"",
+        );
+        let old = json!({"path": "/id", "errors": ["error.expected.jsstring"]});
+        check(
+            422,
+            json!({"message": "Object is not valid", "details": [old, {"path": "/", "errors": ["a", "b"]}]}),
+            "Object is not valid:\n  /id: error.expected.jsstring\n  /: a; b",
+        );
+        check(400, json!({"message": "Invalid JSON", "details": "line 1"}), "Invalid JSON: line 1");
+        check(
+            409,
+            json!({"message": "App is locked", "deployments": [{"id": "d1"}]}),
+            "another change is under way (deployment d1); wait for its end, or replace it with --force",
+        );
+        check(
+            409,
+            json!({"message": "An app with id [/x] already exists."}),
+            "An app with id [/x] already exists.",
+        );
+        assert_eq!(refusal(StatusCode::BAD_GATEWAY, b"<html>\x1b"), "502 Bad Gateway <html>\\u{1b}");
+        assert!(refusal(StatusCode::UNAUTHORIZED, b"").contains("--credential"));
+    }
+
+    #[test]
+    fn the_deployment_is_found_in_each_kind_of_response() {
+        for (body, header) in [
+            (json!({"deploymentId": "d"}), None),
+            (json!({"id": "/web", "deployments": [{"id": "d"}]}), None),
+            (json!({"id": "/pod"}), Some("d")),
+        ] {
+            assert_eq!(with_deployment(view(&body), header).deployment_id, "d");
+        }
+    }
+
+    #[test]
+    fn ids_are_escaped_in_paths() {
+        assert_eq!(app_path(&PathId::new("shop/a b?c")), "/v2/apps/shop/a%20b%3Fc");
+    }
+}

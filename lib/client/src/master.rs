@@ -1,0 +1,155 @@
+//! Client for the HTTP API of the leading master.
+
+use anyhow::{Context as _, anyhow, bail};
+use coordination::{HostPort, MasterLocator};
+use http::{Method, StatusCode};
+use model::overview::NamedNetwork;
+use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
+use sdk::operator::OperatorClient;
+use serde_json::Value;
+use wire::v1::master::call::Type;
+use wire::v1::master::response::GetState;
+
+use super::identify::wrong_server;
+use super::mesos::{Agent, AgentList, Framework, FrameworkList, Task, TaskList};
+use super::{AgentClient, LEADER_TIMEOUT, Response, WithJson, escape, json_request, parse};
+use crate::text::visible;
+
+const NETWORKS: &str = "overlay networks";
+
+/// The masters of a cluster, any of which may be the leader.
+pub struct Masters {
+    pub http: HttpClient,
+    pub locator: MasterLocator,
+}
+
+impl Masters {
+    pub async fn leader(&self) -> anyhow::Result<Master> {
+        Ok(Master::new(&self.http, self.locator.find(LEADER_TIMEOUT).await?))
+    }
+}
+
+/// The reason for an error response. A gateway's own errors are JSON, and the master's are text.
+fn reason(reply: &HttpResponse) -> String {
+    let json = serde_json::from_slice::<Value>(&reply.body).ok().filter(|_| reply.status.is_server_error());
+    let message = json.and_then(|json| Some(json["message"].as_str()?.to_owned()));
+    message.unwrap_or_else(|| reply.message())
+}
+
+#[derive(Clone, Debug)]
+pub struct Master {
+    http: HttpClient,
+    pub address: HostPort,
+}
+
+impl Master {
+    pub fn new(http: &HttpClient, address: HostPort) -> Master {
+        Master { http: http.clone(), address }
+    }
+
+    /// Sends a request and returns the response, whatever its status.
+    pub async fn request(&self, request: &HttpRequest) -> anyhow::Result<HttpResponse> {
+        let master = &self.address;
+        let reply = self.http.send_request(master, request).await.map_err(|error| match error {
+            HttpError::Connect { source, .. } => anyhow!(
+                "no master at {master}: {source}; log in with `tepui login --join`, start one with `tepui master` or `tepui dev`, or name it with --master"
+            ),
+            other => anyhow!("the master at {master} does not answer: {}", sdk::scheduler::error_chain(&other)),
+        })?;
+        if reply.status == StatusCode::NOT_FOUND
+            && let Some(why) = wrong_server(&self.http, master, "master").await
+        {
+            bail!(why);
+        }
+        Ok(reply)
+    }
+
+    pub async fn get<T: Response>(&self, path: &str) -> anyhow::Result<T> {
+        let reply = self.request(&HttpRequest::get(path)).await?;
+        if !reply.status.is_success() {
+            bail!("{path} at {}: {} {}", reply.from, reply.status, reason(&reply));
+        }
+        parse(&reply.body).with_context(|| format!("{path} at {}: unexpected response", reply.from))
+    }
+
+    /// Sends a request for a feature that older masters lack. A refusal becomes an error with the master's message.
+    pub async fn send(&self, request: &HttpRequest, feature: &str) -> anyhow::Result<HttpResponse> {
+        let reply = self.request(request).await?;
+        if reply.status.is_success() {
+            return Ok(reply);
+        }
+        let from = &reply.from;
+        let message = visible(&reason(&reply));
+        match reply.status {
+            StatusCode::NOT_FOUND if message.is_empty() => {
+                bail!("the master at {from} is older than this command and has no {feature}; upgrade it")
+            }
+            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::CONFLICT => bail!("{message}"),
+            status => bail!("{} at {from}: {status} {message}", request.path),
+        }
+    }
+
+    pub async fn networks<T: Response>(&self) -> anyhow::Result<T> {
+        self.send_to_networks(&HttpRequest::get("/networks")).await
+    }
+
+    pub async fn create_network(&self, definition: &Value) -> anyhow::Result<WithJson<NamedNetwork>> {
+        self.send_to_networks(&json_request("/networks", definition)).await
+    }
+
+    pub async fn remove_network(&self, name: &str) -> anyhow::Result<()> {
+        let request = HttpRequest::get(format!("/networks/{}", escape(name)));
+        self.send(&HttpRequest { method: Method::DELETE, ..request }, NETWORKS).await.map(drop)
+    }
+
+    async fn send_to_networks<T: Response>(&self, request: &HttpRequest) -> anyhow::Result<T> {
+        let reply = self.send(request, NETWORKS).await?;
+        parse(&reply.body).with_context(|| format!("/networks at {}: unexpected response", reply.from))
+    }
+
+    pub async fn state(&self) -> anyhow::Result<GetState> {
+        let response = OperatorClient::new(self.http.clone()).call(&self.address, Type::GetState).await?;
+        Ok(response.get_state.unwrap_or_default())
+    }
+
+    /// All tasks, oldest first.
+    pub async fn tasks(&self) -> anyhow::Result<Vec<Task>> {
+        Ok(self.get::<TaskList>(TaskList::PATH).await?.tasks)
+    }
+
+    pub async fn frameworks(&self) -> anyhow::Result<Vec<Framework>> {
+        Ok(self.get::<FrameworkList>("/frameworks").await?.frameworks)
+    }
+
+    /// The registered agents.
+    pub async fn agents(&self) -> anyhow::Result<Vec<Agent>> {
+        Ok(self.get::<AgentList>("/slaves").await?.slaves)
+    }
+
+    pub async fn agent(&self, id: &str) -> anyhow::Result<AgentClient> {
+        let found: AgentList = self.get(&format!("/slaves?slave_id={}", escape(id))).await?;
+        match found.slaves.iter().find(|agent| agent.id == id) {
+            Some(agent) => self.client_for(agent),
+            None => bail!("agent {id}, which has the task, is not registered at the moment"),
+        }
+    }
+
+    /// The agent with a terminated task's sandbox: the one with this id, or else the one on its host. An agent that has
+    /// left and joined again has a new id, and serves the sandboxes of the former one.
+    pub async fn agent_with_sandbox(&self, id: &str, host: &str) -> anyhow::Result<AgentClient> {
+        let error = match self.agent(id).await {
+            Ok(agent) => return Ok(agent),
+            Err(error) => error,
+        };
+        let agents = self.agents().await?;
+        let mut on_host = agents.iter().filter(|agent| agent.hostname == host);
+        match (on_host.next(), on_host.next()) {
+            (Some(agent), None) => self.client_for(agent),
+            _ => Err(error),
+        }
+    }
+
+    pub fn client_for(&self, agent: &Agent) -> anyhow::Result<AgentClient> {
+        Ok(AgentClient::of_master(self.http.clone(), self.address.clone(), &agent.id, agent.endpoint()?))
+    }
+}

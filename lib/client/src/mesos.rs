@@ -1,0 +1,270 @@
+//! The parts of the master's and agents' responses that commands use. Types shared with the servers are in
+//! `model::overview`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use anyhow::bail;
+use coordination::HostPort;
+use model::overview::NamedNetwork;
+use security::access::{self, Path, PathPolicy};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value};
+
+use super::json::{NameOnly, WithJson, responses};
+use crate::text::plain;
+
+responses! {
+    /// `/slaves`.
+    struct AgentList {
+        slaves: Vec<Agent>,
+        recovered_slaves: Vec<Agent>,
+        lost_slaves: Vec<Agent>,
+    }
+    struct Agent {
+        id: String,
+        hostname: String,
+        port: Option<u16>,
+        /// `slave(1)@ip:port`.
+        pid: String,
+        /// Only set for lost agents, which have no pid.
+        address: String,
+        problem: String,
+        active: bool,
+        deactivated: bool,
+        drain_info: DrainInfo,
+        moving_tasks: bool,
+        attributes: BTreeMap<String, Value>,
+        resources: ResourceSummary,
+        used_resources: ResourceSummary,
+        unreserved_resources: ResourceSummary,
+        reserved_resources: BTreeMap<String, ResourceSummary>,
+    }
+    struct DrainInfo { state: String }
+
+    /// `/frameworks`, or an agent's `/state`.
+    struct FrameworkList { frameworks: Vec<Framework> }
+    struct Framework {
+        id: String,
+        name: String,
+        active: bool,
+        connected: bool,
+        recovered: bool,
+        labels: Vec<Label>,
+        tasks: Vec<IgnoredAny>,
+        executors: Vec<Executor>,
+        used_resources: ResourceSummary,
+        offered_resources: ResourceSummary,
+    }
+    struct Executor { id: String, container: String }
+    struct Label { key: String, value: String }
+
+    /// `/tasks`.
+    struct TaskList { tasks: Vec<Task> }
+    struct TaskListWithJson { tasks: Vec<WithJson<Task>> }
+    struct Task {
+        id: String,
+        name: String,
+        state: String,
+        framework_id: String,
+        /// Empty for a command task.
+        executor_id: String,
+        slave_id: String,
+        labels: Vec<Label>,
+        resources: ResourceSummary,
+        container: Container,
+        statuses: Vec<TaskStatus>,
+    }
+    struct TaskStatus { timestamp: Option<f64>, healthy: Option<bool>, container_status: ContainerStatus }
+    struct ContainerStatus { container_id: ContainerId }
+    struct ContainerId { value: String }
+    struct Container {
+        docker: Network,
+        network_infos: Vec<Network>,
+        mesos: MesosInfo,
+        tty_info: Option<IgnoredAny>,
+    }
+    struct MesosInfo { image: Image }
+    struct Image { docker: NameOnly }
+    /// A `NetworkInfo`, or a `DockerInfo`, which also names the image.
+    struct Network { image: String, port_mappings: Vec<PortMapping> }
+    struct PortMapping { host_port: u64, container_port: u64, protocol: String }
+
+    /// `/roles`.
+    struct RoleQuotas { roles: Vec<RoleQuota> }
+    struct RoleQuota { name: String, quota: Quota }
+    struct Quota { limit: ResourceSummary, consumed: ResourceSummary }
+
+    /// `/access/may`: the caller's permissions, and the decision about an action if the query names one.
+    struct Permissions {
+        name: Option<String>,
+        roles: Option<Vec<(access::Role, Path)>>,
+        policy: Option<PathPolicy>,
+        allowed: bool,
+        reason: Option<String>,
+    }
+    struct NewToken { token: String }
+
+    struct NetworkList { networks: Vec<WithJson<NamedNetwork>> }
+    /// `/virtual_addresses`.
+    struct Vips { range: String }
+
+    struct ClaimList { claims: Vec<ClaimRow> }
+    struct ClaimRow { name: String, path: String, source: String }
+
+    struct SecretList { secrets: Vec<SecretRow> }
+    struct SecretRow {
+        path: String,
+        changed: Option<f64>,
+        changed_by: String,
+        key_id: String,
+        problem: Option<String>,
+    }
+
+    /// An agent's `/flags`.
+    struct AgentFlags { flags: AgentSettings }
+    struct AgentSettings {
+        docker_store_dir: Option<PathBuf>,
+        work_dir: Option<PathBuf>,
+        host_path_volume_dirs: String,
+        dns: String,
+        default_container_dns: String,
+    }
+
+    /// An entry of an agent's `/monitor/statistics`. `source` is the task's id.
+    struct ExecutorUsage { framework_id: String, source: String, statistics: Statistics }
+    struct Statistics {
+        timestamp: Option<f64>,
+        cpus_user_time_secs: Option<f64>,
+        cpus_system_time_secs: f64,
+        mem_rss_bytes: Option<u64>,
+        mem_total_bytes: u64,
+        mem_limit_bytes: Option<u64>,
+    }
+
+    /// An agent's `/trash`.
+    struct Trash { volumes: Vec<TrashEntry> }
+    struct TrashEntry {
+        id: String,
+        volume: String,
+        role: String,
+        size: f64,
+        destroyed: Option<f64>,
+        disk: Option<String>,
+        is_restored: bool,
+        is_named: bool,
+    }
+
+    /// An agent's `/volumes`.
+    struct NamedVolumes { volumes: Vec<NamedVolumeRow> }
+    struct NamedVolumeRow { volume: String, role: String, containers: u64 }
+}
+
+impl Agent {
+    /// The address in the pid, or else the hostname and port.
+    pub fn endpoint(&self) -> anyhow::Result<HostPort> {
+        if let Some(address) = self.pid.rsplit_once('@').and_then(|(_, address)| address.parse().ok()) {
+            return Ok(address);
+        }
+        match self.port {
+            Some(port) if !self.hostname.is_empty() => Ok(HostPort { host: self.hostname.clone(), port }),
+            _ => bail!("the master knows no address of agent {}", self.id),
+        }
+    }
+}
+
+impl TaskList {
+    /// Lists all tasks, oldest first.
+    pub const PATH: &str = "/tasks?limit=-1&order=asc";
+}
+
+impl Task {
+    pub fn is_terminal(&self) -> bool {
+        model::TaskState::ALL.iter().any(|known| known.name() == self.state && known.is_terminal())
+    }
+
+    /// None before the task runs.
+    pub fn container_id(&self) -> Option<&str> {
+        let mut ids = self.statuses.iter().map(|status| status.container_status.container_id.value.as_str());
+        ids.rfind(|id| !id.is_empty())
+    }
+
+    /// Empty without an image.
+    pub fn image(&self) -> &str {
+        let Container { docker, mesos, .. } = &self.container;
+        if docker.image.is_empty() { &mesos.image.docker.name } else { &docker.image }
+    }
+}
+
+pub fn has_label(labels: &[Label], wanted: (&str, &str)) -> bool {
+    labels.iter().any(|label| (label.key.as_str(), label.value.as_str()) == wanted)
+}
+
+/// Resources by name: scalars as numbers, ranges and sets as text. Displays as `cpus:4 mem:1024`, without zeros.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct ResourceSummary(pub Map<String, Value>);
+
+impl ResourceSummary {
+    pub fn scalar(&self, name: &str) -> Option<f64> {
+        self.0.get(name)?.as_f64()
+    }
+
+    /// Port ranges such as `[31000-31000, 31002-31005]`; empty without ports.
+    pub fn ports(&self) -> &str {
+        self.0.get("ports").and_then(Value::as_str).unwrap_or_default()
+    }
+
+    pub fn has_port(&self, port: u16) -> bool {
+        let ranges =
+            self.ports().trim_matches(['[', ']']).split(',').filter_map(|range| range.trim().split_once('-'));
+        let mut ranges =
+            ranges.filter_map(|(first, last)| Some(first.parse::<u64>().ok()?..=last.parse().ok()?));
+        ranges.any(|range| range.contains(&u64::from(port)))
+    }
+}
+
+impl fmt::Display for ResourceSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parts = self.0.iter().filter_map(|(name, value)| match value {
+            Value::String(text) => Some(format!("{name}:{text}")),
+            _ => value
+                .as_f64()
+                .filter(|amount| *amount != 0.0)
+                .map(|amount| format!("{name}:{}", plain(amount))),
+        });
+        f.write_str(&parts.collect::<Vec<_>>().join(" "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::view;
+
+    #[test]
+    fn resources_are_shown_without_zeros() {
+        let summary: ResourceSummary =
+            view(&json!({"cpus": 4.0, "mem": 1024.5, "gpus": 0, "ports": "[1-2]"}));
+        assert_eq!(summary.to_string(), "cpus:4 mem:1024.5 ports:[1-2]");
+    }
+
+    #[test]
+    fn an_agent_is_reached_by_its_pid_or_its_hostname() {
+        let endpoint =
+            |agent: Value| view::<Agent>(&agent).endpoint().ok().map(|address| address.to_string());
+        let agent = json!({"pid": "slave(1)@10.0.0.1:5051", "hostname": "h", "port": 1});
+        assert_eq!(endpoint(agent).unwrap(), "10.0.0.1:5051");
+        assert_eq!(endpoint(json!({"hostname": "h", "port": 5051})).unwrap(), "h:5051");
+        assert_eq!(endpoint(json!({})), None);
+    }
+
+    #[test]
+    fn terminal_states() {
+        assert!(view::<Task>(&json!({"state": "TASK_FAILED"})).is_terminal());
+        assert!(!view::<Task>(&json!({"state": "TASK_RUNNING"})).is_terminal());
+    }
+}

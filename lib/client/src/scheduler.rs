@@ -1,0 +1,248 @@
+//! The HTTP client that the Marathon and Chronos clients share: leader lookup, failover and warnings.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use anyhow::{Context as _, anyhow};
+use coordination::{HostPort, MasterLocator};
+use http::header::WARNING;
+use http::{HeaderName, Method, StatusCode};
+use model::overview::PODS_AS_APPS;
+use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+use super::identify::wrong_server;
+use super::json::{IdOnly, Response, json_request, parse, responses};
+use super::{LEADER_TIMEOUT, MASTER_PREFIX, Master, Masters};
+use crate::text::visible;
+
+responses! {
+    /// Marathon's `/v2/info`, or Chronos' `/info`.
+    struct Info {
+        #[serde(rename = "frameworkId")]
+        framework_id: String,
+        /// Only from Chronos.
+        master: String,
+        marathon_config: MarathonConfig,
+        problem: String,
+        policy: Policy,
+    }
+    struct MarathonConfig { master: String }
+    struct Policy { networks: Vec<IgnoredAny> }
+
+    /// `details` is a text or a list of [`ErrorDetail`].
+    struct ErrorBody { message: String, deployments: Vec<IdOnly>, details: Value }
+    struct ErrorDetail { path: String, errors: Vec<String> }
+}
+
+/// A reason why a scheduler refuses a definition.
+#[derive(Debug)]
+pub struct Rejected {
+    /// The path of the field in the request; empty or `/` if the reason isn't about one.
+    pub path: String,
+    pub text: String,
+}
+
+/// Whether a status means that the request's content is refused, and not that the server is unavailable.
+pub(super) fn is_rejection(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 400 | 403 | 409 | 422)
+}
+
+/// The leading master of a scheduler, and the scheduler's framework id there.
+#[derive(Clone, Debug)]
+pub struct Registration {
+    pub master: Master,
+    pub framework: String,
+}
+
+#[derive(Debug)]
+pub struct SchedulerClient {
+    http: HttpClient,
+    locator: SchedulerLocator,
+    /// The address that responded last.
+    last_address: Mutex<Option<HostPort>>,
+    /// `Marathon` or `Chronos`. In lower case it is also the name of the address flag and of the command that starts
+    /// the scheduler.
+    name: &'static str,
+    /// Printed when the scheduler first responds. Some commands only look whether there is one.
+    warning: Option<String>,
+    /// Shows a warning to the user.
+    warn: fn(&str),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum SchedulerLocator {
+    /// One of these addresses. Schedulers that don't lead forward requests to the leader.
+    At(Vec<HostPort>),
+    /// The leader in ZooKeeper, by the URL of the scheduler's `--zk`.
+    Ensemble(MasterLocator),
+}
+
+impl SchedulerLocator {
+    pub fn parse(text: &str) -> Option<SchedulerLocator> {
+        let text = text.trim();
+        if let Ok(ensemble @ MasterLocator::Ensemble(_)) = text.parse() {
+            return Some(SchedulerLocator::Ensemble(ensemble));
+        }
+        let addresses = text.split(',').map(|one| one.trim().parse().ok());
+        Some(SchedulerLocator::At(addresses.collect::<Option<_>>()?))
+    }
+}
+
+impl SchedulerClient {
+    pub fn new(
+        name: &'static str,
+        http: HttpClient,
+        locator: SchedulerLocator,
+        warning: Option<String>,
+        warn: fn(&str),
+    ) -> SchedulerClient {
+        SchedulerClient { http, locator, last_address: Mutex::default(), name, warning, warn }
+    }
+
+    /// Sends a request, and prints the warnings in its response.
+    pub async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> anyhow::Result<HttpResponse> {
+        let request = body.map_or_else(|| HttpRequest::get(path), |body| json_request(path, body));
+        // Only Marathon knows this header.
+        let (name, value) = PODS_AS_APPS;
+        let request = HttpRequest { method, ..request }.header(HeaderName::from_static(name), value);
+        let mut refusals = Vec::new();
+        for address in self.addresses().await? {
+            match self.http.send_request(&address, &request).await {
+                Ok(answer) => {
+                    let is_first = self.last_address().is_none();
+                    if is_first
+                        && answer.status == StatusCode::NOT_FOUND
+                        && let Some(why) = wrong_server(&self.http, &address, self.name).await
+                    {
+                        return Err(anyhow!(why));
+                    }
+                    if self.last_address().replace(address).is_none() {
+                        self.warning.iter().for_each(|warning| (self.warn)(warning));
+                    }
+                    report_warnings(&answer, self.warn);
+                    return Ok(answer);
+                }
+                // The request was not sent, so the next address can get it.
+                Err(HttpError::Connect { source, .. }) => refusals.push(format!("{address}: {source}")),
+                Err(error) => {
+                    let why = sdk::scheduler::error_chain(&error);
+                    return Err(anyhow!("{} at {address} does not answer: {why}", self.name));
+                }
+            }
+        }
+        *self.last_address() = None;
+        let (name, command, refusals) = (self.name, self.name.to_lowercase(), refusals.join("; "));
+        Err(anyhow!(
+            "no {name} at {refusals}; log in with `tepui login --join`, start one with `tepui {command}` or `tepui dev`, or name it with --{command}"
+        ))
+    }
+
+    fn last_address(&self) -> MutexGuard<'_, Option<HostPort>> {
+        self.last_address.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Addresses to try, beginning with the one that responded last.
+    async fn addresses(&self) -> anyhow::Result<Vec<HostPort>> {
+        let last_address = self.last_address().clone();
+        match &self.locator {
+            SchedulerLocator::At(all) => {
+                let others = all.iter().filter(|address| last_address.as_ref() != Some(address)).cloned();
+                Ok(last_address.clone().into_iter().chain(others).collect())
+            }
+            SchedulerLocator::Ensemble(_) if last_address.is_some() => Ok(last_address.into_iter().collect()),
+            SchedulerLocator::Ensemble(ensemble) => {
+                let name = self.name;
+                let leader = ensemble.find(LEADER_TIMEOUT).await.map_err(|_| {
+                    anyhow!(
+                        "{ensemble} names no leading {name}; check that a majority of its servers is running, and a {name} \
+                         with this --zk"
+                    )
+                });
+                Ok(vec![leader?])
+            }
+        }
+    }
+
+    /// The problem that stops the scheduler from working, as it reports it. None if there is no problem, or if its
+    /// version doesn't report problems.
+    pub async fn problem(&self) -> Option<String> {
+        let answer = self.send(Method::GET, "/v2/info?embed=problem", None).await.ok()?;
+        let Info { problem, .. } = parse(&answer.body).ok()?;
+        (!problem.is_empty()).then(|| format!("{}: {}", self.name, visible(&problem)))
+    }
+
+    /// `masters` overrides `reported`, the address of the masters that the scheduler uses.
+    pub async fn registration(
+        &self,
+        framework: String,
+        reported: &str,
+        masters: Option<Masters>,
+    ) -> anyhow::Result<Registration> {
+        let reported = || {
+            let locator = match self.http.gateway() {
+                Some(gateway) => Ok(MasterLocator::At(gateway.clone())),
+                None => {
+                    reported.parse().context("the scheduler doesn't say where its master is; give --master")
+                }
+            };
+            locator.map(|locator| Masters { http: self.http.with_prefix(MASTER_PREFIX), locator })
+        };
+        let masters = masters.map_or_else(reported, Ok)?;
+        Ok(Registration { master: masters.leader().await?, framework })
+    }
+
+    pub fn parse<T: Response>(&self, answer: &HttpResponse) -> anyhow::Result<T> {
+        parse(&answer.body)
+            .with_context(|| format!("{} is not a {} server: unexpected response", answer.from, self.name))
+    }
+}
+
+fn report_warnings(answer: &HttpResponse, warn: fn(&str)) {
+    for warning in answer.headers.get_all(WARNING).iter().filter_map(|value| value.to_str().ok()) {
+        warn(&format!("warning: {}", visible(warning_text(warning))));
+    }
+}
+
+/// The text in a header such as `299 - "text"`.
+fn warning_text(header: &str) -> &str {
+    let quoted = header.split_once('"').and_then(|(_, rest)| rest.rsplit_once('"'));
+    quoted.map_or(header, |(text, _)| text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_have_a_text() {
+        assert_eq!(warning_text("299 - \"No agent fits\""), "No agent fits");
+        assert_eq!(warning_text("other"), "other");
+    }
+
+    #[test]
+    fn a_scheduler_is_at_one_of_several_addresses_or_where_zookeeper_says() {
+        let shown = |text: &str| match SchedulerLocator::parse(text)? {
+            SchedulerLocator::At(all) => {
+                Some(all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
+            }
+            SchedulerLocator::Ensemble(url) => Some(url.to_string()),
+        };
+        for (text, expected) in [
+            ("h:1", Some("h:1")),
+            (" http://h:1/, g:2", Some("h:1 g:2")),
+            ("zk://h:2181/marathon", Some("zk://h:2181/marathon")),
+            ("zk://h:2181", None),
+            ("h:1,", None),
+            ("h", None),
+            ("", None),
+        ] {
+            assert_eq!(shown(text).as_deref(), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The client for `/cluster/…`. It uses the current context, or on a server without one that server's certificate.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, anyhow, bail};
+use cluster::{CLUSTER_PORT, HostKind, Layout, Membership, SERVER_DIR};
+use coordination::HostPort;
+use http::Method;
+use sdk::http::{HttpClient, HttpRequest, HttpResponse};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::connection::Connection;
+use crate::context::{ContextFlag, remote_address_source};
+use crate::flags::{Flags, JsonFlag};
+use crate::invocation::{CommandError, failed};
+use crate::print::{self, visible};
+
+model::flags! {
+    pub struct ClusterApiFlags {
+        /// On a server: its work directory, whose certificate then authenticates the command. Default without a
+        /// context: /var/lib/tepui/server.
+        work_dir: Option<PathBuf>,
+        context: ContextFlag,
+        json: JsonFlag,
+    }
+}
+
+pub struct ClusterApi {
+    http: HttpClient,
+    address: HostPort,
+}
+
+impl ClusterApi {
+    pub fn connect(flags: &Flags) -> Result<ClusterApi, CommandError> {
+        let ClusterApiFlags { work_dir, .. } = flags.typed();
+        if let Some(context) = &flags.context {
+            let http = context.client(Connection::new(flags).given_credentials()?).map_err(failed)?;
+            return Ok(ClusterApi { http, address: context.gateway() });
+        }
+        if let Some(source) = remote_address_source(flags).filter(|_| !work_dir.is_given()) {
+            print::note(format_args!(
+                "warning: this command doesn't use {source}; looking for a server on this host"
+            ));
+        }
+        let layout = Layout::new(work_dir.path().unwrap_or_else(|| SERVER_DIR.into()));
+        let remedy = "log in with `tepui login --join=TOKEN`, or run this as root on a server";
+        let member = Membership::read(&layout).context(remedy).map_err(failed)?;
+        let member = member.filter(|member| member.kind == HostKind::Server).ok_or_else(|| {
+            failed(anyhow!(
+                "no cluster is configured, and {} has no server; {remedy}",
+                layout.root().display()
+            ))
+        })?;
+        ClusterApi::of_server(&member)
+    }
+
+    /// A client for the server on this host, which authenticates as that server.
+    pub fn of_server(member: &Membership) -> Result<ClusterApi, CommandError> {
+        let address = HostPort { host: member.address.to_string(), port: CLUSTER_PORT };
+        Ok(ClusterApi { http: member.client().map_err(failed)?, address })
+    }
+
+    /// Sends a request. If the cluster refuses it, the error is the cluster's message.
+    pub async fn send(&self, request: HttpRequest) -> anyhow::Result<HttpResponse> {
+        let response = self.http.send_request(&self.address, &request).await;
+        let response = response.context("the server doesn't answer; check that `tepui server` is running")?;
+        if response.status.is_success() {
+            return Ok(response);
+        }
+        let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        match body["message"].as_str() {
+            Some(message) => bail!("{}", visible(message)),
+            None => bail!(
+                "{} at {}: {} {}",
+                request.path,
+                response.from,
+                response.status,
+                visible(&response.message())
+            ),
+        }
+    }
+
+    async fn json<T: DeserializeOwned>(&self, request: HttpRequest) -> anyhow::Result<T> {
+        let response = self.send(request).await?;
+        serde_json::from_slice(&response.body)
+            .with_context(|| format!("invalid response from {}", response.from))
+    }
+
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        self.json(HttpRequest::get(path)).await
+    }
+
+    pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> anyhow::Result<T> {
+        self.json(HttpRequest::post(path, wire::media::JSON, serde_json::to_vec(body)?.into())).await
+    }
+
+    pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        self.json(HttpRequest { method: Method::DELETE, ..HttpRequest::get(path) }).await
+    }
+}

@@ -1,0 +1,177 @@
+//! Resolves the addresses, TLS settings and credentials of all clients, from the context or from flags.
+
+use client::{Chronos, MASTER_PREFIX, Marathon, Master, Masters, SchedulerClient, SchedulerLocator};
+use coordination::{MasterLocator, MasterLocatorError};
+use model::flags::Setting;
+use sdk::http::HttpClient;
+use security::credentials::{Credential, read_one};
+pub use security::flags::ConnectionFlags;
+use security::{AuthHeader, ClientTls};
+
+use crate::context::{ContextFlag, remote_address_source};
+use crate::flags::Flags;
+pub use crate::flags::JsonFlag;
+use crate::invocation::{CommandError, block_on, failed, usage};
+use crate::print;
+
+model::flags! {
+    pub struct MasterFlag {
+        master: model::shared_flags::Master,
+        context: ContextFlag,
+    }
+
+    /// `--master` of commands that otherwise get the address from a scheduler.
+    pub struct OptionalMasterFlag {
+        /// Master as host:port or ZooKeeper URL, used to locate agents. Default: the scheduler's master.
+        master: Option<String>,
+    }
+
+    pub struct MarathonFlag {
+        /// Marathon as a comma-separated list of host:port, or its --zk: zk://host1:2181,…/path.
+        marathon: String = "127.0.0.1:8080",
+        context: ContextFlag,
+    }
+
+    pub struct ChronosFlag {
+        /// Chronos as a comma-separated list of host:port, or its ZooKeeper URL: zk://host1:2181,…/path.
+        chronos: String = "127.0.0.1:4400",
+        context: ContextFlag,
+    }
+
+    pub struct MasterClientFlags {
+        master: MasterFlag,
+        json: JsonFlag,
+        connection: ConnectionFlags,
+    }
+
+    pub struct MarathonClientFlags {
+        marathon: MarathonFlag,
+        json: JsonFlag,
+        connection: ConnectionFlags,
+    }
+
+    pub struct ChronosClientFlags {
+        chronos: ChronosFlag,
+        json: JsonFlag,
+        connection: ConnectionFlags,
+    }
+}
+
+/// The source of a command's clients. Each method reads only the flags that it needs.
+#[derive(Clone, Copy)]
+pub struct Connection<'a> {
+    flags: &'a Flags,
+}
+
+impl Connection<'_> {
+    pub fn new(flags: &Flags) -> Connection<'_> {
+        Connection { flags }
+    }
+
+    pub fn masters(self) -> Result<Masters, CommandError> {
+        Ok(Masters { locator: self.master_locator()?, http: self.http()? })
+    }
+
+    /// None without `--master`.
+    pub fn optional_masters(self) -> Result<Option<Masters>, CommandError> {
+        self.flags.typed::<OptionalMasterFlag>().master.text().map(|_| self.masters()).transpose()
+    }
+
+    /// For signing in, before the user has credentials.
+    pub fn anonymous_masters(self) -> Result<Masters, CommandError> {
+        Ok(Masters { locator: self.master_locator()?, http: HttpClient::secured(self.tls()?, None) })
+    }
+
+    pub fn marathon(self) -> Result<Marathon, CommandError> {
+        self.scheduler("Marathon", "/marathon", &self.flags.typed::<MarathonFlag>().marathon).map(Marathon)
+    }
+
+    pub fn chronos(self) -> Result<Chronos, CommandError> {
+        self.scheduler("Chronos", "/service/chronos", &self.flags.typed::<ChronosFlag>().chronos).map(Chronos)
+    }
+
+    /// `prefix` is the scheduler's path at a gateway.
+    fn scheduler(
+        self,
+        name: &'static str,
+        prefix: &'static str,
+        flag: &Setting<String>,
+    ) -> Result<SchedulerClient, CommandError> {
+        let warn = |warning: &str| print::note(warning);
+        if let Some(context) = &self.flags.context {
+            let locator = SchedulerLocator::At(vec![context.gateway()]);
+            return Ok(SchedulerClient::new(name, self.http()?.with_prefix(prefix), locator, None, warn));
+        }
+        let default = flag.default_text();
+        let expected =
+            format!("expected host:port without credentials, such as {default}, or zk://host1:2181,…/path");
+        let shown = coordination::without_login(flag.text());
+        let locator =
+            SchedulerLocator::parse(flag.text()).ok_or_else(|| flag.invalid_value(&shown, expected))?;
+        Ok(SchedulerClient::new(name, self.http()?, locator, self.local_default_warning(flag), warn))
+    }
+
+    pub fn master_locator(self) -> Result<MasterLocator, CommandError> {
+        if let Some(context) = &self.flags.context {
+            return Ok(MasterLocator::At(context.gateway()));
+        }
+        let MasterFlag { master, .. } = self.flags.typed();
+        if let Some(warning) = self.local_default_warning(&master) {
+            print::note(warning);
+        }
+        let text = master.text();
+        let invalid =
+            |why: MasterLocatorError| master.invalid_value(&MasterLocator::hide_login(text), why.reason());
+        Ok(text.parse().map_err(invalid)?)
+    }
+
+    /// A server on this host may belong to another cluster than the one that the user has named.
+    fn local_default_warning(self, flag: &Setting<String>) -> Option<String> {
+        let source = remote_address_source(self.flags).filter(|_| !flag.is_given())?;
+        Some(format!(
+            "warning: {source} names another host, but --{} is not set; using {}",
+            flag.name(),
+            flag.text()
+        ))
+    }
+
+    /// An HTTP client for the masters, with the TLS settings and credentials.
+    pub fn http(self) -> Result<HttpClient, CommandError> {
+        let header = self.given_credentials()?;
+        match &self.flags.context {
+            Some(context) => Ok(context.client(header).map_err(failed)?.with_prefix(MASTER_PREFIX)),
+            None => Ok(HttpClient::secured(self.tls()?, header)),
+        }
+    }
+
+    /// Reads `--credential` or `--token_file`.
+    pub fn given_credentials(self) -> Result<Option<AuthHeader>, CommandError> {
+        let ConnectionFlags { credential, token_file, .. } = self.flags.typed();
+        match (credential.get()?, token_file.get()?) {
+            (Some(_), Some(_)) => Err(usage("give --credential or --token_file, not both")),
+            (Some(path), None) => {
+                AuthHeader::of_credential(credential.name(), path).map(Some).map_err(failed)
+            }
+            (None, Some(path)) => AuthHeader::of_token(token_file.name(), path).map(Some).map_err(failed),
+            (None, None) => Ok(None),
+        }
+    }
+
+    pub fn tls(self) -> Result<Option<ClientTls>, CommandError> {
+        self.flags.typed::<ConnectionFlags>().tls.settings()?.map(ClientTls::load).transpose().map_err(failed)
+    }
+
+    pub fn credential(self) -> Result<Option<Credential>, CommandError> {
+        let ConnectionFlags { credential, .. } = self.flags.typed();
+        credential.get()?.map(|path| read_one(credential.name(), &path)).transpose().map_err(failed)
+    }
+}
+
+/// Connects to the leading master and runs `work`.
+pub fn with_master<T>(
+    flags: &Flags,
+    work: impl AsyncFnOnce(Master) -> anyhow::Result<T>,
+) -> Result<T, CommandError> {
+    let masters = Connection::new(flags).masters()?;
+    block_on(async { work(masters.leader().await.map_err(failed)?).await.map_err(failed) })
+}

@@ -1,0 +1,102 @@
+//! Selects the context of a command from its flags and the environment.
+
+use std::net::IpAddr;
+
+use client::context::{ClusterContext, ContextStore, LOCAL};
+use coordination::HostPort;
+use serving::address::is_own;
+
+use crate::flags::Flags;
+use crate::invocation::{CommandError, failed, usage};
+
+/// Flags that name the servers of a cluster. A command that is given one doesn't use the current context.
+const ADDRESS_FLAGS: [&str; 3] = ["master", "marathon", "chronos"];
+
+model::flags! {
+    pub struct ContextFlag {
+        /// Cluster to use, from `tepui context list`; local for none. Default: the current context, unless a server's
+        /// address is given.
+        context: Option<String>,
+    }
+}
+
+/// The context that a command uses, if any.
+pub fn select(flags: &Flags) -> Result<Option<ClusterContext>, CommandError> {
+    let ContextFlag { context } = flags.typed();
+    let name = match (context.trimmed(), bypassing_address(flags)) {
+        (Some(LOCAL), _) | (None, Some(_)) => return Ok(None),
+        (Some(_), Some(address)) => {
+            return Err(usage(format!("--context and {address} both name a cluster; give only one")));
+        }
+        (Some(_), None) => context.parse(str::parse)?,
+        // Without a home directory there is no current context.
+        (None, None) => ContextStore::open().map_or(Ok(None), |store| store.current()).map_err(failed)?,
+    };
+    name.map(|name| ContextStore::open()?.read(&name)).transpose().map_err(failed)
+}
+
+/// The address of a server, from a flag or a variable.
+struct GivenAddress {
+    /// The flag or variable.
+    source: String,
+    value: String,
+}
+
+/// Variables count even if the command lacks their flag. Otherwise `TEPUI_MASTER` would send `tepui ps` to one cluster
+/// and `tepui app list` to another.
+fn given_addresses(flags: &Flags) -> Vec<GivenAddress> {
+    let find = |flag: &str| {
+        let variable = |prefix: &str| {
+            let source = format!("{prefix}_{}", flag.to_uppercase());
+            Some(GivenAddress {
+                value: std::env::var(&source).ok().filter(|value| !value.is_empty())?,
+                source,
+            })
+        };
+        let variable = variable("TEPUI").or_else(|| variable("MESOS"));
+        match flags.values.given(flag) {
+            Some(value) if variable.as_ref().is_none_or(|variable| variable.value != value) => {
+                Some(GivenAddress { source: format!("--{flag}"), value: value.to_owned() })
+            }
+            _ => variable,
+        }
+    };
+    ADDRESS_FLAGS.into_iter().filter_map(find).collect()
+}
+
+/// The flag or variable because of which a command doesn't use the current context, if there is one.
+pub fn bypassing_address(flags: &Flags) -> Option<String> {
+    let address = given_addresses(flags).into_iter().next().map(|address| address.source);
+    address.or_else(|| flags.values.given("work_dir").map(|_| "--work_dir".to_owned()))
+}
+
+/// The flag or variable that names a server on another host, if there is one.
+pub fn remote_address_source(flags: &Flags) -> Option<String> {
+    let remote = given_addresses(flags).into_iter().find(|address| !names_this_host(&address.value));
+    remote.map(|address| address.source)
+}
+
+/// Whether a list of `host:port`, or a URL with one, includes this host. Names are not resolved.
+fn names_this_host(addresses: &str) -> bool {
+    let mut servers =
+        addresses.split(['/', '@', ',']).filter_map(|part| part.trim().parse::<HostPort>().ok());
+    servers.any(|server| {
+        server.host == "localhost"
+            || server.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || is_own(ip))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn local_addresses_are_recognized() {
+        for local in ["127.0.0.2:5050", "http://localhost:8080/", "zk://me:pw@zk1:2181,[::1]:2181/tepui"] {
+            assert!(names_this_host(local), "{local}");
+        }
+        for remote in ["m1.example:5050", "zk://localhost.example:2181/127.0.0.1", ""] {
+            assert!(!names_this_host(remote), "{remote}");
+        }
+    }
+}

@@ -1,0 +1,506 @@
+//! Reads the values of flags: from the command line, then the environment, then the configuration directory, then the
+//! default.
+//!
+//! Each command has a [`FlagSet`]. Names are Mesos', with underscores; `--work-dir` is the same as `--work_dir`.
+
+mod directory;
+mod spelling;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use client::context::ClusterContext;
+use model::flags::{BadFlag, Flag, FlagGroup, FlagType, FlagValues};
+use model::text::nearest;
+use security::tls::flags::TlsFlags;
+
+use crate::context::ContextFlag;
+
+pub use spelling::normalise;
+
+model::flags! {
+    /// Flags of all commands.
+    pub struct CommonFlags {
+        /// Directory with one file per flag: the file is named like the flag and holds its value. For a boolean, create
+        /// an empty file '?name' (true) or '?no-name' (false).
+        config_dir: Option<PathBuf>,
+        /// Format of the log on standard error: text or json.
+        log_format: String = "text",
+    }
+
+    /// `--json` of every command whose output programs may read.
+    pub struct JsonFlag {
+        /// Print JSON, for programs.
+        json: bool,
+    }
+}
+
+/// Address variables of Mesos' library, which the variables for flags override. The port to listen on is never read
+/// from there, because tasks have `LIBPROCESS_PORT=0`.
+const ADDRESSES: [(&str, &str); 3] = [
+    ("LIBPROCESS_IP", "ip"),
+    ("LIBPROCESS_ADVERTISE_IP", "advertise_ip"),
+    ("LIBPROCESS_ADVERTISE_PORT", "advertise_port"),
+];
+
+/// Flags whose text is passed on unchanged, including quotes.
+const VERBATIM: [&str; 3] = ["command", "ip_discovery_command", "name"];
+
+/// Flags whose value is or may contain a secret. ZooKeeper URLs are recognised by their credentials.
+const SECRETS: [&str; 5] = [
+    "docker_config",
+    "http_credentials",
+    "http_notification_credentials",
+    "join",
+    "mesos_authentication_secret",
+];
+
+/// The flags that a command takes.
+#[derive(Clone, Copy, Debug)]
+pub struct FlagSet {
+    table: fn() -> &'static [Flag],
+    /// Mesos flags that are accepted without effect.
+    ignored: &'static [&'static [&'static str]],
+}
+
+/// Unusable arguments, which stop a command before it starts. Displays as the whole message.
+#[derive(Debug, thiserror::Error)]
+pub enum BadUsage {
+    #[error(transparent)]
+    CommandLine(#[from] clap::Error),
+    #[error("--{flag}={value}: can't be read")]
+    ValueFile { flag: String, value: String, source: std::io::Error },
+    #[error(transparent)]
+    Directory(#[from] directory::DirError),
+    #[error("the environment variable {0} is not valid UTF-8")]
+    NotText(String),
+    #[error(transparent)]
+    Value(#[from] BadFlag),
+    #[error("{0}")]
+    Other(String),
+}
+
+#[derive(Debug, Default)]
+pub struct Flags {
+    /// The values as text, including defaults.
+    pub values: FlagValues,
+    /// Notes to log once logging has started.
+    pub notes: Vec<Note>,
+    /// The cluster that the command reaches through its gateways.
+    pub context: Option<ClusterContext>,
+}
+
+/// A note about the flags for the log.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Note {
+    /// These files of a configuration directory were read.
+    Read(Vec<PathBuf>),
+    Ignored(String),
+    /// All users of this host can read this file, which contains a secret.
+    ReadableSecret(String),
+}
+
+impl Flags {
+    /// The values of the flags in `G`, which is the command's group or a part of it.
+    pub fn typed<G: FlagGroup>(&self) -> G {
+        G::from(&self.values)
+    }
+
+    /// Reads `--json`.
+    pub fn json(&self) -> Result<bool, BadFlag> {
+        self.typed::<JsonFlag>().json.get()
+    }
+
+    /// Writes the notes into the log.
+    pub fn log(&self) {
+        for note in &self.notes {
+            match note {
+                Note::Read(files) => {
+                    let files: Vec<_> = files.iter().map(|f| f.display().to_string()).collect();
+                    tracing::info!(files = %files.join(", "), "read flags from files");
+                }
+                Note::Ignored(why) | Note::ReadableSecret(why) => tracing::warn!("{why}"),
+            }
+        }
+    }
+}
+
+impl FlagSet {
+    /// The flags of the group `G`.
+    pub const fn of<G: FlagGroup>() -> FlagSet {
+        FlagSet { table: G::table, ignored: &[] }
+    }
+
+    /// Also accepts these flags of Mesos, which have no effect.
+    pub const fn ignoring(self, ignored: &'static [&'static [&'static str]]) -> FlagSet {
+        FlagSet { ignored, ..self }
+    }
+
+    /// All flags of the command, including those of all commands.
+    fn rows(&self) -> impl Iterator<Item = &Flag> + '_ {
+        CommonFlags::table().iter().chain((self.table)())
+    }
+
+    /// The flag with this name or former name.
+    fn row(&self, name: &str) -> Option<&Flag> {
+        self.rows().find(|flag| flag.name == name || flag.aliases.contains(&name))
+    }
+
+    /// Whether the command has the flags about TLS.
+    pub fn speaks_tls(&self) -> bool {
+        self.row(TlsFlags::default().ssl_enabled.name()).is_some()
+    }
+
+    /// Whether the command is a client of a cluster.
+    pub fn takes_context(&self) -> bool {
+        self.row(ContextFlag::default().context.name()).is_some()
+    }
+
+    /// Flags without effect, without duplicates and without those that this command does use.
+    fn ignored(&self) -> BTreeSet<&'static str> {
+        self.ignored
+            .iter()
+            .flat_map(|list| list.iter().copied())
+            .filter(|name| self.row(name).is_none())
+            .collect()
+    }
+
+    /// All known names, for suggestions.
+    fn names(&self) -> impl Iterator<Item = &'static str> + '_ {
+        self.rows().flat_map(names)
+    }
+
+    /// Adds the flags to a command.
+    pub fn add_to(&self, mut command: Command) -> Command {
+        for flag in self.rows() {
+            command = command.arg(arg(flag)).args(flag.aliases.iter().map(|older| older_arg(flag, older)));
+            if flag.form == FlagType::Bool {
+                command = command.arg(negation(flag.name));
+            }
+        }
+        for name in self.ignored() {
+            command = command.arg(ignored_arg(name)).arg(negation(name));
+        }
+        command
+    }
+
+    /// Reads all sources in the order of their precedence.
+    pub fn resolve(&self, matches: &ArgMatches, sources: &FlagSources<'_>) -> Result<Flags, BadUsage> {
+        let mut found = FoundValues::default();
+        self.command_line(matches, &mut found);
+        self.environment(sources, &mut found)?;
+        let mut notes = Vec::new();
+        for (directory, wanted) in self.directories(&found, sources) {
+            let entries = directory::read(&directory, wanted)?;
+            self.directory(&entries, &mut found)?;
+            notes.push(Note::Read(entries.iter().map(|entry| entry.path.clone()).collect()));
+            notes.extend(directory::warnings(&directory).into_iter().map(Note::Ignored));
+        }
+        self.single_files(sources, &mut found, &mut notes);
+        notes.retain(|note| *note != Note::Read(Vec::new()));
+        let mut flags = self.values(&found)?;
+        flags.notes.splice(0..0, notes);
+        // Mesos: /flags and /state show all given flags.
+        found.ignored.iter().for_each(|(name, value)| flags.values.set(name, value.as_str()));
+        flags.notes.extend(found.ignored.keys().map(|name| {
+            Note::Ignored(format!("--{name} is ignored: this Mesos flag has no effect in tepui"))
+        }));
+        Ok(flags)
+    }
+
+    fn command_line(&self, matches: &ArgMatches, found: &mut FoundValues) {
+        let given = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
+        for flag in self.rows() {
+            for name in names(flag).filter(|name| given(name)) {
+                if let Some(value) = matches.get_one::<String>(name) {
+                    found.value(flag.name, name, value);
+                }
+            }
+        }
+        for flag in self.rows().filter(|flag| flag.form == FlagType::Bool) {
+            if given(&negated(flag.name)) {
+                found.value(flag.name, flag.name, "false");
+            }
+        }
+        for name in self.ignored() {
+            if given(&negated(name)) {
+                found.ignore(name, "false");
+            } else if given(name) {
+                found.ignore(name, matches.get_one::<String>(name).map_or("", String::as_str));
+            }
+        }
+    }
+
+    fn environment(&self, sources: &FlagSources<'_>, found: &mut FoundValues) -> Result<(), BadUsage> {
+        // Mesos sets up TLS only by variables, LIBPROCESS_SSL_…; formerly SSL_…. Other programs use some of the older
+        // names, so they count only if SSL_ENABLED is set.
+        let of_old = (sources.variable)("SSL_ENABLED").map(|_| ("", "ssl_"));
+        let prefixes = [("TEPUI_", ""), ("MESOS_", ""), (security::tls::flags::PREFIX, "ssl_")];
+        for (prefix, of) in prefixes.into_iter().chain(of_old) {
+            let read = |name: &str| {
+                if !name.starts_with(of) {
+                    return None;
+                }
+                text_of(sources, &format!("{prefix}{}", name.to_uppercase()))
+            };
+            for flag in self.rows() {
+                for name in names(flag) {
+                    if let Some(value) = read(name) {
+                        found.value(flag.name, name, &value?);
+                    }
+                }
+            }
+            for name in self.ignored() {
+                if let Some(value) = read(name) {
+                    found.ignore(name, &value?);
+                }
+            }
+        }
+        for (variable, name) in ADDRESSES {
+            if let (Some(flag), Some(value)) = (self.row(name), text_of(sources, variable)) {
+                found.value(flag.name, flag.name, &value?);
+            }
+        }
+        Ok(())
+    }
+
+    /// The directory in --config_dir, or else the default ones, and whether each must exist.
+    fn directories(&self, found: &FoundValues, sources: &FlagSources<'_>) -> Vec<(PathBuf, bool)> {
+        match found.values.get(CommonFlags::default().config_dir.name()) {
+            Some((_, directory)) => {
+                vec![(PathBuf::from(directory.strip_prefix("file://").unwrap_or(directory)), true)]
+            }
+            None => sources.directories.iter().map(|directory| (directory.clone(), false)).collect(),
+        }
+    }
+
+    fn directory(&self, entries: &[directory::Entry], found: &mut FoundValues) -> Result<(), BadUsage> {
+        for entry in entries {
+            let name = spelling::underscored(&entry.name);
+            // Mesos' packages also accept a file `no-name` without the mark '?'.
+            let switched_off = name.strip_prefix("no_").filter(|_| entry.value.is_empty());
+            let switch =
+                switched_off.and_then(|name| self.row(name)).filter(|flag| flag.form == FlagType::Bool);
+            if let Some(flag) = self.row(&name) {
+                found.value_in(&entry.path, flag.name, &name, &entry.value);
+            } else if let Some(flag) = switch {
+                found.value(flag.name, flag.name, "false");
+            } else if self.ignored().contains(name.as_str()) {
+                found.ignore(&name, &entry.value);
+            } else if let Some(name) = switched_off.filter(|name| self.ignored().contains(name)) {
+                found.ignore(name, "false");
+            } else {
+                return Err(self.unknown(&name, &entry.path));
+            }
+        }
+        Ok(())
+    }
+
+    fn unknown(&self, name: &str, path: &Path) -> BadUsage {
+        let near = nearest(name, self.names());
+        let near = near.map_or_else(String::new, |near| format!("; did you mean '{near}'?"));
+        BadUsage::Other(format!("{}: there is no flag '{name}'{near}", path.display()))
+    }
+
+    /// Single files that Mesos' packages use, such as `/etc/mesos/zk`.
+    fn single_files(&self, sources: &FlagSources<'_>, found: &mut FoundValues, notes: &mut Vec<Note>) {
+        for (path, name) in sources.files {
+            if self.row(name).is_some()
+                && let Ok(content) = std::fs::read_to_string(path)
+            {
+                found.value_in(path, name, name, clean(&content));
+                notes.push(Note::Read(vec![path.clone()]));
+            }
+        }
+    }
+
+    fn values(&self, found: &FoundValues) -> Result<Flags, BadUsage> {
+        let rows: Vec<Flag> = self.rows().copied().collect();
+        let mut flags = Flags { values: FlagValues::defaults(&rows), ..Flags::default() };
+        for flag in rows {
+            let Some((name, text)) = found.values.get(flag.name) else { continue };
+            let (value, file) = content(&flag, text)?;
+            let file = file.or_else(|| found.files.get(flag.name).cloned());
+            if let Some(file) = file.filter(|_| is_secret(&flag, &value))
+                && let Ok(metadata) = std::fs::metadata(&file)
+            {
+                let warning = security::readable_secret(name, &file, &metadata);
+                flags.notes.extend(warning.map(Note::ReadableSecret));
+            }
+            match name == flag.name {
+                true => flags.values.set(flag.name, value),
+                false => flags.values.set_under(flag.name, name, value),
+            }
+        }
+        Ok(flags)
+    }
+}
+
+/// Sources of flags besides the command line.
+pub struct FlagSources<'a> {
+    /// Reads a variable of the environment.
+    pub variable: &'a dyn Fn(&str) -> Option<OsString>,
+    /// Directories to read if they exist and --config_dir is not given.
+    pub directories: &'a [PathBuf],
+    /// Single files that each hold the value of one flag.
+    pub files: &'a [(PathBuf, &'static str)],
+}
+
+/// The values found so far. The first source of a flag wins.
+#[derive(Default)]
+struct FoundValues {
+    /// For each flag the name by which it was given, which may be a former one, and its text.
+    values: BTreeMap<String, (String, String)>,
+    /// The files from which values were read, by flag.
+    files: BTreeMap<String, PathBuf>,
+    /// Flags without effect, with their texts.
+    ignored: BTreeMap<String, String>,
+}
+
+impl FoundValues {
+    fn ignore(&mut self, name: &str, value: &str) {
+        // A boolean flag without a value is switched on.
+        let value = if value.is_empty() { "true" } else { value };
+        self.ignored.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+    }
+
+    fn value(&mut self, flag: &str, name: &str, value: &str) {
+        self.values.entry(flag.to_owned()).or_insert_with(|| (name.to_owned(), value.to_owned()));
+    }
+
+    fn value_in(&mut self, file: &Path, flag: &str, name: &str, value: &str) {
+        if !self.values.contains_key(flag) {
+            self.files.insert(flag.to_owned(), file.to_owned());
+        }
+        self.value(flag, name, value);
+    }
+}
+
+/// All names of a flag, the current one first.
+fn names(flag: &Flag) -> impl Iterator<Item = &'static str> + use<> {
+    std::iter::once(flag.name).chain(flag.aliases.iter().copied())
+}
+
+/// A variable's text, if it is set.
+fn text_of(sources: &FlagSources<'_>, variable: &str) -> Option<Result<String, BadUsage>> {
+    let value = (sources.variable)(variable)?;
+    Some(value.into_string().map_err(|_| BadUsage::NotText(variable.to_owned())))
+}
+
+/// Mesos: `file:///path` means the content of that file, except for flags that are paths. For JSON flags `/path` alone
+/// means the content as well. Returns the file, too, if there is one.
+fn content(flag: &Flag, text: &str) -> Result<(String, Option<PathBuf>), BadUsage> {
+    let text = match flag.form {
+        _ if VERBATIM.contains(&flag.name) => text,
+        FlagType::Json => clean(text),
+        _ => unquoted(clean(text)),
+    };
+    let path = match text.strip_prefix("file://") {
+        Some(path) if flag.form == FlagType::Path => return Ok((path.to_owned(), None)),
+        // A host that has joined no longer needs its token, so the file is read later, and may be gone.
+        Some(path) if flag.name == "join" => return Ok((text.to_owned(), Some(path.into()))),
+        Some(path) => path,
+        None if flag.form == FlagType::Json && text.starts_with('/') => text,
+        None => return Ok((text.to_owned(), None)),
+    };
+    let read = std::fs::read_to_string(path).map_err(|source| BadUsage::ValueFile {
+        flag: flag.name.to_owned(),
+        value: text.to_owned(),
+        source,
+    });
+    Ok((clean(&read?).to_owned(), Some(path.into())))
+}
+
+/// Whether a value contains a password or another secret.
+fn is_secret(flag: &Flag, value: &str) -> bool {
+    let is_login = coordination::ZooKeeperUrl::is_one(value) && value.contains('@');
+    // Some of these accept the path of a file instead. Its permissions are checked when it is read.
+    is_login || SECRETS.contains(&flag.name) && !value.is_empty() && !value.starts_with('/')
+}
+
+/// Removes surrounding whitespace, and the byte order mark that some editors write.
+pub fn clean(text: &str) -> &str {
+    text.trim().trim_start_matches('\u{feff}').trim_start()
+}
+
+/// Removes surrounding quotes. A shell does this, but unit files, Docker's lists of variables and YAML don't.
+pub fn unquoted(text: &str) -> &str {
+    let inner =
+        |quote: char| text.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote));
+    inner('"').or_else(|| inner('\'')).unwrap_or(text)
+}
+
+/// An argument that may be repeated. Only the command line sets it.
+pub fn repeatable(name: &'static str, value: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).action(ArgAction::Append).num_args(1).value_name(value).help(help)
+}
+
+/// All values of an argument that may be repeated.
+pub fn all_values(matches: &ArgMatches, name: &str) -> Vec<String> {
+    matches.get_many::<String>(name).into_iter().flatten().cloned().collect()
+}
+
+fn negated(name: &str) -> String {
+    format!("no_{name}")
+}
+
+fn arg(flag: &Flag) -> Arg {
+    let mut help = flag.help.to_owned();
+    if let Some(default) = flag.default.filter(|default| !default.is_empty()) {
+        help.push_str(&format!(" [default: {default}]"));
+    }
+    if !flag.aliases.is_empty() {
+        help.push_str(&format!(" [aliases: --{}]", flag.aliases.join(", --")));
+    }
+    let arg = Arg::new(flag.name).long(flag.name).help_heading(heading(flag.name)).help(help);
+    let arg = arg.value_name(match flag.form {
+        FlagType::Text => "TEXT",
+        FlagType::Bool => "true|false",
+        FlagType::Number => "NUMBER",
+        FlagType::Duration => "DURATION",
+        FlagType::Path => "PATH",
+        FlagType::Json => "JSON|PATH",
+    });
+    with_value(arg, flag)
+}
+
+/// The help shows flags of all commands after those of the command.
+fn heading(flag: &str) -> Option<&'static str> {
+    let of_all = ["config_dir", "log_format", "context", "credential", "token_file"];
+    (of_all.contains(&flag) || flag.starts_with("ssl_")).then_some("Connection, authentication and logging")
+}
+
+/// A former name is an argument of its own, because `/flags` shows the name that was given. Mesos: both at once are an
+/// error.
+fn older_arg(flag: &Flag, older: &'static str) -> Arg {
+    let others = names(flag).filter(|name| *name != older).map(str::to_owned);
+    let arg = with_value(Arg::new(older).long(older).hide(true).conflicts_with_all(others), flag);
+    if flag.form == FlagType::Bool { arg.conflicts_with(negated(flag.name)) } else { arg }
+}
+
+fn with_value(arg: Arg, flag: &Flag) -> Arg {
+    let arg = arg.action(ArgAction::Set);
+    match flag.form {
+        FlagType::Bool => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
+        _ => arg.num_args(1),
+    }
+}
+
+/// `--no-name`, which sets a boolean to false.
+fn negation(name: &str) -> Arg {
+    Arg::new(negated(name))
+        .long(negated(name))
+        .action(ArgAction::SetTrue)
+        .hide(true)
+        .conflicts_with(name.to_owned())
+}
+
+fn ignored_arg(name: &'static str) -> Arg {
+    Arg::new(name).long(name).hide(true).num_args(0..=1).default_missing_value("")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,323 @@
+//! Reads how the program was called: its name, its arguments, and the other sources of flags.
+
+use std::ffi::{OsStr, OsString};
+use std::future::Future;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use clap::ArgMatches;
+use security::tls::flags::TlsFlags;
+
+use crate::connection::Connection;
+use crate::flags::{BadUsage, CommonFlags, FlagSet, FlagSources, Flags, normalise};
+use crate::logging::{self, Level};
+use crate::{legacy_arguments, names};
+
+/// Why a command failed.
+#[derive(Debug)]
+pub enum CommandError {
+    Usage(BadUsage),
+    Failed(anyhow::Error),
+}
+
+impl<E: Into<BadUsage>> From<E> for CommandError {
+    fn from(bad: E) -> CommandError {
+        CommandError::Usage(bad.into())
+    }
+}
+
+pub type CommandResult = Result<ExitCode, CommandError>;
+
+/// An error that isn't about the arguments.
+pub fn failed(error: impl Into<anyhow::Error>) -> CommandError {
+    CommandError::Failed(error.into())
+}
+
+/// An error about unusable arguments.
+pub fn usage(text: impl Into<String>) -> CommandError {
+    CommandError::Usage(BadUsage::Other(text.into()))
+}
+
+/// Mesos: the default resources of a task of `mesos-execute`.
+const EXECUTE_RESOURCES: &str = "--resources=cpus:1;mem:128";
+
+/// One call of the program.
+#[derive(Clone, Debug)]
+pub struct Invocation {
+    /// The normalised arguments; the second is the command's name.
+    pub arguments: Vec<OsString>,
+    /// The arguments as the user typed them.
+    typed: Vec<OsString>,
+    /// Set if the program was called by a name of Mesos or its schedulers.
+    pub legacy: Option<Legacy>,
+    /// Arguments for Java or for the start script of another program, which are ignored.
+    not_flags: Vec<String>,
+}
+
+/// The name of Mesos or its schedulers by which the program was called. It decides which of their files in /etc are
+/// read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Legacy {
+    Master,
+    /// `mesos-agent`, `mesos-slave`.
+    Agent,
+    Marathon,
+    Chronos,
+}
+
+impl Invocation {
+    /// Reads the program's name and arguments.
+    pub fn read(typed: Vec<OsString>) -> Invocation {
+        let mut arguments = normalise(typed.iter().cloned());
+        let name = arguments.first().map(Path::new).and_then(Path::file_name).and_then(OsStr::to_str);
+        let (command, legacy) = match name.unwrap_or_default() {
+            "mesos-master" => (Some("master"), Some(Legacy::Master)),
+            "mesos-agent" | "mesos-slave" => (Some("agent"), Some(Legacy::Agent)),
+            "master" => (Some("master"), None),
+            "agent" | "slave" => (Some("agent"), None),
+            "marathon" => (Some("marathon"), Some(Legacy::Marathon)),
+            "chronos" => (Some("chronos"), Some(Legacy::Chronos)),
+            "mesos-execute" => (Some("run"), None),
+            "mesos-dns" => (Some("dns"), None),
+            _ => (None, None),
+        };
+        let of_dns = name == Some("mesos-dns");
+        let of_execute = name == Some("mesos-execute") && !names_resources(&arguments);
+        if let Some(command) = command {
+            arguments[0] = "tepui".into();
+            arguments.insert(1, command.into());
+        }
+        if of_execute {
+            arguments.insert(2, EXECUTE_RESOURCES.into());
+        }
+        if of_dns {
+            let flags = legacy_arguments::of_mesos_dns(&arguments.split_off(2));
+            arguments.extend(flags);
+        }
+        if arguments.is_empty() {
+            arguments.push("tepui".into());
+        }
+        if command.is_none() {
+            names::resolve(&mut arguments);
+        }
+        let mut not_flags = Vec::new();
+        if arguments.get(1).is_some_and(|command| command == "marathon" || command == "chronos") {
+            let (flags, others) = legacy_arguments::of_scheduler(arguments.split_off(2));
+            arguments.extend(flags);
+            not_flags = others;
+        }
+        Invocation { arguments, typed, legacy, not_flags }
+    }
+
+    /// The same call without the files of Mesos' packages.
+    pub fn by_own_name(&self) -> Invocation {
+        Invocation { legacy: None, ..self.clone() }
+    }
+
+    /// Restores the last `count` arguments as they were typed, with their dashes, because they are a command to run.
+    /// None if they were unchanged.
+    #[must_use]
+    pub fn with_last_as_typed(&self, count: usize) -> Option<Invocation> {
+        let mut invocation = self.clone();
+        let last = invocation.arguments.iter_mut().rev().zip(self.typed.iter().rev()).take(count);
+        last.for_each(|(argument, typed)| argument.clone_from(typed));
+        (invocation.arguments != self.arguments).then_some(invocation)
+    }
+
+    /// Whether a lone `--` stands before the last `count` arguments.
+    pub fn escapes_last(&self, count: usize) -> bool {
+        self.arguments.iter().rev().nth(count).is_some_and(|word| word == "--")
+    }
+
+    /// Reads the flags of a command from all sources, and starts logging.
+    pub fn flags(&self, table: &FlagSet, matches: &ArgMatches, level: Level) -> Result<Flags, CommandError> {
+        let (directories, files) = legacy_places(self.legacy);
+        let command = self.arguments.get(1).and_then(|command| command.to_str()).unwrap_or_default();
+        // Variables of schedulers begin with the scheduler's name, except one for its credentials. Names with CMD
+        // come from the start scripts of their packages.
+        let own = ["marathon", "chronos"].contains(&command).then(|| command.to_uppercase());
+        let of_package = match self.legacy {
+            Some(Legacy::Marathon) => legacy_arguments::read_variables("/etc/default/marathon")?,
+            Some(Legacy::Chronos) => legacy_arguments::read_variables("/etc/default/chronos")?,
+            _ => Vec::new(),
+        };
+        let given = |name: &str| {
+            variable_in_any_case(name).or_else(|| {
+                let named = of_package.iter().rfind(|variable| variable.0.eq_ignore_ascii_case(name))?;
+                named.1.as_ref().map(OsString::from)
+            })
+        };
+        let variable = |name: &str| match (name.strip_prefix("MESOS_"), &own) {
+            (Some(flag), Some(own)) => given(&format!("{own}_{flag}"))
+                .or_else(|| given(&format!("{own}_CMD_{flag}")))
+                .or_else(|| (flag == "HTTP_CREDENTIALS").then(|| given("MESOSPHERE_HTTP_CREDENTIALS"))?),
+            _ => variable_in_any_case(name),
+        };
+        let mut flags = table.resolve(
+            matches,
+            &FlagSources { variable: &variable, directories: &directories, files: &files },
+        )?;
+        logging::start(flags.typed::<CommonFlags>().log_format.text(), level).map_err(usage)?;
+        flags.log();
+        for (name, _) in of_package.iter().filter(|(_, value)| value.is_none()) {
+            tracing::warn!(
+                "ignoring {name} in /etc/default: its value needs a shell; write the value itself"
+            );
+        }
+        if !self.not_flags.is_empty() {
+            let ignored = self.not_flags.join(" ");
+            tracing::warn!(
+                "ignoring {ignored}: arguments for Java or a start script have no effect in tepui"
+            );
+        }
+        if table.speaks_tls() {
+            keep_certificate_renewed(&flags, level)?;
+        }
+        // `login` creates its context. Completion and `context` must not wait for the network.
+        if table.takes_context() && command != "login" {
+            let mut context = crate::context::select(&flags)?;
+            if let Some(context) = context.as_mut().filter(|_| !["complete", "context"].contains(&command)) {
+                let credentials = Connection::new(&flags).given_credentials()?;
+                block_on(async { context.refresh(credentials).await.map_err(failed) })?;
+            }
+            flags.context = context;
+        }
+        Ok(flags)
+    }
+}
+
+/// Renews a certificate from `tepui ca` whenever it is due. Commands wait for the first attempt, as they may exit before
+/// they would load a new file.
+fn keep_certificate_renewed(flags: &Flags, level: Level) -> Result<(), CommandError> {
+    let TlsFlags { ssl_dir, .. } = flags.typed();
+    let Some(dir) = ssl_dir.non_empty().map(Path::new) else { return Ok(()) };
+    if level == Level::Command {
+        authority::renew_if_due(dir);
+    }
+    authority::keep_renewed(dir).map_err(failed)
+}
+
+/// Mesos: after the prefix, the case of a variable's name doesn't matter, as in `MESOS_work_dir`.
+fn variable_in_any_case(name: &str) -> Option<OsString> {
+    std::env::var_os(name).or_else(|| {
+        let prefix = name.split_inclusive('_').next()?;
+        let same = |given: &OsString| {
+            given.to_str().is_some_and(|given| given.starts_with(prefix) && given.eq_ignore_ascii_case(name))
+        };
+        std::env::vars_os().find(|(given, _)| same(given)).map(|(_, value)| value)
+    })
+}
+
+fn names_resources(arguments: &[OsString]) -> bool {
+    let mut words = arguments.iter().filter_map(|word| word.to_str()).take_while(|word| *word != "--");
+    words.any(|word| word.split('=').next() == Some("--resources"))
+}
+
+fn legacy_places(legacy: Option<Legacy>) -> (Vec<PathBuf>, Vec<(PathBuf, &'static str)>) {
+    let zk = PathBuf::from("/etc/mesos/zk");
+    match legacy {
+        None => (Vec::new(), Vec::new()),
+        Some(Legacy::Master) => (vec!["/etc/mesos-master".into()], vec![(zk, "zk")]),
+        Some(Legacy::Agent) => {
+            (vec!["/etc/mesos-agent".into(), "/etc/mesos-slave".into()], vec![(zk, "master")])
+        }
+        Some(Legacy::Marathon) => (vec!["/etc/marathon/conf".into()], vec![(zk, "master")]),
+        Some(Legacy::Chronos) => (vec!["/etc/chronos/conf".into()], vec![(zk, "master")]),
+    }
+}
+
+/// Runs a future on a new tokio runtime.
+pub fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
+    let nice = rustix::process::getpriority_process(None).unwrap_or(0);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        // A thread inherits the priority of the one that starts it, and the master's main loop has a higher one.
+        .on_thread_start(move || {
+            // This only lowers an inherited priority. If it isn't allowed, little is lost.
+            let _ = rustix::process::setpriority_process(None, nice);
+        })
+        .build();
+    let runtime = runtime.context("cannot start worker threads").map_err(failed)?;
+    let outcome = runtime.block_on(work);
+    // A thread that hangs on an unreachable file system must not keep the process alive.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(2));
+    outcome
+}
+
+/// Runs the work of a command on a new tokio runtime. Its errors aren't about the arguments.
+pub fn run_async(work: impl Future<Output = anyhow::Result<()>>) -> CommandResult {
+    block_on(async { work.await.map_err(failed) })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The result of a command whose last step is to print.
+pub fn finish(printed: std::io::Result<()>) -> CommandResult {
+    printed.map(|()| ExitCode::SUCCESS).map_err(failed)
+}
+
+/// Selects the TLS implementation for connections to registries and other web servers.
+pub fn provide_tls() {
+    // An error only means that it was selected before.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_mesos_act_as_commands() {
+        let read = |words: &[&str]| {
+            let call = Invocation::read(words.iter().map(OsString::from).collect());
+            let words: Vec<_> =
+                call.arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+            format!("{} {:?}", words.join(" "), call.legacy)
+        };
+        assert_eq!(
+            read(&["/usr/sbin/mesos-master", "--work-dir=/w"]),
+            "tepui master --work_dir=/w Some(Master)"
+        );
+        assert_eq!(read(&["mesos-slave"]), "tepui agent Some(Agent)");
+        assert_eq!(read(&["mesos-agent"]), "tepui agent Some(Agent)");
+        assert_eq!(read(&["./slave", "--port=1"]), "tepui agent --port=1 None");
+        assert_eq!(
+            read(&["/usr/bin/marathon", "--http_port=1"]),
+            "tepui marathon --http_port=1 Some(Marathon)"
+        );
+        assert_eq!(read(&["/usr/bin/chronos"]), "tepui chronos Some(Chronos)");
+        assert_eq!(read(&["chronos", "run_jar", "--user=a"]), "tepui chronos --user=a Some(Chronos)");
+        assert_eq!(read(&["tepui", "marathon", "-J-server", "--no-logger"]), "tepui marathon None");
+        assert_eq!(
+            read(&["mesos-execute", "--name=x"]),
+            "tepui run --resources=cpus:1;mem:128 --name=x None"
+        );
+        assert_eq!(read(&["mesos-execute", "--resources", "mem:1"]), "tepui run --resources mem:1 None");
+        for (words, expected) in [
+            (
+                &["/usr/local/bin/mesos-dns", "-config=/etc/dns.json", "-v=1"][..],
+                "--config=/etc/dns.json --v=1",
+            ),
+            (&["mesos-dns", "-v", "2", "-config", "dns.json"], "--v 2 --config dns.json"),
+            (&["mesos-dns", "--config=dns.json", "--http-port=1"], "--config=dns.json --http_port=1"),
+            (&["mesos-dns", "-version"], "--config=config.json --version"),
+            (&["mesos-dns"], "--config=config.json"),
+        ] {
+            assert_eq!(read(words), format!("tepui dns {expected} None"));
+        }
+        assert_eq!(read(&["tepui", "agents", "list"]), "tepui agents list None");
+        assert_eq!(read(&["tepui", "ps"]), "tepui task list None");
+        assert_eq!(read(&[]), "tepui None");
+    }
+
+    #[test]
+    fn a_command_that_is_to_be_run_keeps_its_dashes() {
+        let words = ["tepui", "exec", "--no-tty", "web", "ls", "--full-time"];
+        let invocation = Invocation::read(words.iter().map(OsString::from).collect());
+        let restored = invocation.with_last_as_typed(2).unwrap();
+        assert_eq!(restored.arguments, ["tepui", "task", "exec", "--no_tty", "web", "ls", "--full-time"]);
+        assert!(restored.with_last_as_typed(2).is_none() && !restored.escapes_last(2));
+        let invocation = Invocation::read(["tepui", "run", "--", "ls"].iter().map(OsString::from).collect());
+        assert!(invocation.escapes_last(1) && !invocation.escapes_last(0) && !invocation.escapes_last(9));
+    }
+}

@@ -1,0 +1,144 @@
+//! `tepui agent`: starts an agent.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use agent::{Agent, Config, Recover};
+use anyhow::anyhow;
+use clap::{ArgMatches, Command};
+use cluster::{AGENT_DIR, ClusterError, Follower, Layout, Membership};
+use command_line::flags::FlagSet;
+use command_line::invocation::{
+    CommandError, CommandResult, Invocation, block_on, failed, provide_tls, usage,
+};
+use command_line::logging::Level;
+use command_line::process::ShutdownSignal;
+use coordination::LeaderDetector;
+use model::flags::FlagValues;
+use security::tls::flags as tls;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::install::{InstallFlag, Installer, Unit};
+use super::join::{self, JoinFlag};
+use super::server::ports;
+use super::service::{LOGGING, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments};
+
+model::flags! {
+    pub struct AgentFlags {
+        agent: agent::Flags,
+        join: JoinFlag,
+        install: InstallFlag,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<AgentFlags>().ignoring(&[agent::IGNORED, LOGGING, tls::IGNORED]);
+
+pub fn describe(command: Command) -> Command {
+    TABLE
+        .add_to(command.about("Start an agent: it runs tasks in containers on this machine"))
+        .arg(extra_arguments())
+}
+
+/// Runs an agent until a signal arrives.
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    let mut flags = invocation.flags(&TABLE, matches, Level::Service)?;
+    warn_of_extra_arguments(matches);
+    let token = join::token(&mut flags);
+    let agent::Flags { ip_discovery_command, ip, master, work_dir, .. } = flags.typed();
+    discover_ip(&ip_discovery_command, &ip, &mut flags.values)?;
+    provide_tls();
+    raise_open_files();
+    command_line::process::forbid_core_files();
+    let layout = Layout::new(work_dir.path().unwrap_or_else(|| AGENT_DIR.into()));
+    let has_joined =
+        || master.text().is_none() && Membership::read(&layout).is_ok_and(|member| member.is_some());
+    if token.is_some() || has_joined() {
+        let installer = Installer::from_flags::<AgentFlags>(Unit::Agent, &flags, matches, layout.root())?;
+        block_on(serve_joined(flags.values, &layout, token.as_deref(), installer))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if flags.typed::<InstallFlag>().install.get()? {
+        return Err(usage(
+            "--install needs --join=TOKEN; for other clusters use the package's tepui-agent.service",
+        ));
+    }
+    let config = Config::from_flags(&flags.values)?;
+    let Some(master) = config.master.clone() else {
+        let what = "--master is required: host:port, or zk://host1:2181,…/path as for the masters; or give --join=TOKEN";
+        return Err(usage(what));
+    };
+    block_on(async {
+        let detector = master.detector(config.zk_session_timeout);
+        serve(config, detector, std::future::pending()).await
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs an agent that gets its certificate, the masters and the DNS servers from the cluster service.
+async fn serve_joined(
+    mut values: FlagValues,
+    layout: &Layout,
+    token: Option<&str>,
+    installer: Option<Installer>,
+) -> Result<(), CommandError> {
+    let flags = agent::Flags::from(&values);
+    let why = "can't be combined with --join, which provides the masters, the address and the certificate";
+    if flags.master.is_given() {
+        return Err(flags.master.invalid_value("…", why).into());
+    }
+    flags.advertise_ip.refuse(why)?;
+    flags.tls.server.client.ssl_dir.refuse(why)?;
+    let ip = flags.ip.is_given().then(|| flags.ip.get()).transpose()?;
+    values.set(flags.work_dir.name(), layout.root().display().to_string());
+    // A host that can't run containers must not claim its address in the cluster.
+    runtime::Runtime::check_host().map_err(|why| failed(agent::AgentError::Host(why)))?;
+    let membership = Box::pin(cluster::open_agent(layout, ip, token)).await.map_err(join::not_opened)?;
+    authority::keep_renewed(&layout.tls()).map_err(failed)?;
+    let mut follower = Follower::start(&membership).map_err(failed)?;
+    let config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
+    if let Some(installer) = installer {
+        let address = (membership.address, flags.port.get()?).into();
+        if !installer.is_running() {
+            ports::check_tcp(address, "the agent").map_err(failed)?;
+        }
+        return installer.start(address).await.map_err(failed);
+    }
+    serve(config, follower.detector(), follower.ended()).await
+}
+
+/// `removal` is ready when the host is no longer a member of the cluster.
+async fn serve(
+    config: Config,
+    detector: Arc<dyn LeaderDetector>,
+    removal: impl Future<Output = ClusterError>,
+) -> Result<(), CommandError> {
+    let mut removal = std::pin::pin!(removal);
+    let mut stop = ShutdownSignal::listen().map_err(failed)?;
+    // Mesos: on SIGUSR1 an agent kills its tasks and unregisters.
+    let mut leave = signal(SignalKind::user_defined1()).map_err(failed)?;
+    // A supervisor such as systemd restarts an agent that the master has removed, but not one that has finished on
+    // request.
+    let mut is_done = config.recover == Recover::Cleanup;
+    let mut agent = Agent::start(config, detector).await.map_err(failed)?;
+    loop {
+        tokio::select! {
+            ended = agent.ended() => return match ended {
+                Ok(()) if !is_done => Err(failed(anyhow!("the master has removed this agent; see the log above for the reason and the remedy"))),
+                ended => ended.map_err(failed),
+            },
+            () = stop.received() => {
+                tracing::info!("shutting down; tasks of checkpointing frameworks keep running");
+                return agent.stop().await.map_err(failed);
+            }
+            error = &mut removal, if !is_done => {
+                agent.stop().await.map_err(failed)?;
+                return Err(failed(error));
+            }
+            _ = leave.recv() => {
+                tracing::info!("killing all tasks, then unregistering");
+                is_done = true;
+                agent.shut_down();
+            }
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! `tepui restore`: turns a backup into the work directory of a cluster's only server. It contacts no other host.
+
+use std::fs;
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use clap::{ArgMatches, Command};
+use cluster::{HostOptions, Layout, Membership, SERVER_DIR};
+use command_line::flags::{FlagSet, JsonFlag};
+use command_line::invocation::{CommandResult, Invocation, failed, run_async};
+use command_line::logging::Level;
+use command_line::print;
+use coordination::{FencedStore as _, FileStore, RecordChange, StoreContents};
+use scheduling::RestorePoint;
+use serde_json::json;
+
+use super::archive::Archive;
+use super::passphrase::{Passphrase, PassphraseFlag, Purpose};
+use super::snapshot::Snapshot;
+use super::{file_argument, file_of};
+use crate::commands::server::Component;
+
+/// What a server keeps in its work directory. `agent`, which may have volumes, is not among them and stays as it is.
+const SERVER_ENTRIES: [&str; 5] = ["cluster.json", "ensemble", "keys", "stores", "tls"];
+
+model::flags! {
+    pub struct RestoreFlags {
+        passphrase: PassphraseFlag,
+        /// Work directory of the new server. It must not have the state of a server.
+        work_dir: PathBuf = "/var/lib/tepui/server",
+        /// Address of the new server. Default: that of the route to the former servers.
+        ip: Option<IpAddr>,
+        /// Only verify the file and the passphrase, and show what the backup contains.
+        dry_run: bool,
+        json: JsonFlag,
+    }
+}
+
+const FLAGS: FlagSet = FlagSet::of::<RestoreFlags>();
+
+pub fn describe(command: Command) -> Command {
+    let about = "Restore a backup on this host, which then starts as the cluster's only server";
+    FLAGS.add_to(command.about(about).arg(file_argument("The backup")))
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
+    let own: RestoreFlags = flags.typed();
+    let as_json = flags.json()?;
+    let dry_run = own.dry_run.get()?;
+    let layout = Layout::new(own.work_dir.non_empty());
+    let host = HostOptions { ip: own.ip.get()?, ..HostOptions::default() };
+    let path = file_of(matches);
+    let name = || path.display().to_string();
+    let archive = Archive::open(path).with_context(name).map_err(failed)?;
+    command_line::process::forbid_core_files();
+    let passphrase = Passphrase::obtain(&own.passphrase, Purpose::Decrypt)?;
+    run_async(async {
+        let snapshot =
+            Snapshot::decode(&archive.decrypt(&passphrase).with_context(name)?).with_context(name)?;
+        let summary = snapshot.summary().with_context(name)?;
+        let mut json = summary.to_json();
+        if dry_run {
+            return Ok(print::result(as_json, &json, &format!("{}: intact, with {summary}", name()))?);
+        }
+        let member = restore(&snapshot, &layout, &host).await?;
+        json["address"] = json!(member.address);
+        let text = format!("restored {summary}\n{}", next_steps(&member));
+        Ok(print::result(as_json, &json, &text)?)
+    })
+}
+
+fn next_steps(member: &Membership) -> String {
+    let root = member.layout.root();
+    let flag =
+        if root == Path::new(SERVER_DIR) { String::new() } else { format!(" --work_dir={}", root.display()) };
+    format!(
+        "Make sure that the former servers stay off, then start this one:\n  tepui server{flag}\n\
+         If {} is a new address, restart each agent with a token from `tepui token create agent`. Its tasks keep running.",
+        member.address
+    )
+}
+
+/// Restores everything, or else removes what it has written.
+pub(super) async fn restore(
+    snapshot: &Snapshot,
+    layout: &Layout,
+    host: &HostOptions,
+) -> anyhow::Result<Membership> {
+    let root = layout.root();
+    let mut found = SERVER_ENTRIES.to_vec();
+    found.retain(|name| root.join(name).symlink_metadata().is_ok());
+    ensure!(
+        found.is_empty(),
+        "{} already has the state of a server; stop that server and move {} out of it, or give another --work_dir",
+        root.display(),
+        found.join(", ")
+    );
+    let is_new = !root.exists();
+    authority::files::create_dir(root)?;
+    // This fails if another restore or a server has started meanwhile, whose files must not be removed below.
+    let stores = root.join("stores");
+    fs::DirBuilder::new()
+        .mode(0o700)
+        .create(&stores)
+        .with_context(|| format!("failed to create {}", stores.display()))?;
+    let restored = write_all(snapshot, layout, host).await;
+    if restored.is_err() {
+        // The first error is the one to report.
+        for name in SERVER_ENTRIES {
+            let _ = fs::remove_dir_all(root.join(name));
+        }
+        if is_new {
+            let _ = fs::remove_dir(root);
+        }
+    }
+    restored
+}
+
+async fn write_all(snapshot: &Snapshot, layout: &Layout, host: &HostOptions) -> anyhow::Result<Membership> {
+    for component in [Component::Master, Component::Marathon, Component::Chronos] {
+        let StoreContents { epoch, mut records } = snapshot.store(component)?;
+        let epoch = restored_epoch(epoch, authority::now());
+        if component != Component::Master {
+            let point = RestorePoint { epoch, backup_millis: snapshot.millis };
+            records.insert(RestorePoint::KEY.to_owned(), serde_json::to_vec(&point)?);
+        }
+        let mut store = FileStore::open(&component.file(layout))?;
+        store.lead(epoch).await?;
+        store
+            .write(records.into_iter().map(|(key, value)| RecordChange::Put { key, value }).collect())
+            .await?;
+    }
+    Ok(cluster::restore(layout, host, &snapshot.keys, &snapshot.store(Component::Cluster)?.records).await?)
+}
+
+/// An epoch above those of the elections after the backup. With the time in seconds, it is also above those that
+/// followed an earlier restore of the same backup. A master raises its epoch further, to the time in milliseconds.
+pub(super) fn restored_epoch(saved: u64, now: u64) -> u64 {
+    const MAX_LATER_ELECTIONS: u64 = 10_000;
+    (saved + MAX_LATER_ELECTIONS).max(now)
+}

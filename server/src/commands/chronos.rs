@@ -1,0 +1,38 @@
+//! `tepui chronos`: starts a scheduler that runs jobs when they are due.
+
+use chronos::Config;
+use clap::{ArgMatches, Command};
+use command_line::flags::FlagSet;
+use command_line::invocation::{CommandResult, Invocation, Legacy, provide_tls};
+use command_line::logging::Level;
+use security::tls::flags as tls;
+
+use super::scheduler::{self, login};
+use super::service::LOGGING;
+
+model::flags! {
+    pub struct ChronosFlags {
+        server: chronos::Flags,
+        login: login::LoginFlags,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<ChronosFlags>().ignoring(&[chronos::IGNORED, LOGGING, tls::IGNORED]);
+
+pub fn describe(command: Command) -> Command {
+    let about = "Start a Chronos-compatible scheduler: it runs jobs when they are due, and has Chronos' API";
+    TABLE.add_to(command.about(about)).args_override_self(true)
+}
+
+/// Runs the scheduler until a signal arrives. Its tasks keep running.
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    let flags = invocation.flags(&TABLE, matches, Level::Service)?;
+    provide_tls();
+    let mut own: chronos::Flags = flags.typed();
+    if invocation.legacy == Some(Legacy::Chronos) && !own.service().names_store() {
+        own.zk.set(scheduler::default_store(own.master.text(), "chronos"));
+    }
+    let (client, principal) = login::client(&flags)?;
+    let config = Config::from_flags(&own, client, principal)?;
+    scheduler::run(chronos::start(config))
+}

@@ -1,0 +1,74 @@
+//! `tepui gateway`: starts the authenticating reverse proxy with the web console, and ingress for apps.
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+use command_line::connection::Connection;
+use command_line::flags::FlagSet;
+use command_line::invocation::{CommandResult, Invocation, block_on, failed, provide_tls};
+use command_line::logging::Level;
+use command_line::process::ShutdownSignal;
+use gateway::{Config, Gateway};
+use security::tls::flags as tls;
+
+use super::service::{LOGGING, raise_open_files};
+use crate::console;
+
+const TABLE: FlagSet = FlagSet::of::<gateway::Flags>().ignoring(&[LOGGING, tls::IGNORED]);
+
+pub fn describe(command: Command) -> Command {
+    let about = "Start a gateway: an authenticating reverse proxy for operators, and ingress for apps";
+    TABLE.add_to(command.about(about)).after_help(
+        "Operators find the console at /, and all servers below it: /mesos/, /marathon/, /service/NAME/, /agent/ID/. \
+         Ingress routes to apps by host name: `tepui app create --expose=shop.example`.\n\n\
+         Example: tepui gateway --marathon=127.0.0.1:8080 --ingress_http_port=80",
+    )
+}
+
+/// Runs the gateway until a signal arrives.
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    let flags = invocation.flags(&TABLE, matches, Level::Service)?;
+    provide_tls();
+    raise_open_files();
+    command_line::process::forbid_core_files();
+    let own: gateway::Flags = flags.typed();
+    let config = Config::from_flags(&own, Connection::new(&flags).http()?)?;
+    block_on(async {
+        let mut stop = ShutdownSignal::listen().map_err(failed)?;
+        let config = console::with_gateway_console(config, &own)?;
+        let mut gateway = Gateway::start(config).map_err(failed)?;
+        tokio::select! {
+            why = gateway.ended() => return Err(failed(why)),
+            () = stop.received() => tracing::info!("shutting down"),
+        }
+        tokio::select! {
+            () = gateway.stop() => {}
+            () = stop.received() => tracing::warn!("second signal; closing the remaining connections"),
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    use command_line::flags::FlagSources;
+
+    use super::*;
+
+    #[test]
+    fn ingress_flags_keep_their_former_names() {
+        let table = FlagSet::of::<gateway::Flags>();
+        let command = table.add_to(Command::new("gateway"));
+        let matches = command.get_matches_from(["gateway", "--visitors_http_port=80"]);
+        let variable = |name: &str| (name == "TEPUI_VISITORS_HTTPS_PORT").then(|| OsString::from("443"));
+        let files = tempfile::tempdir().unwrap();
+        std::fs::write(files.path().join("visitors_group"), "internal").unwrap();
+        let sources =
+            FlagSources { variable: &variable, directories: &[files.path().to_owned()], files: &[] };
+        let values = table.resolve(&matches, &sources).unwrap().values;
+        let read = ["ingress_http_port", "ingress_https_port", "ingress_group"].map(|name| values.text(name));
+        assert_eq!(read, [Some("80"), Some("443"), Some("internal")]);
+    }
+}

@@ -1,0 +1,64 @@
+//! `tepui image prune`: removes images and layers that aren't needed.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandError, failed};
+use command_line::{connection, print};
+use images::{ImageStore, PrunePolicy, PruneReport};
+use model::shared_flags as shared;
+use serde_json::json;
+
+use super::store_flags::StoreFlags;
+
+model::flags! {
+    pub struct PruneFlags {
+        store: StoreFlags,
+        docker_registry: shared::DockerRegistry,
+        /// Also remove all images that are not in use.
+        all: bool,
+        /// Also remove images that have not been used for this long, such as 7days.
+        unused_for: Option<Duration>,
+        /// Only print what would be removed.
+        dry_run: bool,
+        json: connection::JsonFlag,
+    }
+}
+
+pub const TABLE: FlagSet = FlagSet::of::<PruneFlags>();
+
+/// Prunes the store and prints what was removed.
+pub async fn run(store: &ImageStore, flags: &Flags) -> Result<(), CommandError> {
+    let own: PruneFlags = flags.typed();
+    let (all, dry_run) = (own.all.get()?, own.dry_run.get()?);
+    let unused_for = if all { Some(Duration::ZERO) } else { own.unused_for.get()? };
+    let policy = PrunePolicy { unused_for, dry_run, ..PrunePolicy::default() };
+    let report = store.prune(policy).await.map_err(failed)?;
+    if flags.json()? {
+        let value = json!({
+            "names": report.names,
+            "in_use": report.in_use,
+            "layers": report.layers,
+            "bytes": report.bytes,
+            "partial_bytes": report.partial_bytes,
+            "dry_run": dry_run,
+        });
+        return print::json(&value).map_err(failed);
+    }
+    let mut out = print::Stdout;
+    report_lines(&report, dry_run).iter().try_for_each(|line| writeln!(out, "{line}")).map_err(failed)?;
+    if unused_for.is_none() {
+        print::note("images stay; --all also removes images that no container uses");
+    }
+    Ok(())
+}
+
+fn report_lines(report: &PruneReport, dry_run: bool) -> Vec<String> {
+    let verb = if dry_run { "would remove" } else { "removed" };
+    let mut lines: Vec<String> = report.names.iter().map(|name| format!("{verb} {name}")).collect();
+    lines.extend(report.in_use.iter().map(|name| format!("kept {name}: it is in use")));
+    let bytes = print::bytes(report.bytes + report.partial_bytes);
+    lines.push(format!("{verb} {} images and {} layers, {bytes}", report.names.len(), report.layers));
+    lines
+}

@@ -1,0 +1,204 @@
+//! The files of an installed service: its units and its configuration directory.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use atomic_file::AtomicFile;
+use command_line::flags::clean;
+
+const SERVER_UNIT: &str = include_str!("../../../../packaging/systemd/tepui-server.service");
+const AGENT_UNIT: &str = include_str!("../../../../packaging/systemd/tepui-agent.service");
+const TASKS_UNIT: &str = include_str!("../../../../packaging/systemd/tepui-tasks.service");
+/// The Debian package's default for the agent's `--master`, which would keep a joined agent from starting.
+const PACKAGED_MASTER: &str = include_str!("../../../../packaging/etc/agent/master");
+
+/// The first line of a unit that may be replaced.
+const MARKER: &str = "# Written by `tepui --install`, which replaces it. Use `systemctl edit` for changes.\n";
+const UNIT_DIR: &str = "etc/systemd/system";
+/// The directories of packaged units, in systemd's order of precedence.
+const PACKAGED_UNIT_DIRS: [&str; 3] =
+    ["usr/local/lib/systemd/system", "usr/lib/systemd/system", "lib/systemd/system"];
+
+/// The flag that every installation has.
+pub(super) const WORK_DIR: &str = "work_dir";
+
+/// Values by the name of their flag.
+pub(super) type Settings = BTreeMap<&'static str, String>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    Server,
+    Agent,
+}
+
+impl Unit {
+    fn name(self) -> &'static str {
+        match self {
+            Unit::Server => "server",
+            Unit::Agent => "agent",
+        }
+    }
+
+    pub(super) fn service(self) -> String {
+        format!("tepui-{}.service", self.name())
+    }
+
+    /// Relative to the root directory.
+    pub(super) fn config_dir(self) -> String {
+        format!("etc/tepui/{}", self.name())
+    }
+}
+
+#[derive(Debug)]
+struct File {
+    path: PathBuf,
+    content: String,
+    mode: u32,
+}
+
+/// The changes to a host. Flags that were installed earlier and are not given again are kept.
+#[derive(Debug, Default)]
+pub(super) struct Installation {
+    files: Vec<File>,
+    obsolete: Option<PathBuf>,
+}
+
+impl Installation {
+    /// Fails if the service would conflict with what is below `root`.
+    pub(super) fn plan(root: &Path, unit: Unit, binary: &Path, settings: &Settings) -> anyhow::Result<Self> {
+        let binary = binary.to_string_lossy();
+        ensure!(
+            binary.chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c)),
+            "the path {binary} has characters that a unit can't contain; copy the program to /usr/local/bin"
+        );
+        let config = root.join(unit.config_dir());
+        let work_dir = settings.get(WORK_DIR).map_or("", String::as_str);
+        if let Ok(installed) = fs::read_to_string(config.join(WORK_DIR)) {
+            let installed = clean(&installed);
+            ensure!(
+                Path::new(installed) == Path::new(work_dir),
+                "{} is installed with another work directory; give --work_dir={installed}, or remove {}",
+                unit.service(),
+                config.join(WORK_DIR).display()
+            );
+        }
+        let mut plan = Installation::default();
+        if unit == Unit::Agent
+            && let Ok(master) = fs::read_to_string(config.join("master"))
+        {
+            ensure!(
+                master == PACKAGED_MASTER,
+                "{} names a master, but a joined agent gets its masters from the cluster; remove that file",
+                config.join("master").display()
+            );
+            plan.obsolete = Some(config.join("master"));
+        }
+        let text = match unit {
+            Unit::Server => SERVER_UNIT.to_owned(),
+            Unit::Agent if work_dir == cluster::AGENT_DIR => AGENT_UNIT.to_owned(),
+            // The variable would take precedence over the configuration directory.
+            Unit::Agent => AGENT_UNIT.replace(&format!("TEPUI_WORK_DIR={} ", cluster::AGENT_DIR), ""),
+        };
+        for (name, text) in [(unit.service().as_str(), text.as_str()), ("tepui-tasks.service", TASKS_UNIT)] {
+            plan.add_unit(root, name, &text.replace("/usr/bin/tepui", &binary))?;
+        }
+        for (name, value) in settings {
+            plan.files.push(File { path: config.join(name), content: format!("{value}\n"), mode: 0o600 });
+        }
+        Ok(plan)
+    }
+
+    /// Adds a unit, unless a package has the same one. A copy would hide the package's updates.
+    fn add_unit(&mut self, root: &Path, name: &str, text: &str) -> anyhow::Result<()> {
+        let path = root.join(UNIT_DIR).join(name);
+        let read_packaged = |dir: &&str| fs::read_to_string(root.join(dir).join(name)).ok();
+        if let Ok(existing) = fs::read_to_string(&path) {
+            ensure!(
+                existing.starts_with(MARKER),
+                "{} is masked or was not written by --install; remove it, or start the service with systemctl",
+                path.display()
+            );
+        } else if PACKAGED_UNIT_DIRS.iter().find_map(read_packaged).is_some_and(|packaged| packaged == text) {
+            return Ok(());
+        }
+        self.files.push(File { path, content: format!("{MARKER}{text}"), mode: 0o644 });
+        Ok(())
+    }
+
+    pub(super) fn apply(&self) -> anyhow::Result<()> {
+        for File { path, content, mode } in &self.files {
+            let write = || {
+                fs::DirBuilder::new().recursive(true).mode(0o755).create(path.parent().unwrap_or(path))?;
+                AtomicFile::new(path).mode(*mode).write(content.as_bytes())
+            };
+            write().with_context(|| format!("failed to write {}", path.display()))?;
+        }
+        if let Some(path) = &self.obsolete {
+            fs::remove_file(path).with_context(|| format!("failed to remove {}", path.display()))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    fn install(root: &Path, unit: Unit, binary: &str, work_dir: &str) -> anyhow::Result<()> {
+        let settings = Settings::from([(WORK_DIR, work_dir.to_owned())]);
+        Installation::plan(root, unit, Path::new(binary), &settings)?.apply()
+    }
+
+    fn write(path: &Path, content: &str) {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+
+    #[test]
+    fn installing_again_keeps_flags_and_the_work_directory() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        let config = root.join("etc/tepui/server");
+        write(&config.join("agent"), "true");
+        for binary in ["/usr/bin/tepui", "/opt/tepui"] {
+            install(root, Unit::Server, binary, "/srv/tepui").unwrap();
+            let unit = fs::read_to_string(root.join(UNIT_DIR).join("tepui-server.service")).unwrap();
+            assert!(unit.contains(&format!("\nExecStart={binary} server ")), "{unit}");
+        }
+        assert!(config.join("agent").exists());
+        assert_eq!(fs::metadata(config.join(WORK_DIR)).unwrap().permissions().mode() & 0o777, 0o600);
+        let error = install(root, Unit::Server, "/opt/tepui", cluster::SERVER_DIR).unwrap_err();
+        assert!(error.to_string().contains("give --work_dir=/srv/tepui,"), "{error}");
+        assert!(install(root, Unit::Server, "/my files/tepui", "/srv/tepui").is_err());
+    }
+
+    #[test]
+    fn packaged_units_are_used_if_they_fit() {
+        for (work_dir, is_copied) in [(cluster::AGENT_DIR, false), ("/srv/agent", true)] {
+            let root = tempfile::tempdir().unwrap();
+            let root = root.path();
+            write(&root.join("usr/lib/systemd/system/tepui-agent.service"), AGENT_UNIT);
+            write(&root.join("etc/tepui/agent/master"), PACKAGED_MASTER);
+            install(root, Unit::Agent, "/usr/bin/tepui", work_dir).unwrap();
+            let copy = fs::read_to_string(root.join(UNIT_DIR).join("tepui-agent.service"));
+            assert_eq!(copy.is_ok(), is_copied);
+            assert!(!copy.unwrap_or_default().contains("TEPUI_WORK_DIR"));
+            assert!(!root.join("etc/tepui/agent/master").exists());
+        }
+    }
+
+    #[test]
+    fn files_of_the_operator_are_never_replaced() {
+        for path in ["etc/systemd/system/tepui-agent.service", "etc/tepui/agent/master"] {
+            let root = tempfile::tempdir().unwrap();
+            write(&root.path().join(path), "mine");
+            let error = install(root.path(), Unit::Agent, "/usr/bin/tepui", cluster::AGENT_DIR).unwrap_err();
+            assert!(error.to_string().contains(path), "{error}");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! `--join` of `tepui agent`, `tepui server` and `tepui login`, and the settings of an agent that has joined a cluster.
+
+use std::ffi::OsString;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use cluster::{ClusterError, ClusterView, DNS_PORT, JoinToken, Membership};
+use command_line::flags::Flags;
+use command_line::invocation::{CommandError, failed, usage};
+use coordination::{Leader, LeaderDetector};
+use model::flags::FlagValues;
+use security::jwt;
+use security::tls::SERVER_URI;
+use tokio::sync::watch;
+
+/// The key with which an agent signs the tokens of its executors.
+const EXECUTOR_KEY_FILE: &str = "executors.key";
+
+model::flags! {
+    pub struct JoinFlag {
+        /// Join a cluster with this token from `tepui server` or `tepui token create`. Other users of this host can see
+        /// arguments, so prefer file:///PATH or the variable TEPUI_JOIN.
+        join: Option<String>,
+    }
+}
+
+/// Returns the text of `--join`, and blanks it in the flags, which `/flags` shows. An empty text counts as given:
+/// with an unset variable, `tepui server --join=$TOKEN` must not create a second cluster.
+pub fn token(flags: &mut Flags) -> Option<String> {
+    let JoinFlag { join } = flags.typed();
+    let text = join.given()?.to_owned();
+    flags.values.set(join.name(), "");
+    Some(text)
+}
+
+/// Refuses a token that is not the value of `--join`, before a message about a bad argument can repeat it.
+pub fn refuse_stray_token(arguments: &[OsString]) -> Result<(), CommandError> {
+    let words: Vec<_> = arguments.iter().map(|word| word.to_string_lossy()).collect();
+    if !words.get(1).is_some_and(|command| ["agent", "server", "login"].contains(&command.as_ref())) {
+        return Ok(());
+    }
+    for pair in words.windows(2) {
+        let (flag, value) = pair[1].split_once('=').unwrap_or((&pair[0], &pair[1]));
+        if flag != "--join" && value.parse::<JoinToken>().is_ok() {
+            return Err(usage("a join token must be given as --join=TOKEN"));
+        }
+    }
+    Ok(())
+}
+
+/// The error of a host that failed to open its work directory or to join.
+pub fn not_opened(error: ClusterError) -> CommandError {
+    let error = anyhow::Error::from(error);
+    let is_denied = |cause: &io::Error| cause.kind() == io::ErrorKind::PermissionDenied;
+    if error.chain().filter_map(|cause| cause.downcast_ref()).any(is_denied)
+        && !rustix::process::geteuid().is_root()
+    {
+        return failed(anyhow::anyhow!("{error:#}; run this command as root"));
+    }
+    failed(error)
+}
+
+/// Completes the flags of an agent from its membership. Unless `--dns` is given, its DNS servers follow the view for
+/// as long as the current tokio runtime runs.
+pub fn agent_config(
+    values: &mut FlagValues,
+    membership: &Membership,
+    view: watch::Receiver<ClusterView>,
+    master: &dyn LeaderDetector,
+) -> Result<agent::Config, CommandError> {
+    let flags = agent::Flags::from(&*values);
+    if !flags.ip.get()?.is_unspecified() {
+        values.set(flags.ip.name(), membership.address.to_string());
+    }
+    values.set(flags.advertise_ip.name(), membership.address.to_string());
+    values.set(flags.tls.server.client.ssl_dir.name(), membership.layout.tls().display().to_string());
+    close_agent(values, membership)?;
+    let config = agent::Config::from_flags(values)?;
+    if flags.dns.text().is_none() {
+        let master = master.leader();
+        config.networks.dns.set(dns_servers(&view.borrow(), master.borrow().as_ref()));
+        tokio::spawn(follow_dns(config.networks.dns.clone(), view, master));
+    }
+    Ok(config)
+}
+
+/// Makes an agent accept only servers as masters, and only its own executors on its port. Users reach it through the
+/// master, so it needs no key of the cluster.
+fn close_agent(values: &mut FlagValues, membership: &Membership) -> Result<(), CommandError> {
+    let flags = agent::Flags::from(&*values);
+    values.set(flags.tls.ssl_master_names.name(), SERVER_URI);
+    values.set(flags.authenticate_http_readonly.name(), "true");
+    values.set(flags.authenticate_http_readwrite.name(), "true");
+    if values.given(flags.authenticate_http_executors.name()).is_none() {
+        values.set(flags.authenticate_http_executors.name(), "true");
+    }
+    let key = membership.layout.root().join(EXECUTOR_KEY_FILE);
+    jwt::Key::create_if_missing(flags.jwt_secret_key.name(), &key).map_err(failed)?;
+    values.set(flags.jwt_secret_key.name(), key.display().to_string());
+    Ok(())
+}
+
+async fn follow_dns(
+    dns: network::DnsServers,
+    mut view: watch::Receiver<ClusterView>,
+    mut master: watch::Receiver<Option<Leader>>,
+) {
+    loop {
+        tokio::select! {
+            Ok(()) = view.changed() => {}
+            Ok(()) = master.changed() => {}
+            else => return,
+        }
+        dns.set(dns_servers(&view.borrow(), master.borrow().as_ref()));
+    }
+}
+
+/// The server with the leading master comes first: it is known to be alive, and each dead one delays every query.
+fn dns_servers(view: &ClusterView, master: Option<&Leader>) -> Vec<SocketAddr> {
+    let leader: Option<IpAddr> = master.and_then(|master| master.address.host.parse().ok());
+    let mut servers = view.addresses();
+    servers.sort_by_key(|server| Some(*server) != leader);
+    servers.into_iter().map(|server| SocketAddr::new(server, DNS_PORT)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_accepted_only_as_the_value_of_join() {
+        let token = format!("tepui-agent@10.0.0.1/{0}.{0}", "s".repeat(43));
+        let is_accepted = |line: &str| {
+            let words: Vec<_> = line.replace('T', &token).split(' ').map(OsString::from).collect();
+            refuse_stray_token(&words).is_ok()
+        };
+        for line in ["tepui", "tepui agent --join=T", "tepui login --join T", "tepui token revoke T"] {
+            assert!(is_accepted(line), "{line}");
+        }
+        for line in ["tepui agent T", "tepui agent --master=T", "tepui server --join= T", "tepui login T"] {
+            assert!(!is_accepted(line), "{line}");
+        }
+    }
+}

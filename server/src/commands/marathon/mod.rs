@@ -1,0 +1,56 @@
+//! `tepui marathon`: starts a scheduler that keeps apps running. `tepui marathon import` copies the apps of another
+//! Marathon.
+
+mod exported;
+mod import;
+
+use clap::{ArgMatches, Command};
+use command_line::flags::FlagSet;
+use command_line::invocation::{CommandResult, Invocation, Legacy, provide_tls};
+use command_line::logging::Level;
+use marathon::Config;
+use security::tls::flags as tls;
+use tokio::sync::watch;
+
+use super::scheduler::{self, login};
+use super::service::LOGGING;
+use crate::console;
+
+model::flags! {
+    pub struct MarathonFlags {
+        server: marathon::Flags,
+        login: login::LoginFlags,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<MarathonFlags>().ignoring(&[marathon::IGNORED, LOGGING, tls::IGNORED]);
+
+pub fn describe(command: Command) -> Command {
+    let about = "Start a Marathon-compatible scheduler: it keeps apps running, and has Marathon's HTTP API";
+    TABLE
+        .add_to(command.about(about))
+        .args_override_self(true)
+        .subcommand(import::describe())
+        .args_conflicts_with_subcommands(true)
+}
+
+/// Runs the scheduler until a signal arrives. Its tasks keep running.
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    if let Some((_, matches)) = matches.subcommand() {
+        return import::run(invocation, matches);
+    }
+    let flags = invocation.flags(&TABLE, matches, Level::Service)?;
+    provide_tls();
+    let mut own: marathon::Flags = flags.typed();
+    if invocation.legacy == Some(Legacy::Marathon) && !own.service().names_store() {
+        own.zk.set(scheduler::default_store(own.master.text(), "marathon"));
+    }
+    let (client, principal) = login::client(&flags)?;
+    let config = Config::from_flags(&own, client, principal)?;
+    scheduler::run(async {
+        let (sender, own_address) = watch::channel(None);
+        let started = marathon::start(console::with_console(config, own_address)).await?;
+        sender.send_replace(console::own_address(started.address()));
+        Ok(started)
+    })
+}

@@ -1,0 +1,23 @@
+//! One module per command, with `describe`, which adds its arguments, and `run`.
+
+pub mod agent;
+pub mod backup;
+pub mod ca;
+pub mod chronos;
+mod composition;
+pub mod dev;
+pub mod dns;
+pub mod ensemble;
+pub mod gateway;
+pub mod hold_tasks;
+pub mod image;
+mod install;
+pub mod join;
+pub mod marathon;
+pub mod master;
+pub mod registry;
+mod scheduler;
+pub mod server;
+mod service;
+pub mod status;
+pub mod supervise;

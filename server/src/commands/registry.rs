@@ -1,0 +1,110 @@
+//! `tepui registry export|import`: saves and restores the registry as JSON, for backups and for the change from one
+//! master to several. `reset-access` restores the first grant.
+
+use std::io::Read as _;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, anyhow};
+use clap::{Arg, ArgMatches, Command};
+use command_line::flags::{FlagSet, Flags, clean};
+use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, usage};
+use command_line::logging::Level;
+use command_line::{connection, print};
+use coordination::{BadUrl, ZooKeeperUrl};
+use master::registry::{self, MAX_TEXT, RegistryLocation};
+use serde_json::json;
+
+model::flags! {
+    /// Location of the registry.
+    pub struct LocationFlags {
+        /// ZooKeeper URL of the registry, as for `tepui master`.
+        zk: Option<String>,
+        /// Work directory of a single master, which must be stopped.
+        work_dir: Option<PathBuf>,
+    }
+
+    pub struct ImportFlags {
+        location: LocationFlags,
+        /// Overwrite an existing registry.
+        force: bool,
+        json: connection::JsonFlag,
+    }
+}
+
+const EXPORT: FlagSet = FlagSet::of::<LocationFlags>();
+const IMPORT: FlagSet = FlagSet::of::<ImportFlags>();
+
+pub fn describe(command: Command) -> Command {
+    let file = Arg::new("file").value_name("FILE").help("Output of `export`; standard input when left out");
+    command
+        .about("Export and import the master's registry, for backups and moves")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(EXPORT.add_to(Command::new("export").about("Print the registry as JSON")))
+        .subcommand(IMPORT.add_to(Command::new("import").about("Read a registry from JSON").arg(file)))
+        .subcommand(
+            EXPORT.add_to(
+                Command::new("reset-access")
+                    .about("Grant 'everyone admin /' again, when no admin can log in any more"),
+            ),
+        )
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    let (verb, matches) = matches.subcommand().expect("clap asks for a subcommand");
+    if verb == "export" {
+        let flags = invocation.flags(&EXPORT, matches, Level::Command)?;
+        let from = registry_location(&flags)?;
+        let text = block_on(async { registry::export(&from).await.map_err(failed) })?;
+        print::text(&text).map_err(failed)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if verb == "reset-access" {
+        let at = registry_location(&invocation.flags(&EXPORT, matches, Level::Command)?)?;
+        block_on(async { registry::reset_access(&at).await.map_err(failed) })?;
+        print::line("granted: everyone admin /").map_err(failed)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let flags = invocation.flags(&IMPORT, matches, Level::Command)?;
+    let into = registry_location(&flags)?;
+    let force = flags.typed::<ImportFlags>().force.get()?;
+    let file = matches.try_get_one::<String>("file").ok().flatten().map(PathBuf::from);
+    let text = read(file).map_err(failed)?;
+    let agents = block_on(async { registry::import(&into, &text, force).await.map_err(failed) })?;
+    let text = format!("imported a registry of {agents} agents");
+    print::result(flags.json()?, &json!({ "agents": agents }), &text).map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn registry_location(flags: &Flags) -> Result<RegistryLocation, CommandError> {
+    let own: LocationFlags = flags.typed();
+    let work_dir = own.work_dir.path();
+    match (own.zk.text(), work_dir) {
+        (Some(zk), None) => {
+            // The text may contain a password.
+            let url: ZooKeeperUrl = zk.parse().map_err(|why: BadUrl| own.zk.invalid_value("zk://…", why))?;
+            Ok(RegistryLocation::Ensemble(url))
+        }
+        (None, Some(directory)) => Ok(RegistryLocation::File(directory)),
+        _ => Err(usage("give --zk=zk://host1:2181,…/path or --work_dir=DIRECTORY, but not both")),
+    }
+}
+
+fn read(file: Option<PathBuf>) -> anyhow::Result<String> {
+    let mut text = String::new();
+    let (source, name): (Box<dyn std::io::Read>, String) = match file {
+        None => (Box::new(std::io::stdin()), "standard input".to_owned()),
+        Some(path) => {
+            let opened =
+                std::fs::File::open(&path).with_context(|| format!("can't open {}", path.display()))?;
+            (Box::new(opened), path.display().to_string())
+        }
+    };
+    let length = source.take(MAX_TEXT + 1).read_to_string(&mut text);
+    let length = length.with_context(|| format!("can't read {name}"))?;
+    if length as u64 > MAX_TEXT {
+        return Err(anyhow!("{name} is longer than the {MAX_TEXT} bytes that a registry has at most"));
+    }
+    Ok(clean(&text).to_owned())
+}

@@ -1,0 +1,57 @@
+//! Starts Marathon and Chronos.
+
+pub mod login;
+
+use std::future::Future;
+use std::process::ExitCode;
+
+use command_line::invocation::{CommandResult, block_on, failed};
+use command_line::process::ShutdownSignal;
+use scheduling::{SchedulerError, SchedulerProcess};
+
+use super::service::raise_open_files;
+
+/// Runs a scheduler until a signal arrives. Its tasks keep running.
+pub fn run(start: impl Future<Output = Result<SchedulerProcess, SchedulerError>>) -> CommandResult {
+    raise_open_files();
+    block_on(async {
+        let mut stop = ShutdownSignal::listen().map_err(failed)?;
+        let mut scheduler = start.await.map_err(failed)?;
+        tokio::select! {
+            ended = scheduler.ended() => return ended.map(|()| ExitCode::SUCCESS).map_err(failed),
+            () = stop.received() => tracing::info!("shutting down; tasks keep running"),
+        }
+        scheduler.stop().await.map_err(failed)?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// The default place of the records for a scheduler that was called as `marathon` or `chronos`, as in those programs: in
+/// ZooKeeper, beside the masters' node or else on this host.
+pub fn default_store(master: &str, node: &str) -> String {
+    sibling_node(master, node).unwrap_or_else(|| format!("zk://localhost:2181/{node}"))
+}
+
+fn sibling_node(master: &str, node: &str) -> Option<String> {
+    // While the password is being changed there are two URLs.
+    let urls = master.strip_prefix("zk://")?.split("zk://");
+    let urls = urls.map(|url| Some(format!("zk://{}/{node}", url.split_once('/')?.0)));
+    Some(urls.collect::<Option<Vec<_>>>()?.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_kept_beside_the_masters_node() {
+        let sibling_node = |master| sibling_node(master, "marathon");
+        assert_eq!(
+            sibling_node("zk://a:b@h1:2181,h2/mesos/x").as_deref(),
+            Some("zk://a:b@h1:2181,h2/marathon")
+        );
+        let both = sibling_node("zk://a:new@h/mesos\nzk://a:old@h/mesos");
+        assert_eq!(both.as_deref(), Some("zk://a:new@h/marathon\nzk://a:old@h/marathon"));
+        assert_eq!(sibling_node("127.0.0.1:5050"), None);
+    }
+}

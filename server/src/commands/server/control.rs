@@ -1,0 +1,142 @@
+//! Runs the control plane and the cluster service on the storage that the cluster's view names, and takes them from
+//! the embedded stores to ZooKeeper.
+//!
+//! ```text
+//!   first server:   embedded ──▶ stopped, copying ──▶ elected in ZooKeeper
+//!                      ▲───────────────┘ on failure
+//!   other servers:  waiting ────────────────────────▶ elected in ZooKeeper
+//! ```
+//!
+//! Nothing runs on ZooKeeper until the view says that the move is complete. So a first server that crashes before that
+//! starts on its files again, and can repeat the copy without losing a write.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use anyhow::{Context as _, anyhow};
+use cluster::{Backend, Service, Storage};
+use command_line::invocation::{CommandError, failed};
+use coordination::ZooKeeper;
+
+use super::components::{Components, Records};
+use super::ensemble::Access;
+use super::stores::{Component, Files, SESSION_TIMEOUT, Source, Stores};
+use crate::commands::composition::{ControlPlane, or_pending};
+
+pub struct Control<'a> {
+    components: &'a Components<'a>,
+    service: Service,
+    access: Access,
+    stores: Stores,
+    /// The embedded stores, while this server has the current records in them.
+    files: Option<Files>,
+    plane: Option<ControlPlane>,
+}
+
+impl<'a> Control<'a> {
+    /// Starts the control plane if this server has the embedded stores.
+    pub async fn start(
+        components: &'a Components<'a>,
+        service: Service,
+        access: Access,
+        stores: Stores,
+    ) -> Result<Control<'a>, CommandError> {
+        let handle = &components.handle;
+        let mut control = Control { components, service, access, stores, files: None, plane: None };
+        let holder = handle.view().borrow().storage.embedded_server();
+        if holder == Some(handle.address()) {
+            let files = Files::open(handle.layout()).map_err(failed)?;
+            control.start_embedded(&files).await?;
+            control.stores.set(Source::Files(files.clone()));
+            control.files = Some(files);
+        }
+        Ok(control)
+    }
+
+    /// Follows the cluster's storage until a component fails. After this is cancelled, only [`Control::stop`] may be
+    /// called.
+    pub async fn run(&mut self) -> Result<Infallible, CommandError> {
+        if let Some(files) = self.files.take() {
+            self.move_to_zookeeper(&files).await?;
+            // The first term of the cluster service in ZooKeeper completes the move.
+            self.join_election().await?;
+            self.wait_for_zookeeper_phase().await?;
+        } else {
+            self.wait_for_zookeeper_phase().await?;
+            self.join_election().await?;
+        }
+        self.stores.set(Source::ZooKeeper(self.access.clone()));
+        self.plane =
+            Some(Box::pin(self.components.start_control_plane(Records::ZooKeeper(&self.access))).await?);
+        self.supervise(std::future::pending()).await
+    }
+
+    /// Stops all components, which lets other servers lead at once. Tasks keep running.
+    pub async fn stop(mut self) -> Result<(), CommandError> {
+        let stopped = self.stop_plane().await;
+        self.service.stop().await;
+        stopped
+    }
+
+    async fn start_embedded(&mut self, files: &Files) -> Result<(), CommandError> {
+        self.service.set_backend(Backend::Embedded(files.share(Component::Cluster))).await;
+        self.plane = Some(Box::pin(self.components.start_control_plane(Records::Files(files))).await?);
+        Ok(())
+    }
+
+    async fn stop_plane(&mut self) -> Result<(), CommandError> {
+        match self.plane.take() {
+            Some(plane) => plane.stop().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Keeps running on the embedded stores until their records are in ZooKeeper.
+    async fn move_to_zookeeper(&mut self, files: &Files) -> Result<(), CommandError> {
+        let access = self.access.clone();
+        loop {
+            self.supervise(access.move_is_due()).await?;
+            tracing::info!("moving the cluster's state into ZooKeeper; tasks and ingress keep running");
+            self.stop_plane().await?;
+            self.service.set_backend(Backend::Forward).await;
+            let Err(error) = access.copy_stores(files).await else { return Ok(()) };
+            let why = model::error_chain(&error);
+            tracing::error!(
+                "failed to copy the cluster's state, will continue on the embedded store and retry: {why}"
+            );
+            self.start_embedded(files).await?;
+        }
+    }
+
+    async fn join_election(&mut self) -> Result<(), CommandError> {
+        let election = |component| {
+            let url = self.access.url(component).context("the cluster has no ZooKeeper ensemble");
+            url.map(|url| Arc::new(ZooKeeper::start(url, SESSION_TIMEOUT))).map_err(failed)
+        };
+        let backend = Backend::ZooKeeper {
+            election: election(Component::Cluster)?,
+            master: election(Component::Master)?,
+        };
+        self.service.set_backend(backend).await;
+        Ok(())
+    }
+
+    async fn wait_for_zookeeper_phase(&mut self) -> Result<(), CommandError> {
+        let mut view = self.components.handle.view();
+        // The handle keeps the channel open.
+        let moved =
+            async { _ = view.wait_for(|view| matches!(view.storage, Storage::ZooKeeper { .. })).await };
+        self.supervise(moved).await
+    }
+
+    /// Waits for `event`, unless a component fails first.
+    async fn supervise<T>(&mut self, event: impl Future<Output = T>) -> Result<T, CommandError> {
+        tokio::select! {
+            value = event => Ok(value),
+            why = self.service.ended() => Err(failed(why)),
+            ended = or_pending(self.plane.as_mut().map(ControlPlane::ended)) => {
+                Err(ended.err().unwrap_or_else(|| failed(anyhow!("a component stopped unexpectedly; restart this server"))))
+            }
+        }
+    }
+}

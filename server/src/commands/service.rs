@@ -1,0 +1,75 @@
+//! Limits and Mesos' flags for log files, shared by master, agent and dev.
+
+use std::net::IpAddr;
+use std::process::{Command, Stdio};
+
+use clap::{Arg, ArgMatches};
+use model::flags::{BadFlag, FlagValues, Setting};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// Mesos' flags for log files. They have no effect, since tepui logs to standard error.
+pub const LOGGING: &[&str] =
+    &["cleanup_log_files", "initialize_driver_logging", "log_dir", "logbufsecs", "logging_level", "quiet"];
+
+/// An argument that accepts words that aren't flags. Mesos ignores them, such as the second word of
+/// `--no-hostname_lookup true`.
+pub fn extra_arguments() -> Arg {
+    Arg::new("words").num_args(0..).hide(true)
+}
+
+pub fn warn_of_extra_arguments(matches: &ArgMatches) {
+    for word in matches.get_many::<String>("words").into_iter().flatten() {
+        tracing::warn!("ignoring the argument '{word}': it is not a flag; flags are written --name=value");
+    }
+}
+
+/// Runs the command in `--ip_discovery_command`, if given, and sets `ip` to the address that it prints.
+pub fn discover_ip(
+    flag: &Setting<Option<String>>,
+    ip: &Setting<IpAddr>,
+    values: &mut FlagValues,
+) -> Result<(), BadFlag> {
+    let Some(line) = flag.text().filter(|line| !line.trim().is_empty()) else { return Ok(()) };
+    let failed = |why: &str| flag.invalid(why);
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", line]).stdin(Stdio::null()).stderr(Stdio::inherit());
+    let ended = command.output().map_err(|error| failed(&format!("can't be run: {error}")))?;
+    if !ended.status.success() {
+        return Err(failed(&format!("the command failed: {}", ended.status)));
+    }
+    let address = String::from_utf8_lossy(&ended.stdout).trim().to_owned();
+    if address.parse::<IpAddr>().is_err() {
+        return Err(failed(&format!("the command printed '{address}' instead of an IP address")));
+    }
+    values.set(ip.name(), address);
+    Ok(())
+}
+
+/// Raises the limit of open files to the maximum that the host allows. Shells set 1024, and each client of a server
+/// needs one. Containers have limits of their own.
+pub fn raise_open_files() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    // If the host refuses, the server closes idle connections earlier.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_what_the_command_prints() {
+        let discovered = |line: &str| {
+            let mut values = FlagValues::default();
+            let mut flags = agent::Flags::default();
+            flags.ip_discovery_command.set(line);
+            discover_ip(&flags.ip_discovery_command, &flags.ip, &mut values)
+                .map(|()| values.text("ip").map(str::to_owned))
+        };
+        assert_eq!(discovered("echo ' 10.0.0.7 '").unwrap().as_deref(), Some("10.0.0.7"));
+        assert_eq!(discovered("").unwrap(), None);
+        for (line, why) in [("echo eth0", "'eth0'"), ("exit 3", "failed"), ("true", "''")] {
+            assert!(discovered(line).unwrap_err().to_string().contains(why), "{line}");
+        }
+    }
+}
