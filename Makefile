@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:
 .DEFAULT_GOAL := help
-.PHONY: help build release install packages demo check test test-system test-frameworks lint deny bench soak deps
+.PHONY: help build release install packages demo check test test-system test-frameworks lint docs deny bench soak deps
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
@@ -52,6 +52,11 @@ lint: ## check formatting and lints
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	tools/scripts/lint_scripts.sh
+
+docs: ## build the manual with mdBook: target/book/index.html
+	@tools/scripts/deps.sh docs
+	. tools/scripts/common.sh
+	mdbook build docs --dest-dir "$$(target_dir)/book"
 
 deny: ## check licences, sources and duplicates of dependencies
 	@tools/scripts/deps.sh deny

@@ -1,4 +1,4 @@
-# Alarm rules for Prometheus. docs/monitoring.md says how to use them.
+# Alarm rules for Prometheus. docs/operations/monitoring.md says how to use them.
 groups:
   - name: tepui
     rules:

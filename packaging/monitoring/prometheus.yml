@@ -1,4 +1,4 @@
-# Prometheus configuration for a cluster of `tepui server`; see docs/operations.md. Put it into one directory with
+# Prometheus configuration for a cluster of `tepui server`; see docs/operations/monitoring.md. Put it into one directory with
 # alerts.yml, the cluster's CA certificate (tepui-ca.pem) and a token with the role `view` at `/` (tepui.token).
 global:
   scrape_interval: 15s

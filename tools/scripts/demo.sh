@@ -204,7 +204,7 @@ In another terminal, as root:
   export TEPUI_MASTER=$TEPUI_MASTER TEPUI_MARATHON=$TEPUI_MARATHON TEPUI_CHRONOS=$TEPUI_CHRONOS
   tepui ps                           # tasks; 'tepui top' shows what they use
   tepui run alpine echo hello        # any image of a registry that this machine can reach
-  tepui app scale web 3              # docs/apps.md shows more
+  tepui app scale web 3              # docs/workloads/apps.md shows more
   curl -s http://$TEPUI_MASTER/state      # Mesos' HTTP API
 END
 trap 'exit 0' INT TERM

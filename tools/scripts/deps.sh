@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs what is missing on this Debian or Ubuntu machine, and says what and why.
-# Use: deps.sh build|demo|test|frameworks|bench|deny
+# Use: deps.sh build|demo|test|frameworks|bench|deny|docs
 set -euo pipefail
 # shellcheck source=tools/scripts/common.sh
 . "$(dirname "$0")/common.sh"
@@ -86,13 +86,13 @@ openssl|/usr/bin/openssl|makes certificates
 hyperfine|/usr/bin/hyperfine|measures"
 
 case "${1:-}" in
-build) wanted=$build ;;
+build | docs) wanted=$build ;;
 demo) wanted=$demo ;;
 test) wanted=$tests ;;
 frameworks) wanted=$frameworks ;;
 bench) wanted=$bench ;;
 deny) wanted=$deny ;;
-*) die "use: $0 build|demo|test|frameworks|bench|deny" ;;
+*) die "use: $0 build|demo|test|frameworks|bench|deny|docs" ;;
 esac
 
 missing=()
@@ -172,6 +172,13 @@ if [ "$1" = test ]; then
         echo "the clients that others wrote could not be installed" >&2
     "$(dirname "$0")/../../integration/clients/cosign/install.sh" "$(target_dir)/clients/cosign" ||
         echo "cosign could not be installed; it needs micromamba" >&2
+fi
+if { [ "$1" = test ] || [ "$1" = docs ]; } && ! command -v mdbook >/dev/null; then
+    step "installing mdbook, which builds the manual"
+    mdbook=$(target_dir)/clients/mdbook
+    micromamba create --quiet --yes --prefix "$mdbook" --override-channels --channel conda-forge mdbook=0.5.2 ||
+        cargo install --locked --debug --root "$mdbook" --no-default-features --features search mdbook@0.5.2
+    install -D -t "$(target_dir)/tools" "$mdbook/bin/mdbook"
 fi
 nomad=$(target_dir)/clients/nomad
 if [ "$1" = bench ] && [ ! -x "$nomad/bin/nomad" ] && ! command -v nomad >/dev/null; then

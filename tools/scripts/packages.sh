@@ -59,7 +59,8 @@ files() {
     gzip -9nc packaging/man/tepui.1 >"$root/share/man/man1/tepui.1.gz"
     # The repository's layout, so that the links between the pages work.
     install -m 644 README.md ARCHITECTURE.md BENCHMARKS.md CHANGELOG.md SECURITY.md "$root/share/doc/tepui/"
-    install -D -m 644 -t "$root/share/doc/tepui/docs" docs/*.{md,png,tsv}
+    local page
+    for page in docs/*.{md,png} docs/*/*.md; do install -D -m 644 "$page" "$root/share/doc/tepui/$page"; done
     install -D -m 644 -t "$root/share/doc/tepui/packaging/monitoring" packaging/monitoring/*
 }
 

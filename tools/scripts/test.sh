@@ -38,6 +38,7 @@ if [ "$tier" = default ] && [ -z "${ONLY:-}" ]; then
     # Many tests wait for other processes, which leaves CPU time for these.
     {
         nice tools/scripts/lint_scripts.sh
+        nice mdbook build docs --dest-dir "$(target_dir)/book"
         nice cargo deny --log-level error check bans licenses sources
         nice cargo test --workspace --locked --doc --quiet
     } >target/checks.log 2>&1 &
@@ -47,7 +48,7 @@ share_ensemble
 tools/scripts/nextest.sh "$tier" "${ONLY:-}" || die "tests failed"
 
 if [ -n "${checking:-}" ]; then
-    step "lints of scripts, licences of dependencies, examples in doc comments"
+    step "lints of scripts, the manual, licences of dependencies, examples in doc comments"
     wait "$checking" || die "$(cat target/checks.log)"
 fi
 step "all passed"

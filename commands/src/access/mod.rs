@@ -40,7 +40,8 @@ pub fn describe(command: Command) -> Command {
          view   see apps, jobs, tasks, files and logs\n  \
          edit   also change and stop them, and open shells\n  \
          admin  also grant roles; at / also manage agents, quotas and servers\n\n\
-         A cluster begins with the grant 'everyone admin /'. Roles have no effect until it is revoked.",
+         With `tepui server`, users have only the roles that you grant. `tepui master` and `tepui dev` start with \
+         the grant 'everyone admin /', and other grants have no effect until it is revoked.",
         )
 }
 

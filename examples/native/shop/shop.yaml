@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../../../schemas/stack.json
-# The shop of ../../compose/shop in native definitions, with a nightly job. docs/fields.md explains each field.
+# The shop of ../../compose/shop in native definitions, with a nightly job. docs/reference/fields.md explains each field.
 kind: network
 name: shop
 ---

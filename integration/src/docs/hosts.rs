@@ -68,10 +68,11 @@ impl Hosts {
     pub(super) fn new(page: &Page) -> Hosts {
         let env = TestEnv::new();
         busybox().write(&env.dir().join("layout"));
+        let steps = || page.blocks.iter().flat_map(|block| &block.steps);
+        let runs = |text: &str| steps().any(|step| step.command.contains(text));
         // The gateway has a flag of the same name.
-        let has_ensemble = ["tepui ensemble", "tepui gateway"].iter().any(|text| page.text.contains(text));
-        let mut steps = page.blocks.iter().flat_map(|block| &block.steps);
-        let has_systemd = steps.any(|step| step.command.contains(" --install"));
+        let has_ensemble = runs("tepui ensemble") || runs("tepui gateway");
+        let has_systemd = runs(" --install");
         Hosts { env, first: None, hosts: Vec::new(), has_ensemble, has_systemd }
     }
 

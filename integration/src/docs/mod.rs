@@ -11,6 +11,9 @@
 //! Steps that only the test needs (setup, waiting, extra checks) go between the lines `<!-- test` or `<!-- test retry` and
 //! `-->`, where readers don't see them. Pages need no cleanup: their processes are killed and their cgroups removed.
 //!
+//! A line `<!-- transcript: NAME -->` runs integration/transcripts/NAME.md as hidden steps. Most pages begin with the
+//! transcript `cluster`, which starts `tepui server --agent $FLAGS` on `m1` and logs the page's own host in.
+//!
 //! A command that ends with `&` runs in the background; the page shows the beginning of its output.
 //! `--join=TOKEN` gets the newest token for its command that the page has printed.
 //!

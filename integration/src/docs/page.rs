@@ -3,11 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use super::repository;
 use crate::OrFail;
 
 /// A page of the documentation.
 #[derive(Clone, Debug)]
 pub struct Page {
+    /// Its path in the repository.
     pub name: String,
     /// The whole text.
     pub text: String,
@@ -72,7 +74,7 @@ impl Page {
     #[track_caller]
     pub fn read(path: &Path) -> Page {
         let text = fs::read_to_string(path).or_fail(path.display());
-        let name = path.file_name().or_fail("a file's name").to_string_lossy().into_owned();
+        let name = path.strip_prefix(repository()).unwrap_or(path).to_string_lossy().into_owned();
         Page { blocks: blocks(&name, &text), name, text }
     }
 }
@@ -88,12 +90,31 @@ fn blocks(page: &str, text: &str) -> Vec<Block> {
                 block.add(page, number, line);
                 open = Some(block);
             }
-            None => open = begin(number, line, before),
+            None => {
+                found.extend(included(number, line));
+                open = begin(number, line, before);
+            }
         }
         before = line;
     }
     assert!(open.is_none(), "{page}: a block doesn't end");
     found
+}
+
+/// The blocks of the transcript that a line `<!-- transcript: NAME -->` names, as hidden steps at that line.
+fn included(number: usize, line: &str) -> Vec<Block> {
+    let Some(name) = line.strip_prefix("<!-- transcript: ").and_then(|rest| rest.strip_suffix(" -->")) else {
+        return Vec::new();
+    };
+    let mut blocks = Page::read(&repository().join(format!("integration/transcripts/{name}.md"))).blocks;
+    for block in &mut blocks {
+        block.is_hidden = true;
+        block.line = number;
+        for step in &mut block.steps {
+            step.line = number;
+        }
+    }
+    blocks
 }
 
 fn begin(number: usize, line: &str, before: &str) -> Option<Block> {

@@ -1,4 +1,4 @@
-//! The audit logs of master, agent and Marathon in one cluster. The page docs/audit.md tests permissions and rate limits.
+//! The audit logs of master, agent and Marathon in one cluster. transcripts/separate-daemons.md tests permissions and rate limits.
 
 use std::fs;
 

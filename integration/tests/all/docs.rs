@@ -1,16 +1,19 @@
-//! Tests the documentation: its commands run and show the documented output; its flags, links, files and messages
+//! Tests the documentation: its commands run and show the documented output; its flags, files and messages
 //! exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use integration::cluster::binary;
-use integration::docs::{Page, repository, run};
+use integration::docs::{Block, Page, repository, run};
 use integration::process::pdeathsig_command;
 use integration::{OrFail, needs};
 
+use crate::manual::{pages_in, product_sources, written_pages};
+
 /// The page that starts an agent with user namespaces. Its test needs more from the host than the others.
-const ISOLATION_PAGE: &str = "docs/isolation.md";
+const ISOLATION_PAGE: &str = "integration/transcripts/isolation.md";
+const SIGNATURES_PAGE: &str = "docs/security/image-signatures.md";
 
 #[track_caller]
 fn run_page(page: &str) {
@@ -29,7 +32,7 @@ macro_rules! pages {
             }
         )*
         /// The pages whose commands are run.
-        const PAGES: &[&str] = &[ISOLATION_PAGE, $($page),*];
+        const PAGES: &[&str] = &[ISOLATION_PAGE, SIGNATURES_PAGE, $($page),*];
     };
 }
 
@@ -39,52 +42,60 @@ fn isolation() {
     run_page(ISOLATION_PAGE);
 }
 
+mod system {
+    #[test]
+    #[ignore = "needs root"]
+    fn image_signatures() {
+        super::run_page(super::SIGNATURES_PAGE);
+    }
+}
+
 pages! {
     readme: "README.md",
-    quick_start: "docs/quick-start.md",
-    running_tasks: "docs/running-tasks.md",
-    apps: "docs/apps.md",
-    stacks: "docs/stacks.md",
-    jobs: "docs/jobs.md",
-    compose: "docs/compose.md",
-    images: "docs/images.md",
-    image_sharing: "docs/image-sharing.md",
-    image_signatures: "docs/image-signatures.md",
-    devices: "docs/devices.md",
-    networks: "docs/networks.md",
-    reservations: "docs/reservations.md",
-    volumes: "docs/volumes.md",
-    sharing: "docs/sharing.md",
-    cluster: "docs/cluster.md",
-    configuration: "docs/configuration.md",
-    maintenance: "docs/maintenance.md",
-    audit: "docs/audit.md",
-    monitoring: "docs/monitoring.md",
-    console: "docs/console.md",
-    security: "docs/security.md",
-    permissions: "docs/permissions.md",
-    teams: "docs/teams.md",
-    single_sign_on: "docs/single-sign-on.md",
-    high_availability: "docs/high-availability.md",
-    operations: "docs/operations.md",
-    certificates: "docs/certificates.md",
-    secrets: "docs/secrets.md",
-    components: "docs/components.md",
-    backup: "docs/backup.md",
-    marathon: "docs/marathon.md",
-    names: "docs/names.md",
-    virtual_addresses: "docs/virtual-addresses.md",
-    gateway: "docs/gateway.md",
-    scheduler_api: "docs/scheduler-api.md",
-    executors: "docs/executors.md",
-    moving_from_mesos: "docs/moving-from-mesos.md",
-    troubleshooting: "docs/troubleshooting.md",
-    glossary: "docs/glossary.md",
-    endpoints: "docs/endpoints.md",
+    quick_start: "docs/start/quick-start.md",
+    install: "docs/start/install.md",
+    stacks: "docs/workloads/stacks.md",
+    compose: "docs/workloads/compose.md",
+    apps: "docs/workloads/apps.md",
+    jobs: "docs/workloads/jobs.md",
+    tasks: "docs/workloads/tasks.md",
+    volumes: "docs/workloads/volumes.md",
+    secrets: "docs/workloads/secrets.md",
+    images: "docs/workloads/images.md",
+    gpus: "docs/workloads/gpus.md",
+    ingress: "docs/networking/ingress.md",
+    service_discovery: "docs/networking/service-discovery.md",
+    networks: "docs/networking/networks.md",
+    hosts: "docs/operations/hosts.md",
+    backup: "docs/operations/backup.md",
+    monitoring: "docs/operations/monitoring.md",
+    troubleshooting: "docs/operations/troubleshooting.md",
+    users: "docs/security/users.md",
+    teams: "docs/security/teams.md",
+    audit: "docs/security/audit.md",
+    migration: "docs/mesos/migration.md",
+    components: "docs/mesos/components.md",
+    security: "docs/mesos/security.md",
+    zookeeper: "docs/mesos/zookeeper.md",
+    marathon: "docs/mesos/marathon.md",
+    roles: "docs/mesos/roles.md",
+    schedulers: "docs/mesos/schedulers.md",
+    app_lifecycle: "integration/transcripts/app-lifecycle.md",
+    run_options: "integration/transcripts/run-options.md",
+    image_store: "integration/transcripts/image-store.md",
+    error_messages: "integration/transcripts/error-messages.md",
+    maintenance: "integration/transcripts/maintenance.md",
+    tls_and_tokens: "integration/transcripts/tls-and-tokens.md",
+    permissions: "integration/transcripts/permissions.md",
+    executors: "integration/transcripts/executors.md",
+    reservations: "integration/transcripts/reservations.md",
+    registry_backup: "integration/transcripts/registry-backup.md",
+    dev_services: "integration/transcripts/dev-services.md",
+    separate_daemons: "integration/transcripts/separate-daemons.md",
 }
 
 /// Other documents that are checked.
-const OTHERS: &[&str] = &["ARCHITECTURE.md", "BENCHMARKS.md", "CHANGELOG.md"];
+const OTHERS: &[&str] = &["README.md", "ARCHITECTURE.md", "BENCHMARKS.md", "CHANGELOG.md"];
 
 /// The commands that have flags.
 pub(crate) const COMMANDS: &[&str] = &[
@@ -219,7 +230,7 @@ pub(crate) const COMMANDS: &[&str] = &[
 ];
 
 fn documents() -> Vec<Page> {
-    PAGES.iter().chain(OTHERS).map(|name| Page::read(&repository().join(name))).collect()
+    OTHERS.iter().map(|name| Page::read(&repository().join(name))).chain(written_pages()).collect()
 }
 
 /// The texts in backquotes outside of code blocks, with their line numbers.
@@ -236,24 +247,21 @@ fn inline_code(page: &Page) -> Vec<(usize, &str)> {
     found
 }
 
-fn fail_if_any(what: &str, wrong: &[String]) {
+pub(crate) fn fail_if_any(what: &str, wrong: &[String]) {
     assert!(wrong.is_empty(), "{what}:\n  {}", wrong.join("\n  "));
 }
 
 #[test]
-fn every_page_is_run() {
-    let mut found = vec!["README.md".to_owned()];
-    for entry in fs::read_dir(repository().join("docs")).unwrap() {
-        let name = entry.unwrap().file_name().to_string_lossy().into_owned();
-        // These pages are generated and checked by parity.rs, flags_page.rs and the tests of `tepui schema`.
-        if name.ends_with(".md") && !["parity.md", "flags.md", "fields.md"].contains(&name.as_str()) {
-            found.push(format!("docs/{name}"));
-        }
-    }
-    found.sort();
-    let mut run = PAGES.to_vec();
-    run.sort_unstable();
-    assert_eq!(found, run);
+fn exactly_the_pages_with_commands_are_run() {
+    let mut pages = documents();
+    pages.extend(pages_in("integration/transcripts"));
+    let is_included = |page: &Page| {
+        let name = page.name.trim_start_matches("integration/transcripts/").trim_end_matches(".md");
+        pages.iter().any(|other| other.text.contains(&format!("<!-- transcript: {name} -->")))
+    };
+    let runnable = pages.iter().filter(|page| page.blocks.iter().any(Block::runs) && !is_included(page));
+    let names: BTreeSet<&str> = runnable.map(|page| page.name.as_str()).collect();
+    assert_eq!(names, PAGES.iter().copied().collect());
 }
 
 #[test]
@@ -337,7 +345,7 @@ fn flags_in(text: &str) -> Vec<String> {
     let words = text.split(|c: char| c.is_whitespace() || "|/,(".contains(c));
     let named = words.filter_map(|word| word.strip_prefix("--"));
     let name =
-        |word: &str| word.chars().take_while(|c| c.is_ascii_alphanumeric() || "_-".contains(*c)).collect();
+        |word: &str| word.chars().take_while(|c| c.is_ascii_alphanumeric() || "_-.".contains(*c)).collect();
     named.map(name).filter(|name: &String| !name.is_empty()).collect()
 }
 
@@ -386,7 +394,7 @@ fn flags_in_the_documents_exist() {
 }
 
 #[test]
-fn files_targets_and_headings_in_the_documents_exist() {
+fn files_and_make_targets_in_the_documents_exist() {
     let root = repository();
     let makefile = fs::read_to_string(root.join("Makefile")).unwrap();
     let mut wrong = Vec::new();
@@ -405,74 +413,18 @@ fn files_targets_and_headings_in_the_documents_exist() {
                 wrong.push(format!("{}:{number}: there is no {path}", page.name));
             }
         }
-        for (target, heading) in links(&page) {
-            let directory = if root.join(&page.name).exists() { root.clone() } else { root.join("docs") };
-            let path = if target.is_empty() { directory.join(&page.name) } else { directory.join(&target) };
-            let text =
-                fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-            if !text.lines().any(|line| line.starts_with('#') && anchor(line) == heading) {
-                wrong.push(format!("{}: {target} has no heading #{heading}", page.name));
-            }
-        }
     }
     fail_if_any("what is not there", &wrong);
 }
 
-/// Links to headings, as file and heading.
-fn links(page: &Page) -> Vec<(String, String)> {
-    let targets = page.text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-    let ours = targets.filter(|target| !target.contains("://"));
-    ours.filter_map(|target| target.split_once('#')).map(|(f, h)| (f.to_owned(), h.to_owned())).collect()
-}
-
-/// The anchor that GitHub makes from a heading.
-fn anchor(line: &str) -> String {
-    let text = line.trim_start_matches('#').trim().to_lowercase();
-    let kept = text.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
-    kept.map(|c| if c == ' ' { '-' } else { c }).collect()
-}
-
-/// The source code of the product, with multi-line strings joined.
-fn sources() -> String {
-    let root = repository();
-    let mut directories: Vec<_> = [
-        "cli",
-        "commands",
-        "server",
-        "master",
-        "agent",
-        "images",
-        "runtime",
-        "network",
-        "lib",
-        "frameworks",
-        "services",
-    ]
-    .map(|name| root.join(name))
-    .into();
-    let mut text = String::new();
-    while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(&directory).or_fail(directory.display()) {
-            let path = entry.or_fail(directory.display()).path();
-            if path.is_dir() {
-                directories.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                text.push_str(&fs::read_to_string(&path).or_fail(path.display()));
-            }
-        }
-    }
-    let pieces = text.split("\\\n").enumerate();
-    pieces.map(|(i, piece)| if i == 0 { piece } else { piece.trim_start() }).collect()
-}
-
 #[test]
 fn messages_in_the_documents_exist() {
-    let sources = sources();
+    let sources: String = product_sources().into_iter().map(|(_, text)| text).collect();
     let mut wrong = Vec::new();
     let mut count = 0;
     for page in documents() {
         let mut lines = page.text.lines();
-        while lines.any(|line| line.starts_with("| message |")) {
+        while lines.any(|line| line.starts_with("| Message |")) {
             let rows = lines.by_ref().skip(1).take_while(|line| line.starts_with('|'));
             let messages = rows.filter_map(|row| row.split('|').nth(1));
             for message in messages.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {

@@ -1,4 +1,4 @@
-//! Checks that docs/endpoints.md lists the routes and operator calls that master and agent have. `UPDATE=1` rewrites it.
+//! Checks that docs/reference/endpoints.md lists the routes and operator calls of the servers. `UPDATE=1` rewrites it.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -7,18 +7,21 @@ use std::fs;
 use integration::docs::repository;
 use integration::{OrFail, routes};
 
-const PATH: &str = "docs/endpoints.md";
+use crate::manual::{check_generated, product_sources};
+
+const PATH: &str = "docs/reference/endpoints.md";
 
 const HEAD: &str = "# Endpoints
 
-The paths and operator calls of master and agent, generated from their source code. Endpoints that Mesos has keep its
-paths and layouts. They also work below `/master` or `/slave(1)`, and with `.json` at the end. The master also serves the
-[console](console.md) at `/ui/`, and proxies to an agent's API at `/agent/ID/`.
+Generated from the source code. On a server's port 8000, the master's paths are below `/mesos`, an agent's are below
+`/agent/ID`, and `/cluster` has no prefix. Mesos' endpoints keep their formats, and also work below `/master` or
+`/slave(1)` and with a `.json` suffix. See also the [Marathon and Chronos APIs](../mesos/marathon.md) and the
+[gateway's paths](../mesos/components.md#gateway).
 
 ## Paths
 
-| path | of | content |
-|---|---|---|
+| Path | Server | Content | Request |
+|---|---|---|---|
 ";
 
 const CALLS_HEAD: &str = "
@@ -26,32 +29,43 @@ const CALLS_HEAD: &str = "
 
 The calls of Mesos' v1 operator API, sent to `/api/v1` by POST as JSON or protobuf.
 
-| of | status | calls |
+| Server | Status | Calls |
 |---|---|---|
 ";
 
 /// The description of each route. An entry also covers the paths below it that have none of their own.
 const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/__processes__", "for tools that expect libprocess"),
-    ("/access", "[grants, teams, workload policies and tokens](permissions.md)"),
-    ("/acme/challenges", "recent ACME challenges of the [gateways](gateway.md#several-gateways)"),
+    ("/access", "[grants, teams, workload policies and tokens](../security/teams.md)"),
+    ("/acme/challenges", "recent ACME challenges of the [gateways](../networking/ingress.md#https)"),
     ("/api/forward", "a TCP connection to a port of a container, for `tepui port-forward`"),
     ("/api/network", "as `/network`, and probes a server that the client names"),
-    ("/api/trash", "restores and purges [destroyed volumes](reservations.md#the-trash)"),
+    ("/api/trash", "restores and purges [destroyed volumes](../workloads/volumes.md#delete-and-restore)"),
     (
         "/allocator/offer_constraints_debug",
         "the agents that frameworks exclude by offer constraints, and their suppressed roles",
     ),
     ("/api/v1", "[operator calls](#operator-calls)"),
-    ("/api/v1/executor", "the [executor API](executors.md)"),
+    ("/api/v1/executor", "the [executor API](../mesos/schedulers.md#custom-executors)"),
     ("/api/v1/resource_provider", "not supported"),
-    ("/api/v1/scheduler", "the [scheduler API](scheduler-api.md)"),
-    ("/api/volumes", "creates and deletes [named volumes](volumes.md#named-volumes)"),
-    ("/audit", "the [audit log](audit.md)"),
-    ("/claims", "[ownership of names](permissions.md#ownership-of-names)"),
+    ("/api/v1/scheduler", "the [scheduler API](../mesos/schedulers.md)"),
+    ("/api/volumes", "creates and deletes [named volumes](../workloads/volumes.md#named-volumes)"),
+    ("/audit", "the [audit log](../security/audit.md)"),
+    ("/claims", "[ownership of names](../security/teams.md#name-ownership)"),
+    ("/cluster/backups", "records that a backup was taken"),
+    ("/cluster/ca.pem", "the CA certificate; needs no authentication"),
+    ("/cluster/hosts", "the hosts that have joined"),
+    ("/cluster/login", "exchanges a user's join token for a JWT"),
+    ("/cluster/metrics", "metrics of backups and ZooKeeper"),
+    ("/cluster/servers", "the servers and their states"),
+    ("/cluster/snapshot", "the state and keys for a [backup](../operations/backup.md)"),
+    ("/cluster/status", "the report of `tepui status`"),
+    ("/cluster/targets", "scrape targets for Prometheus' HTTP service discovery"),
+    ("/cluster/tokens", "[join tokens](../security/users.md#join-tokens)"),
+    ("/cluster/view", "the current servers and storage, for clients"),
     ("/containerizer/debug", "image pulls in progress"),
     ("/containers", "containers and their resource usage"),
-    ("/create-volumes", "creates [persistent volumes](reservations.md#calls)"),
+    ("/create-volumes", "creates [persistent volumes](../mesos/roles.md#reservations-and-volumes)"),
     ("/destroy-volumes", "destroys persistent volumes"),
     ("/files", "sandboxes and logs"),
     ("/flags", "flags with their values"),
@@ -59,38 +73,87 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/health", "200 if the process responds"),
     (
         "/isolation/ingress",
-        "gateways announce their ports for [network isolation](networks.md#network-isolation)",
+        "gateways announce their ports for [network isolation](../networking/networks.md#network-isolation)",
     ),
-    ("/images", "blobs for [other agents](image-sharing.md) that have a ticket"),
-    ("/images/pull", "[pulls an image on agents](images.md#pull-before-tasks-need-it)"),
-    ("/logging/toggle", "the [log level](monitoring.md#logs)"),
+    (
+        "/images",
+        "blobs for [other agents](../workloads/images.md#peer-to-peer-distribution) that have a ticket",
+    ),
+    ("/images/pull", "[pulls an image on agents](../workloads/images.md#pre-pull-an-image)"),
+    ("/logging/toggle", "the [log level](../operations/monitoring.md#logs)"),
     ("/machine", "starts and stops the maintenance of machines"),
-    ("/maintenance", "the [maintenance schedule](maintenance.md#schedule-maintenance) and its status"),
-    ("/metrics", "[metrics](monitoring.md#metrics) for Prometheus"),
+    ("/maintenance", "the [maintenance schedule](../mesos/components.md#maintenance) and its status"),
+    ("/metrics", "[metrics](../reference/metrics.md) for Prometheus"),
     ("/metrics/snapshot", "metrics as JSON, with Mesos' keys"),
-    ("/monitor/history", "CPU and memory of executors over the [last hour](console.md#for-scripts)"),
+    ("/monitor/history", "CPU and memory of executors over the [last hour](../operations/console.md)"),
     ("/monitor/statistics", "resource usage of executors"),
     ("/network", "a container's network with connectivity checks, for `tepui network explain`"),
-    ("/networks", "[overlay networks](networks.md)"),
-    ("/overview", "summaries for the [console](console.md#for-scripts) and commands"),
-    ("/quota", "[quota](sharing.md#for-scripts) of roles"),
+    ("/networks", "[overlay networks](../networking/networks.md)"),
+    ("/overview", "summaries for the [console](../operations/console.md) and commands"),
+    ("/quota", "[quota](../mesos/roles.md) of roles"),
     ("/redirect", "redirects to the leading master"),
     ("/registrar(1)/registry", "the agents in the registry, in Mesos' format"),
-    ("/reserve", "[reserves resources](reservations.md#calls)"),
+    ("/reserve", "[reserves resources](../mesos/roles.md#reservations-and-volumes)"),
     ("/roles", "roles with their weights, quota and resources"),
-    ("/secrets", "[secrets](secrets.md)"),
+    ("/secrets", "[secrets](../workloads/secrets.md)"),
     ("/slaves", "agents and their resources"),
     ("/state", "everything about agents, frameworks and tasks"),
     ("/state-summary", "agents and frameworks with their numbers of tasks"),
     ("/system/stats.json", "load and memory of the host"),
     ("/tasks", "tasks of all frameworks"),
     ("/teardown", "removes a framework"),
-    ("/trash", "[destroyed volumes](reservations.md#the-trash) that can be restored"),
+    ("/trash", "[destroyed volumes](../workloads/volumes.md#delete-and-restore) that can be restored"),
     ("/unreserve", "releases reserved resources"),
     ("/version", "versions of tepui and of Mesos' API"),
-    ("/virtual_addresses", "[virtual IPs](virtual-addresses.md) and their backends"),
-    ("/volumes", "[named volumes](volumes.md#named-volumes) and how many containers use each"),
-    ("/weights", "[weights](sharing.md#for-scripts) of roles"),
+    (
+        "/virtual_addresses",
+        "[virtual IPs](../networking/service-discovery.md#virtual-ips) and their backends",
+    ),
+    ("/volumes", "[named volumes](../workloads/volumes.md#named-volumes) and how many containers use each"),
+    ("/weights", "[weights](../mesos/roles.md) of roles"),
+];
+
+/// Parameters and JSON bodies of the routes that Mesos doesn't have.
+const REQUESTS: &[(&str, &str)] = &[
+    (
+        "/access",
+        "GET: `after=VERSION` (waits up to 30 s), `followers=true`. POST: `{grant: {who, role, path}}`, \
+         `{revoke: {who, path}}`, `{team: {name, add, remove}}` or \
+         `{policy: {path, policy: {allow, networks, role} or null}}`",
+    ),
+    ("/access/may", "`action`, `path`; returns `name`, `roles`, `allowed`, `reason`, `policy`"),
+    ("/access/tokens", "POST: `{name, role, path, valid_seconds}`"),
+    ("/audit", "`q`, `state=refused`, `offset`, `limit`"),
+    (
+        "/claims",
+        "GET. POST: `share` or `release` with `{name, path}`; `declare` or `check` with \
+         `{framework, apps: {PATH: [NAME]}}`; 409 on conflict",
+    ),
+    ("/cluster/hosts", "GET. DELETE `/ADDRESS?kind=agent` or `server`"),
+    ("/cluster/tokens", "GET, POST. DELETE `/ID`"),
+    (
+        "/images/pull",
+        "POST: `{image, force, secret, path, agents}`; returns up to 1000 `holders` and each agent's `state`: \
+         `pulling` (repeat the request), `present` or `failed` (reported once), `unreachable`, `unsupported`",
+    ),
+    (
+        "/monitor/history",
+        "`framework_id`, `executor_prefix`; returns `points` with `age` (s), `cpus`, `mem` (MiB)",
+    ),
+    ("/networks", "GET, POST. DELETE `/NAME`"),
+    ("/overview/agents", "`q`, `state`, `sort`, `order`, `offset`, `limit`, `agent_id`"),
+    ("/overview/offers", "`role`"),
+    ("/overview/reservations", "`q`, `agent_id`, `id`, `offset`, `limit`"),
+    ("/overview/task", "`task_id`, `framework_id`"),
+    (
+        "/overview/tasks",
+        "`q`, `state` (`live`, `ended`, `all` or a task state), `framework_id`, `agent_id`, `offset`, `limit`",
+    ),
+    (
+        "/secrets",
+        "GET. PUT `/PATH` with the value (`allow_empty=true`). DELETE `/PATH`. \
+         POST: `{directory, hashes}` (SHA-256); returns keyed `digests`",
+    ),
 ];
 
 /// The files that dispatch the operator calls of each server. Both also use `lib/serving/src/process_api.rs`.
@@ -105,16 +168,31 @@ fn description(path: &str) -> &'static str {
     entry.or_fail(format!("an entry for {path} in DESCRIPTIONS")).1
 }
 
+/// The paths below `/cluster`. Several crates add routes there, so there is no single table to read.
+fn cluster_paths() -> BTreeSet<String> {
+    let mut paths = BTreeSet::new();
+    for (_, text) in product_sources() {
+        let names =
+            text.split("\"/cluster/").skip(1).filter_map(|rest| rest.split(['"', '/', '?', '{']).next());
+        paths.extend(names.filter(|name| !name.is_empty()).map(|name| format!("/cluster/{name}")));
+    }
+    assert!(paths.len() >= 10, "{paths:?}");
+    paths
+}
+
 fn write_paths(page: &mut String) {
     let master = routes::paths_of("master");
     let agent = routes::paths_of("agent");
-    for path in master.iter().chain(&agent).collect::<BTreeSet<_>>() {
+    let cluster = cluster_paths();
+    for path in master.iter().chain(&agent).chain(&cluster).collect::<BTreeSet<_>>() {
         let servers = match (master.contains(path), agent.contains(path)) {
-            (true, true) => "both",
+            (true, true) => "master, agent",
             (true, false) => "master",
-            (false, _) => "agent",
+            (false, true) => "agent",
+            (false, false) => "cluster",
         };
-        let _ = writeln!(page, "| `{path}` | {servers} | {} |", description(path));
+        let request = REQUESTS.iter().find(|(known, _)| known == path).map_or("", |(_, format)| format);
+        let _ = writeln!(page, "| `{path}` | {servers} | {} | {request} |", description(path));
     }
 }
 
@@ -150,11 +228,5 @@ fn the_page_of_endpoints_is_current() {
     write_paths(&mut page);
     page.push_str(CALLS_HEAD);
     write_calls(&mut page);
-    let path = repository().join(PATH);
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(&path, &page).or_fail(path.display());
-    }
-    let written = fs::read_to_string(&path).unwrap_or_default();
-    let differs = page.lines().zip(written.lines()).find(|(now, then)| now != then);
-    assert!(written == page, "{PATH} is stale; UPDATE=1 rewrites it. First difference: {differs:?}");
+    check_generated(PATH, &page);
 }

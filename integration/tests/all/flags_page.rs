@@ -1,17 +1,16 @@
-//! Checks that docs/flags.md, the manual's list of all flags, matches the program's help. `UPDATE=1` rewrites it.
+//! Checks that docs/reference/commands.md, the manual's list of all flags, matches the program's help. `UPDATE=1` rewrites it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::fs;
 
 use integration::OrFail;
-use integration::docs::repository;
 
 use crate::docs::{COMMANDS, help};
+use crate::manual::check_generated;
 
 /// A flag that at least this many commands describe in the same words is listed once, in a table of shared flags.
 const SHARED_BY: usize = 8;
-const PATH: &str = "docs/flags.md";
+const PATH: &str = "docs/reference/commands.md";
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Flag {
@@ -43,9 +42,9 @@ fn flags_of(command: &str) -> Vec<Flag> {
     flags
 }
 
-fn table(text: &mut String, title: &str, flags: &[&Flag]) {
+fn table(text: &mut String, flags: &[&Flag]) {
     let escaped = |cell: &str| cell.replace('|', "\\|");
-    let _ = write!(text, "\n## {title}\n\n| flag | meaning |\n|---|---|\n");
+    text.push_str("\n| Flag | Meaning |\n|---|---|\n");
     for flag in flags {
         let description = flag.description.replace('<', "\\<");
         let _ = writeln!(text, "| `{}` | {} |", escaped(&flag.syntax), escaped(&description));
@@ -59,15 +58,18 @@ fn page() -> String {
         *count.entry(flag).or_default() += 1;
     }
     let is_shared = |flag: &Flag| count[flag] >= SHARED_BY;
-    let mut text = "# All flags\n\nEach flag of each command, as its `--help` has them. [Configuration](configuration.md) says \
-                    where else their\nvalues can come from.\n"
+    let mut text = "# Commands\n\nGenerated from the help of each command. Flags can also come from \
+                    [variables and files](../operations/configuration.md).\n\n## Common flags\n"
         .to_owned();
     let shared: Vec<&Flag> = count.keys().copied().filter(|flag| is_shared(flag)).collect();
-    table(&mut text, "Flags of most commands", &shared);
+    table(&mut text, &shared);
     for (name, flags) in &commands {
         let own: Vec<&Flag> = flags.iter().filter(|flag| !is_shared(flag)).collect();
+        let help = help(name, &[]).or_fail(format!("the help of {name}"));
+        let summary = help.lines().next().unwrap_or_default().trim_end_matches('.');
+        let _ = write!(text, "\n## tepui {name}\n\n{summary}.\n");
         if !own.is_empty() {
-            table(&mut text, &format!("tepui {name}"), &own);
+            table(&mut text, &own);
         }
     }
     text
@@ -75,14 +77,5 @@ fn page() -> String {
 
 #[test]
 fn the_page_of_all_flags_is_current() {
-    let (path, page) = (repository().join(PATH), page());
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(&path, &page).or_fail(path.display());
-    }
-    let written = fs::read_to_string(&path).unwrap_or_default();
-    let differs = page.lines().zip(written.lines()).find(|(now, then)| now != then);
-    assert!(
-        written == page,
-        "{PATH} is not what --help says; UPDATE=1 rewrites it. First difference: {differs:?}"
-    );
+    check_generated(PATH, &page());
 }

@@ -1,4 +1,4 @@
-//! Maintenance windows and drains with a real master and agent. The page docs/maintenance.md drains an agent of apps.
+//! Maintenance windows and drains with a real master and agent. transcripts/maintenance.md drains an agent of apps.
 
 use integration::client::{Request, post};
 use integration::task::{shell, task};

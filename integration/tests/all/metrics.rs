@@ -85,7 +85,7 @@ fn metrics_are_those_of_mesos() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Prefixes of metrics that only `tepui server` has all of. The test of docs/operations.md scrapes it.
+/// Prefixes of metrics that only `tepui server` has all of. The test of docs/operations/monitoring.md scrapes it.
 const SERVER_METRICS: [&str; 3] = ["mesos_gateway_", "mesos_ensemble_", "mesos_tepui_backup_"];
 
 /// The names of the other metrics in the alert rules and the dashboard.

@@ -67,7 +67,7 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
         "usr/share/zsh/vendor-completions/_tepui",
         "usr/share/fish/vendor_completions.d/tepui.fish",
         "usr/share/doc/tepui/copyright",
-        "usr/share/doc/tepui/docs/security.md",
+        "usr/share/doc/tepui/docs/security/threat-model.md",
         "usr/share/doc/tepui/changelog.gz",
         "usr/share/man/man1/tepui.1.gz",
     ] {

@@ -1,5 +1,5 @@
-//! Checks docs/parity.tsv, the list of behaviours that Mesos' own tests cover: each of our tests that it names exists,
-//! enough of the applicable behaviours are covered, and docs/parity.md shows the same numbers. `UPDATE=1 cargo nextest
+//! Checks integration/parity.tsv, the list of behaviours that Mesos' own tests cover: each of our tests that it names exists,
+//! enough of the applicable behaviours are covered, and integration/parity.md shows the same numbers. `UPDATE=1 cargo nextest
 //! run -p integration parity::` rewrites that page.
 #![allow(clippy::unwrap_used)]
 
@@ -133,7 +133,7 @@ fn root() -> PathBuf {
 }
 
 fn rows() -> Vec<Row> {
-    let text = fs::read_to_string(root().join("docs/parity.tsv")).unwrap();
+    let text = fs::read_to_string(root().join("integration/parity.tsv")).unwrap();
     let mut lines = text.lines();
     assert_eq!(lines.next(), Some(HEAD));
     lines.map(row).collect()
@@ -299,7 +299,7 @@ fn enough_of_what_applies_is_pinned() {
     assert!(all.percent() >= MIN_PERCENT, "{} %", all.percent());
 }
 
-/// The text of docs/parity.md.
+/// The text of integration/parity.md.
 fn page(rows: &[Row]) -> String {
     let all = count(rows);
     let mut page = format!(
@@ -354,11 +354,14 @@ fn page(rows: &[Row]) -> String {
 
 #[test]
 fn the_page_matches_the_list() {
-    let path = root().join("docs/parity.md");
+    let path = root().join("integration/parity.md");
     let page = page(&rows());
     if std::env::var_os("UPDATE").is_some() {
         fs::write(&path, &page).unwrap();
     }
     let written = fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "docs/parity.md does not match docs/parity.tsv; UPDATE=1 rewrites it");
+    assert!(
+        written == page,
+        "integration/parity.md does not match integration/parity.tsv; UPDATE=1 rewrites it"
+    );
 }

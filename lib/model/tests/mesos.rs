@@ -1,4 +1,4 @@
-//! Values and resources as in Mesos' own tests; docs/parity.tsv lists the tests of Mesos that these correspond to.
+//! Values and resources as in Mesos' own tests; integration/parity.tsv lists the tests of Mesos that these correspond to.
 #![allow(clippy::unwrap_used)]
 
 use model::resources::{BadResource, Ranges, parse};

@@ -23,7 +23,7 @@ pub fn listen_ip(
         return Ok(ip);
     }
     Err(flag.invalid(format!(
-        "anyone who can reach this address could {risk}; turn authentication on (docs/security.md says how), listen on \
+        "anyone who can reach this address could {risk}; turn authentication on (docs/mesos/security.md says how), listen on \
          127.0.0.1, or give --insecure as well if only trusted hosts reach it"
     )))
 }

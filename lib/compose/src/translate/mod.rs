@@ -1,4 +1,4 @@
-//! Translates a Compose project into apps, one-shot jobs and a network. `docs/compose.md` describes the mapping.
+//! Translates a Compose project into apps, one-shot jobs and a network. `docs/workloads/compose.md` describes the mapping.
 //!
 //! The result depends only on the project, the files that it mounts, and the [`Options`].
 

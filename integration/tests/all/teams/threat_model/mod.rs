@@ -1,4 +1,4 @@
-//! The threat model of docs/security.md, tried as a member of a team. Each refusal has its permitted variant.
+//! The threat model of docs/security/threat-model.md, tried as a member of a team. Each refusal has its permitted variant.
 
 mod cluster;
 mod network;
