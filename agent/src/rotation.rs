@@ -16,8 +16,15 @@ const MIN_BYTES: u64 = 4096;
 const MAX_KEPT: u32 = 10_000;
 
 /// Mesos: 10 MB, and logrotate's default of keeping no old files.
-pub(crate) const DEFAULT: Rotation = Rotation { stdout: DEFAULT_STREAM, stderr: DEFAULT_STREAM };
+pub(crate) const DEFAULT: Rotation =
+    Rotation { stdout: DEFAULT_STREAM, stderr: DEFAULT_STREAM, keeps_offsets: false };
 const DEFAULT_STREAM: RotateBy = RotateBy { max_bytes: 10 << 20, keep: 0 };
+
+/// Defaults of `--container_logger=rotate`: 50 MB of each stream.
+pub(crate) const WITH_OFFSETS: Rotation = {
+    let stream = RotateBy { keep: 4, ..DEFAULT_STREAM };
+    Rotation { stdout: stream, stderr: stream, keeps_offsets: true }
+};
 
 /// Looks up a setting by the name of its flag.
 pub(crate) type Setting<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
@@ -31,7 +38,7 @@ pub(crate) fn read(
         read_stream(default.stdout, setting, "max_stdout_size", "logrotate_stdout_options")?;
     let (stderr, more) = read_stream(default.stderr, setting, "max_stderr_size", "logrotate_stderr_options")?;
     ignored.extend(more);
-    Ok((Rotation { stdout, stderr }, ignored))
+    Ok((Rotation { stdout, stderr, ..default }, ignored))
 }
 
 /// Applies the overrides in a task's environment.
@@ -156,7 +163,7 @@ mod tests {
             ("MAX_STDERR_SIZE", "1KB"),
         ]);
         let stdout = RotateBy { max_bytes: 1 << 20, keep: 0 };
-        let expected = Rotation { stdout, stderr: RotateBy { max_bytes: 10 << 20, keep: 5 } };
+        let expected = Rotation { stdout, stderr: RotateBy { max_bytes: 10 << 20, keep: 5 }, ..DEFAULT };
         assert_eq!(rotation, Ok((expected, IgnoredOptions::new())));
         assert_eq!(read_variables(&[]), Ok((DEFAULT, IgnoredOptions::new())));
     }

@@ -22,10 +22,15 @@ pub struct Logger {
 
 pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
     let logger = flags.container_logger.text();
-    let rotates = LOGROTATE_NAMES.contains(&logger);
-    if !rotates && logger != "sandbox" {
-        return Err(flags.container_logger.invalid("expected sandbox or logrotate; modules can't be loaded"));
-    }
+    let default = match logger {
+        "sandbox" => None,
+        "rotate" => Some(rotation::WITH_OFFSETS),
+        _ if LOGROTATE_NAMES.contains(&logger) => Some(rotation::DEFAULT),
+        _ => {
+            let why = "expected sandbox, rotate or logrotate; modules can't be loaded";
+            return Err(flags.container_logger.invalid(why));
+        }
+    };
     // Tasks override these settings by name, so `rotation` looks them up by name.
     let given = [
         (flags.max_stdout_size.name(), Some(flags.max_stdout_size.text())),
@@ -35,7 +40,7 @@ pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
     ];
     let setting = |name: &str| given.iter().find(|(flag, _)| *flag == name)?.1;
     // Validated even when rotation is off.
-    let (rotation, ignored) = rotation::read(rotation::DEFAULT, &setting)
+    let (rotation, ignored) = rotation::read(default.unwrap_or(rotation::DEFAULT), &setting)
         .map_err(|InvalidSetting { name, value, why }| invalid_flag(name, &value, &why))?;
     for option in ignored {
         tracing::warn!(option, "ignoring an unsupported logrotate option");
@@ -44,7 +49,7 @@ pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
     if prefix.is_empty() || prefix.contains(['=', '\0']) {
         return Err(flags.environment_variable_prefix.invalid("expected the beginning of a variable's name"));
     }
-    Ok(Logger { rotation: rotates.then_some(rotation), prefix: prefix.to_owned() })
+    Ok(Logger { rotation: default.and(Some(rotation)), prefix: prefix.to_owned() })
 }
 
 /// Measuring and enforcement of the tasks' disk usage. Mesos: the isolator `disk/du`.

@@ -176,15 +176,15 @@ model::flags! {
         /// Changes allowed when an agent restarts and keeps its tasks. equal: nothing; additive: resources and
         /// attributes may be added. Default in Mesos: equal.
         reconfiguration_policy: String = "additive",
-        /// sandbox: stdout and stderr of tasks grow without limit; logrotate: they are rotated by size (the program
-        /// logrotate is not needed).
+        /// sandbox: stdout and stderr of tasks grow without limit. rotate: they are rotated by size, and keep their
+        /// timestamps and offsets. logrotate: they are rotated as in Mesos, to stdout.1 and so on, without timestamps.
         container_logger: String = "sandbox",
-        /// Size at which --container_logger=logrotate rotates stdout.
+        /// Size at which --container_logger rotates stdout.
         max_stdout_size: String = "10MB",
-        /// Size at which --container_logger=logrotate rotates stderr.
+        /// Size at which --container_logger rotates stderr.
         max_stderr_size: String = "10MB",
-        /// Options of logrotate. Only 'rotate N' has an effect: keep N old files of stdout, as stdout.1 and so on.
-        /// Default: keep none.
+        /// Options of logrotate. Only 'rotate N' has an effect: keep N old files of stdout. Default: 4 with
+        /// --container_logger=rotate, which keeps at least 1; none with logrotate.
         logrotate_stdout_options: Option<String>,
         /// Like --logrotate_stdout_options, for stderr.
         logrotate_stderr_options: Option<String>,

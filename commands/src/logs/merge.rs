@@ -57,13 +57,17 @@ impl Merge {
 
     /// The next part of the output. None if the files must be read first.
     pub fn next(&mut self) -> Option<Part> {
-        while let Some(&Mark { file, millis, .. }) = self.marks.front() {
+        while let Some(&Mark { file, millis, offset }) = self.marks.front() {
             let end = self.marks.iter().skip(1).find(|mark| mark.file == file).map(|mark| mark.offset);
             let buffer = &self.files[file];
             let left = end.unwrap_or(u64::MAX).saturating_sub(buffer.offset);
             if buffer.is_shown && left > 0 {
                 if !buffer.data.is_empty() {
-                    return Some(self.take(file, left, Some(millis)));
+                    return Some(match offset.saturating_sub(buffer.offset) {
+                        0 => self.take(file, left, Some(millis)),
+                        // The marks of this older output are lost.
+                        unmarked => self.take(file, unmarked.min(left), None),
+                    });
                 }
                 // A file has no more data before the next mark only if it was read to its end after that mark was
                 // written.

@@ -8,7 +8,7 @@ use model::time::format_millis;
 use super::LogOptions;
 use super::lines::LabelledLines;
 use super::merge::{FILES, Mark, Merge, Part};
-use crate::run::output::{OutputCopy, WRITE_ERROR};
+use crate::run::output::{OutputCopy, WRITE_ERROR, note_removed};
 
 /// Precision of a mark in milliseconds.
 const MARK_PRECISION: i64 = 1000;
@@ -58,8 +58,8 @@ impl LogPrinter {
         };
         if needs_times && has_output && times_size.is_none() && sizes.iter().flatten().any(|size| *size > 0) {
             bail!(
-                "agent {} has no times of this output, because it rotates the files or the task was started by an older \
-                 version: leave out --since and --timestamps; --tail=N prints the last lines",
+                "agent {} has no times of this output, because it has --container_logger=logrotate or the task was \
+                 started by an older version: leave out --since and --timestamps; --tail=N prints the last lines",
                 sandbox.agent
             );
         }
@@ -148,6 +148,10 @@ impl LogPrinter {
         let Some(times) = &mut self.times else { return Ok(()) };
         loop {
             let chunk = self.sandbox.read(runtime::OUTPUT_TIMES, times.offset).await?;
+            if chunk.removed > 0 {
+                *times = TimesReader { offset: times.offset + chunk.removed, rest: Vec::new() };
+                continue;
+            }
             if chunk.data.is_empty() {
                 return Ok(());
             }
@@ -167,17 +171,18 @@ fn parse(lines: &[u8]) -> Vec<Mark> {
     String::from_utf8_lossy(lines).lines().filter_map(Mark::parse).collect()
 }
 
+/// Reads a range of a file, without the parts that rotation has removed.
 async fn read_range(sandbox: &Sandbox, file: &str, range: std::ops::Range<u64>) -> anyhow::Result<Vec<u8>> {
     let (mut offset, mut data) = (range.start, Vec::new());
     while offset < range.end {
-        let chunk = sandbox.read(file, offset).await?;
-        if chunk.data.is_empty() {
+        let mut chunk = sandbox.read(file, offset).await?;
+        if chunk.data.is_empty() && chunk.removed == 0 {
             break;
         }
-        offset += chunk.data.len() as u64;
+        chunk.data.truncate(usize::try_from(range.end - offset)?);
+        offset += chunk.removed + chunk.data.len() as u64;
         data.extend(chunk.data);
     }
-    data.truncate(usize::try_from(range.end - range.start)?);
     Ok(data)
 }
 
@@ -196,8 +201,9 @@ async fn last_lines(
         let end = begin;
         begin = end.saturating_sub(CHUNK).max(range.start);
         let data = read_range(sandbox, file, begin..end).await?;
+        let first_kept = end - data.len() as u64;
         for (at, _) in data.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
-            let after = begin + at as u64 + 1;
+            let after = first_kept + at as u64 + 1;
             // The line end at the end of the file begins no further line.
             if after < range.end {
                 lines += 1;
@@ -205,6 +211,9 @@ async fn last_lines(
                     return Ok((after, lines));
                 }
             }
+        }
+        if first_kept > begin {
+            break;
         }
     }
     Ok((range.start, lines + 1))
@@ -220,6 +229,12 @@ impl OutputCopy for LogPrinter {
                 continue;
             }
             let chunk = self.sandbox.read(FILES[file], buffer.offset).await?;
+            if chunk.removed > 0 {
+                buffer.offset += chunk.removed;
+                note_removed(self.writer.label.as_deref().unwrap_or_default(), FILES[file], chunk.removed);
+                is_new = true;
+                break;
+            }
             let is_shorter = chunk.size.is_some_and(|size| size < buffer.offset);
             if is_shorter {
                 // The file was truncated or replaced.

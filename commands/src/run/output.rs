@@ -61,6 +61,23 @@ pub async fn copy_to_end(mut copy: impl OutputCopy, mut ended: watch::Receiver<b
     }
 }
 
+/// Log rotation has removed output before it was copied.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{bytes} bytes of {file} are missing: the task wrote faster than they were read, and log rotation removed them. \
+     Keep more with -e CONTAINER_LOGGER_MAX_{}_SIZE=10GB",
+    .file.to_uppercase()
+)]
+pub struct IncompleteOutput {
+    file: &'static str,
+    bytes: u64,
+}
+
+/// Reports a gap in the output. `label` names the task among several.
+pub fn note_removed(label: &str, file: &str, bytes: u64) {
+    print::note(format!("{label}log rotation has removed {} of {file}", print::bytes(bytes)));
+}
+
 /// Copies one file unchanged.
 struct FileCopy {
     sandbox: Sandbox,
@@ -68,13 +85,20 @@ struct FileCopy {
     file: &'static str,
     offset: u64,
     data: Vec<u8>,
+    /// Bytes that were rotated away before they were copied.
+    removed: u64,
 }
 
 impl OutputCopy for FileCopy {
     async fn read(&mut self) -> anyhow::Result<bool> {
-        self.data = self.sandbox.read(self.file, self.offset).await?.data;
-        self.offset += self.data.len() as u64;
-        Ok(!self.data.is_empty())
+        let chunk = self.sandbox.read(self.file, self.offset).await?;
+        if chunk.removed > 0 {
+            note_removed("", self.file, chunk.removed);
+        }
+        self.data = chunk.data;
+        self.removed += chunk.removed;
+        self.offset += chunk.removed + self.data.len() as u64;
+        Ok(!self.data.is_empty() || chunk.removed > 0)
     }
 
     async fn write(&mut self) -> anyhow::Result<()> {
@@ -83,6 +107,7 @@ impl OutputCopy for FileCopy {
     }
 
     async fn finish(&mut self) -> anyhow::Result<()> {
+        anyhow::ensure!(self.removed == 0, IncompleteOutput { file: self.file, bytes: self.removed });
         Ok(())
     }
 
@@ -92,14 +117,14 @@ impl OutputCopy for FileCopy {
 }
 
 /// Copies `stdout` or `stderr` of the sandbox from `offset` on to our stream of that name. Ends when `ended` is true and
-/// all of it has been read.
+/// all of it has been read, and fails then if a part was missing.
 pub async fn follow(
     sandbox: Sandbox,
     file: &'static str,
     offset: u64,
     ended: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
-    copy_to_end(FileCopy { sandbox, file, offset, data: Vec::new() }, ended).await
+    copy_to_end(FileCopy { sandbox, file, offset, data: Vec::new(), removed: 0 }, ended).await
 }
 
 /// The next pause between reads of a file that has been idle for this time.

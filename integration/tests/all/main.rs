@@ -43,6 +43,7 @@ mod killed_agent_executors;
 mod launch;
 mod libmesos;
 mod limits;
+mod log_rotation;
 mod lost_ensemble;
 mod lost_master;
 mod maintenance;

@@ -35,6 +35,8 @@ pub struct FileChunk {
     pub data: Vec<u8>,
     /// Size of the whole file, if the agent reports it.
     pub size: Option<u64>,
+    /// Bytes from the offset on that log rotation has removed. If there are any, `data` is empty.
+    pub removed: u64,
 }
 
 impl Sandbox {
@@ -62,13 +64,23 @@ impl Sandbox {
         match reply.status {
             StatusCode::OK => {
                 let response: Response = media::decode_body(ContentType::Protobuf, &reply.body)?;
-                let chunk = |read: ReadFile| FileChunk { data: read.data.to_vec(), size: Some(read.size) };
+                let chunk = |read: ReadFile| FileChunk {
+                    data: read.data.to_vec(),
+                    size: Some(read.size),
+                    removed: 0,
+                };
                 Ok(response.read_file.map(chunk).unwrap_or_default())
+            }
+            StatusCode::GONE => {
+                let next =
+                    self.read_text(file, &format!("&offset={offset}&length=0&skip_removed=true")).await?;
+                let removed = next.and_then(|next| next.offset).unwrap_or_default().saturating_sub(offset);
+                Ok(FileChunk { removed, ..FileChunk::default() })
             }
             StatusCode::NOT_FOUND if !reply.body.is_empty() => Ok(FileChunk::default()),
             _ => {
                 let chunk = self.read_text(file, &format!("&offset={offset}&length={CHUNK}")).await?;
-                Ok(FileChunk { data: chunk.unwrap_or_default().data.into(), size: None })
+                Ok(FileChunk { data: chunk.unwrap_or_default().data.into(), size: None, removed: 0 })
             }
         }
     }

@@ -42,6 +42,7 @@ mod input;
 mod join;
 mod log;
 mod output;
+mod output_segments;
 pub(crate) mod output_times;
 mod sessions;
 

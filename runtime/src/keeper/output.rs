@@ -8,6 +8,7 @@
 //! entry can't be renamed or removed, the keeper continues with the file that it has open, within the size limit. A
 //! command that writes faster than the disk waits; output that can't be written is discarded.
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
@@ -15,6 +16,7 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, chmodat, fstat, mknodat, opena
 use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, pipe_with};
 
+use super::output_segments::Segments;
 use super::output_times::{OUTPUT_TIMES, OutputTimes};
 use crate::kernel::chown;
 use crate::kernel::linux::Linux;
@@ -32,6 +34,9 @@ const MAX_FINAL_CHUNKS: usize = 1024;
 
 /// Without rotation the file only grows.
 const UNROTATED: RotateBy = RotateBy { max_bytes: u64::MAX, keep: 0 };
+/// Size of an output file relative to a segment of the time index, and the maximum number of such segments.
+const TIMES_SIZE_RATIO: u64 = 10;
+const MAX_TIMES_SEGMENTS: u32 = 100;
 /// Every user in the container may write to the output, as to a terminal; only the command's user may read.
 const PIPE_MODE: u32 = 0o622;
 
@@ -48,9 +53,10 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
     if spec.stdout.is_none() && spec.stderr.is_none() {
         return Ok((OutputFiles::default(), ends));
     }
-    let rotation = spec.rotation.unwrap_or(Rotation { stdout: UNROTATED, stderr: UNROTATED });
+    let rotation =
+        spec.rotation.unwrap_or(Rotation { stdout: UNROTATED, stderr: UNROTATED, keeps_offsets: false });
     if let (Stdin::Terminal(_), Some(path)) = (spec.stdin, &spec.stdout) {
-        let files = vec![OutputFile::new(path, spec.sandbox_inode, rotation.stdout, None)?];
+        let files = vec![OutputFile::of_spec(spec, path, rotation.stdout, None)?];
         return Ok((OutputFiles { times: times(spec, path)?, files }, ends));
     }
     // `/proc/1/fd` of a command that is PID 1 shows its own descriptors.
@@ -68,20 +74,24 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
             Some(directory) => make_fifo(directory, number)?,
             None => pipe_with(PipeFlags::CLOEXEC)?,
         };
-        files.push(OutputFile::new(path, spec.sandbox_inode, by, Some(pipe))?);
+        files.push(OutputFile::of_spec(spec, path, by, Some(pipe))?);
         *end = Some(theirs);
     }
     let times = spec.stdout.as_ref().map(|path| times(spec, path)).transpose()?.unwrap_or_default();
     Ok((OutputFiles { files, times }, ends))
 }
 
-/// The time index for the output at this path. Rotated files have none, as their offsets change.
+/// The time index for the output at this path. There is none if rotation changes the offsets.
 fn times(spec: &ContainerSpec, output: &Path) -> io::Result<OutputTimes> {
-    match spec.rotation {
-        Some(_) => Ok(OutputTimes::default()),
-        None => OutputFile::new(&output.with_file_name(OUTPUT_TIMES), spec.sandbox_inode, UNROTATED, None)
-            .map(OutputTimes::new),
-    }
+    let by = match spec.rotation {
+        None => UNROTATED,
+        Some(Rotation { keeps_offsets: false, .. }) => return Ok(OutputTimes::default()),
+        Some(Rotation { stdout, stderr, .. }) => {
+            let max_bytes = stdout.max_bytes.max(stderr.max_bytes) / TIMES_SIZE_RATIO;
+            RotateBy { max_bytes, keep: MAX_TIMES_SEGMENTS }
+        }
+    };
+    OutputFile::of_spec(spec, &output.with_file_name(OUTPUT_TIMES), by, None).map(OutputTimes::new)
 }
 
 /// Creates a FIFO and returns its two ends, the keeper's first.
@@ -128,6 +138,8 @@ pub(crate) struct OutputFile {
     directory: OwnedFd,
     name: String,
     by: RotateBy,
+    /// Set if rotation keeps the offsets.
+    segments: Option<Segments>,
     /// Opened with the first write, as the builder creates the file and sets its owner.
     file: Option<OpenFile>,
     /// Whether a write error was logged already.
@@ -148,7 +160,25 @@ impl OutputFile {
         let directory = sandbox::open(directory, inode)?;
         pipe.as_ref().map_or(Ok(()), |pipe| rustix::io::ioctl_fionbio(pipe, true))?;
         let by = RotateBy { max_bytes: by.max_bytes.max(MIN_FILE_BYTES), ..by };
-        Ok(OutputFile { pipe, directory, name: name.to_owned(), by, file: None, has_logged_error: false })
+        Ok(OutputFile {
+            pipe,
+            directory,
+            name: name.to_owned(),
+            by,
+            segments: None,
+            file: None,
+            has_logged_error: false,
+        })
+    }
+
+    fn of_spec(
+        spec: &ContainerSpec,
+        path: &Path,
+        by: RotateBy,
+        pipe: Option<OwnedFd>,
+    ) -> io::Result<OutputFile> {
+        let segments = spec.rotation.is_some_and(|rotation| rotation.keeps_offsets).then(Segments::default);
+        Ok(OutputFile { segments, ..OutputFile::new(path, spec.sandbox_inode, by, pipe)? })
     }
 
     fn pump(&mut self, chunks: usize, times: &mut OutputTimes) {
@@ -180,23 +210,47 @@ impl OutputFile {
         &self.name
     }
 
-    /// The file's current size. The command, or a program that rotates logs, may have truncated the file.
-    pub(super) fn size(&mut self) -> io::Result<u64> {
+    /// Offsets of the output in segments. The current file starts at their end.
+    pub(super) fn rotated(&self) -> Range<u64> {
+        self.segments.as_ref().map_or(0..0, |segments| segments.start()..segments.end())
+    }
+
+    pub(super) fn remove_segment(&mut self, start: u64) {
+        if let Some(segments) = &mut self.segments {
+            segments.remove(&self.directory, &self.name, start);
+        }
+    }
+
+    /// Offset of the next byte. The command, or a program that rotates logs, may have truncated the file.
+    pub(super) fn next_offset(&mut self) -> io::Result<u64> {
         let open = self.take_file()?;
         let stat = fstat(&self.file.insert(open).file)?;
-        Ok(u64::try_from(stat.st_size).unwrap_or(0))
+        Ok(self.rotated().end.saturating_add(u64::try_from(stat.st_size).unwrap_or(0)))
     }
 
     fn take_file(&mut self) -> io::Result<OpenFile> {
         self.file.take().map_or_else(|| self.open(), Ok)
     }
 
-    pub(super) fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-        let mut open = self.take_file()?;
-        if open.size > 0 && open.size.saturating_add(length) > self.by.max_bytes {
-            open = self.rotate(open)?;
+        let open = self.take_file()?;
+        let size = self.file.insert(open).size;
+        if size == 0 || size.saturating_add(length) <= self.by.max_bytes {
+            return self.append(bytes);
         }
+        // A segment ends with a whole line if possible, so that the oldest one starts with a whole line.
+        let newline = bytes.iter().position(|byte| *byte == b'\n').filter(|_| self.segments.is_some());
+        let (line_end, rest) = bytes.split_at(newline.map_or(0, |at| at + 1));
+        // Rotation frees space, so it follows even a failed write.
+        let appended = self.append(line_end);
+        let full = self.take_file()?;
+        self.file = Some(self.rotate(full)?);
+        self.append(rest).and(appended)
+    }
+
+    fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        let open = self.take_file()?;
         let open = self.file.insert(open);
         while !bytes.is_empty() {
             match rustix::io::write(&open.file, bytes) {
@@ -241,13 +295,18 @@ impl OutputFile {
     }
 
     /// Renames the full file to the newest old one, and creates a new one.
-    fn rotate(&self, full: OpenFile) -> io::Result<OpenFile> {
-        let old = |n: u32| format!("{}.{n}", self.name);
-        for n in (1..self.by.keep).rev() {
-            // Most of these don't exist yet. Renaming never follows a link.
-            let _ = rustix::fs::renameat(&self.directory, old(n), &self.directory, old(n + 1));
-        }
-        if self.by.keep > 0 {
+    fn rotate(&mut self, full: OpenFile) -> io::Result<OpenFile> {
+        if let Some(segments) = &mut self.segments {
+            let size = u64::try_from(fstat(&full.file)?.st_size).unwrap_or(0);
+            if segments.push(&self.directory, &self.name, size, self.by.keep).is_ok() {
+                return self.open();
+            }
+        } else if self.by.keep > 0 {
+            let old = |n: u32| format!("{}.{n}", self.name);
+            for n in (1..self.by.keep).rev() {
+                // Most of these don't exist yet. Renaming never follows a link.
+                let _ = rustix::fs::renameat(&self.directory, old(n), &self.directory, old(n + 1));
+            }
             let _ = rustix::fs::renameat(&self.directory, &self.name, &self.directory, old(1));
         }
         // Removes the full file if no old one is kept, or an entry that the command has put there.
@@ -335,6 +394,41 @@ mod tests {
         assert_eq!(fs::read_to_string(it.dir.path().join("out")).unwrap(), "xy");
         it.write_page(b'a');
         assert_eq!(it.files(), "out=a out.1=x");
+    }
+
+    #[test]
+    fn segments_are_not_moved_through_a_symlink() {
+        let other = tempfile::tempdir().unwrap();
+        let mut it = test_output(1);
+        it.output.segments = Some(Segments::default());
+        symlink(other.path(), it.dir.path().join("out.rotated")).unwrap();
+        (*b"abc").into_iter().for_each(|letter| it.write_page(letter));
+        assert_eq!(it.files(), "out=c out.rotated=-");
+        assert_eq!(other.path().read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn time_index_covers_the_kept_output_and_stays_small() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = |name: &str, keep| OutputFile {
+            segments: Some(Segments::default()),
+            ..OutputFile::new(&dir.path().join(name), None, RotateBy { max_bytes: 1, keep }, None).unwrap()
+        };
+        let mut times = OutputTimes::new(file(OUTPUT_TIMES, MAX_TIMES_SEGMENTS));
+        let mut outputs = ["quiet", "a", "b"].map(|name| file(name, 2));
+        for at in [0].into_iter().chain([1, 2].repeat(5000)) {
+            times.record(&mut outputs[at]);
+            outputs[at].write(format!("{:49}\n", "").as_bytes()).unwrap();
+        }
+        let segments = dir.path().join(".output_times.rotated").read_dir().unwrap();
+        let paths = segments.map(|entry| entry.unwrap().path()).chain([dir.path().join(OUTPUT_TIMES)]);
+        let index: String = paths.map(|path| fs::read_to_string(path).unwrap()).collect();
+        assert!(index.len() < 40_000, "{}", index.len());
+        for output in &mut outputs {
+            for offset in (output.rotated().start..output.next_offset().unwrap()).step_by(50) {
+                assert!(index.contains(&format!(" {offset} {}\n", output.name)), "{offset} {}", output.name);
+            }
+        }
     }
 
     /// K23: the command replaces its output by a file that it wants the keeper to write to.

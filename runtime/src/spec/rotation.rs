@@ -9,6 +9,10 @@ pub struct Rotation {
     pub stdout: RotateBy,
     /// Standard error.
     pub stderr: RotateBy,
+    /// Moves full files to `NAME.rotated/START-END` instead of `NAME.1`, so that offsets and timestamps stay valid. At
+    /// least one old file is kept then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_offsets: bool,
 }
 
 /// How one file is rotated.

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use serving::files::{self, AttachedPath, AttachedPaths};
+use serving::files::{self, AttachedPath, AttachedPaths, ResolvedPath};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc;
@@ -51,6 +51,8 @@ struct FollowedFile {
     is_error: bool,
     file: Option<File>,
     offset: u64,
+    /// Whether rotation has removed the output at the offset.
+    has_gap: bool,
 }
 
 impl TaskOutput {
@@ -58,8 +60,13 @@ impl TaskOutput {
         let open = |name: &str, is_error, from: Option<u64>| {
             let attached = AttachedPaths::from([("/sandbox".to_owned(), sandbox.clone())]);
             let path = sandbox.path().join(name);
-            let mut followed = FollowedFile { attached, path, is_error, file: None, offset: 0 };
+            let mut followed =
+                FollowedFile { attached, path, is_error, file: None, offset: 0, has_gap: false };
             followed.file = followed.open();
+            if let Some(Ok(chunk)) = followed.rotated().map(|path| path.next_chunk(from, Some(0))) {
+                followed.offset = chunk.offset;
+                return followed;
+            }
             let size = followed.file.as_ref().map_or(0, size);
             // An offset beyond the end belongs to an earlier, rotated file.
             followed.offset = from.map_or(size, |from| if from > size { 0 } else { from });
@@ -92,9 +99,28 @@ impl FollowedFile {
     /// Opens the file that has the name now. A task may replace it with anything, so only a regular file in its sandbox
     /// is accepted.
     fn open(&self) -> Option<File> {
+        self.resolve()?.file().ok().map(|(file, _)| file)
+    }
+
+    fn resolve(&self) -> Option<ResolvedPath> {
         let name = self.path.file_name()?.to_str()?;
-        let found = files::find(&self.attached, &format!("/sandbox/{name}")).and_then(|place| place.file());
-        found.ok().map(|(file, _)| file)
+        files::find(&self.attached, &format!("/sandbox/{name}")).ok()
+    }
+
+    /// The path, if a rotation has kept its offsets. Call it after opening the file, or the first rotation may be missed.
+    fn rotated(&self) -> Option<ResolvedPath> {
+        self.resolve().filter(ResolvedPath::is_rotated)
+    }
+
+    fn read_rotated(&mut self, path: &ResolvedPath) -> Vec<u8> {
+        self.file = None;
+        let Ok(chunk) = path.next_chunk(Some(self.offset), None) else { return Vec::new() };
+        self.has_gap = chunk.offset > self.offset;
+        if self.has_gap {
+            return Vec::new();
+        }
+        self.offset = chunk.size.min(chunk.offset + chunk.data.len() as u64);
+        chunk.data
     }
 
     fn read(&mut self) -> Vec<u8> {
@@ -102,6 +128,9 @@ impl FollowedFile {
         let known = self.file.as_ref().and_then(identity);
         // Opened before the rest of the old file is read: from then on the old file doesn't grow.
         let next = self.open().filter(|file| identity(file) != known);
+        if let Some(path) = self.rotated() {
+            return self.read_rotated(&path);
+        }
         let rest = self.read_open();
         match next {
             Some(next) if rest.is_empty() => {
@@ -158,11 +187,13 @@ impl FileWatcher {
     }
 }
 
-/// Sends a task's output until the task has terminated and all is read, or the client has left.
+/// Sends a task's output until the task has terminated and all is read, or the client has left. If rotation
+/// overtakes the client, `cut` must close its connection: lost output must not look like the end of the stream.
 pub(super) async fn follow(
     mut output: TaskOutput,
     ended: impl Future<Output = ()>,
     client: mpsc::Sender<Output>,
+    cut: impl FnOnce(),
 ) {
     let mut ended = pin!(ended);
     let changes = FileWatcher::new();
@@ -183,6 +214,10 @@ pub(super) async fn follow(
             if client.send(part).await.is_err() {
                 return;
             }
+        }
+        if output.0.iter().any(|followed| followed.has_gap) {
+            cut();
+            return client.closed().await;
         }
         if is_idle && is_over {
             return;
@@ -255,7 +290,7 @@ mod tests {
         let (client, mut pieces) = mpsc::channel(1);
         let (end, ended) = tokio::sync::oneshot::channel::<()>();
         let output = TaskOutput::open(sandbox.path().to_owned().into(), Offsets([None, None]));
-        let following = tokio::spawn(follow(output, async { drop(ended.await) }, client));
+        let following = tokio::spawn(follow(output, async { drop(ended.await) }, client, || ()));
         fs::write(sandbox.path().join("stdout"), "one").unwrap();
         assert_eq!(pieces.recv().await.unwrap().data, "one");
         let mut file = File::options().append(true).open(sandbox.path().join("stdout")).unwrap();

@@ -86,7 +86,8 @@ pub(in crate::api) async fn attach_output(
     let offsets = files.offsets();
     let reader = api.context.reader.clone();
     let ended = async move { reader.ending(id).await.map_or((), drop) };
-    tokio::spawn(follow(files, ended, client));
+    let own = connection.clone();
+    tokio::spawn(follow(files, ended, client, move || own.force_close()));
     let mut response = respond(api, format, output, connection);
     response.headers_mut().extend(HeaderValue::try_from(offsets).map(|begin| (OUTPUT_OFFSETS, begin)));
     Ok(response)

@@ -68,14 +68,14 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
     if run.is_detached {
         return run.print_detached().await;
     }
-    run.drain().await;
+    let is_complete = run.drain().await;
     let warning = run.leave().await;
     let lacks_image = outcome.message.as_ref().is_some_and(|why| why.contains("Can't pull the image"));
     let hint = run.options.hint.take().filter(|_| lacks_image);
     for message in outcome.message.into_iter().chain(hint).chain(warning) {
         print::note(format_args!("tepui: {message}"));
     }
-    Ok(outcome.code)
+    Ok(if outcome.code == 0 && !is_complete { 1 } else { outcome.code })
 }
 
 type Step = anyhow::Result<Option<RunOutcome>>;
@@ -283,9 +283,10 @@ impl Run {
         }
     }
 
-    /// Waits until all output is copied; for a task that is left running, only the output so far.
-    async fn drain(&mut self) {
-        let Phase::Launched(LaunchedTask { output: Some(output), .. }) = &mut self.phase else { return };
+    /// Waits until all output is copied; for a task that is left running, only the output so far. Returns false if
+    /// log rotation has removed a part of it.
+    async fn drain(&mut self) -> bool {
+        let Phase::Launched(LaunchedTask { output: Some(output), .. }) = &mut self.phase else { return true };
         output.ended.send_replace(true);
         let limit = if self.abandoned { EXIT_TIMEOUT } else { Duration::MAX };
         let copies = output.copies.drain(..).collect::<Vec<_>>();
@@ -298,11 +299,14 @@ impl Run {
         // After the timeout the rest of the output is given up. A message explains how to get it.
         let _ = tokio::time::timeout(limit, copied).await;
         output.raw = None;
+        let mut is_complete = true;
         while let Ok(error) = self.broken_output.try_recv() {
+            is_complete &= !error.is::<super::output::IncompleteOutput>();
             if !print::is_closed_pipe(&error) {
                 print::note(format_args!("tepui: {error:#}"));
             }
         }
+        is_complete
     }
 
     /// Tears the framework down. Returns a warning if the master doesn't answer and the task may keep running.

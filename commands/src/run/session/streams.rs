@@ -70,9 +70,11 @@ impl Container {
         while !*ended.borrow() {
             let connected = self.client.attach_output(&self.id, Some([offset, 0])).await;
             if let Ok(mut output) = connected {
-                if output.offsets().is_none() {
-                    // An agent of Mesos, which can't repeat earlier output.
-                    break;
+                // An agent of Mesos can't repeat earlier output.
+                let Some([start, _]) = output.offsets() else { break };
+                if start > offset {
+                    output::note_removed("", "stdout", start - offset);
+                    offset = start;
                 }
                 while let Ok(Some(part)) = output.next().await {
                     if !part.is_error {

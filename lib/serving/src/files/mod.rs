@@ -5,9 +5,10 @@
 
 mod names;
 mod resolved_path;
+mod rotated;
 
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,16 +47,12 @@ pub struct Chunk {
 impl ResolvedPath {
     /// Reads a chunk of the file. Without an offset it returns only the size, by which Mesos' web page finds the end.
     pub fn chunk(&self, offset: Option<u64>, length: Option<u64>) -> Result<Chunk, FilesError> {
-        let (mut file, size) = self.file()?;
-        let Some(offset) = offset else { return Ok(Chunk { offset: size, size, data: Vec::new() }) };
-        let mut data = Vec::new();
-        if offset < size {
-            let length = length.unwrap_or(MAX_READ).min(MAX_READ);
-            let read =
-                file.seek(SeekFrom::Start(offset)).and_then(|_| file.take(length).read_to_end(&mut data));
-            read.map_err(|source| FilesError::Io { path: self.path.clone(), source })?;
+        let chunk = self.next_chunk(offset, length)?;
+        // Clients add the length of the data to their offset, so later data would be repeated in their output.
+        if offset.is_some_and(|offset| offset < chunk.offset) {
+            return Err(FilesError::Rotated { name: self.name(), next: chunk.offset });
         }
-        Ok(Chunk { offset, size, data })
+        Ok(chunk)
     }
 }
 
@@ -87,10 +84,14 @@ pub fn browse(attached: &AttachedPaths, query: &Query) -> Result<Value, FilesErr
     Ok(entries.into_iter().map(describe).collect())
 }
 
-/// `/files/read?path=&offset=&length=`
+/// `/files/read?path=&offset=&length=&skip_removed=`
 pub fn read(attached: &AttachedPaths, query: &Query) -> Result<Value, FilesError> {
     let (offset, length) = (number(query, "offset")?, number(query, "length")?);
-    let chunk = resolve(attached, query)?.chunk(offset, length)?;
+    let path = resolve(attached, query)?;
+    let chunk = match query.get("skip_removed") {
+        Some("true") => path.next_chunk(offset, length)?,
+        _ => path.chunk(offset, length)?,
+    };
     Ok(json!({ "offset": chunk.offset, "data": text_of(chunk.data) }))
 }
 

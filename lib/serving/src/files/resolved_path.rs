@@ -29,6 +29,9 @@ pub enum FilesError {
     /// Not found; 404.
     #[error("'{0}' is not there")]
     Missing(String),
+    /// Rotation has removed the requested output; 410.
+    #[error("Log rotation has removed this part of {name}; it continues at offset {next}")]
+    Rotated { name: String, next: u64 },
     /// Input/output error; 500.
     #[error("can't read '{path}'")]
     Io {
@@ -45,6 +48,7 @@ impl FilesError {
         match self {
             FilesError::Bad(_) => StatusCode::BAD_REQUEST,
             FilesError::Missing(_) => StatusCode::NOT_FOUND,
+            FilesError::Rotated { .. } => StatusCode::GONE,
             FilesError::Io { .. } => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
@@ -136,6 +140,15 @@ pub fn find(attached: &AttachedPaths, path: &str) -> Result<ResolvedPath, FilesE
 }
 
 impl ResolvedPath {
+    /// A path relative to this file's directory. Errors still name this file.
+    pub(super) fn sibling(&self, path: &str) -> ResolvedPath {
+        ResolvedPath {
+            path: self.path.clone(),
+            root: self.root.clone(),
+            rest: self.rest.with_file_name(path),
+        }
+    }
+
     /// Opens the file or directory as a handle, without reading.
     fn open(&self) -> Result<OwnedFd, FilesError> {
         let root = self.open_root()?;
@@ -182,9 +195,9 @@ impl ResolvedPath {
         while let Some(name) = names.read() {
             let name = name.map_err(|e| self.error(e))?;
             let name = name.file_name();
-            // Mesos: sandboxes have only files of the task, its output and fetched files. The last name is the agent's
+            // Mesos: sandboxes have only files of the task, its output and fetched files. The last names are the agent's
             // record of when the output was written.
-            if matches!(name.to_bytes(), b"." | b".." | b".output_times") {
+            if matches!(name.to_bytes(), b"." | b".." | b".output_times" | b".output_times.rotated") {
                 continue;
             }
             if entries.len() >= MAX_ENTRIES {

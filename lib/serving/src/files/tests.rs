@@ -141,3 +141,32 @@ fn many_clients_that_take_nothing_hold_no_thread() {
         assert_eq!(tokio::time::timeout(testkit::timeout_secs(20), read).await, Ok(200_000));
     });
 }
+
+#[test]
+fn rotated_output_is_read_at_its_original_offsets() {
+    let dir = tempfile::tempdir().unwrap();
+    let segments = dir.path().join("stdout.rotated");
+    std::fs::create_dir(&segments).unwrap();
+    for (name, text) in [("10-12", "ab"), ("20-22", "cd"), ("22-24", "ef"), ("notes", "x")] {
+        std::fs::write(segments.join(name), text).unwrap();
+    }
+    let outside = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&outside, "secret").unwrap();
+    std::os::unix::fs::symlink(outside.path(), segments.join("00-06")).unwrap();
+    let attached = AttachedPaths::from([("/box".to_owned(), dir.path().to_owned().into())]);
+    let get = |query: &str| super::read(&attached, &Query::parse(&format!("path=/box/stdout&{query}")));
+    // In the middle of a rotation there is no current file.
+    assert_eq!(get("offset=-1").unwrap()["offset"], 24);
+    std::fs::write(dir.path().join("stdout"), "gh").unwrap();
+    for (query, offset, data) in [
+        ("offset=-1", 26, ""),
+        ("offset=21", 21, "defgh"),
+        ("offset=21&length=2", 21, "de"),
+        ("offset=99", 99, ""),
+        ("offset=0&skip_removed=true", 10, "ab"),
+        ("offset=12&length=0&skip_removed=true", 20, ""),
+    ] {
+        assert_eq!(get(query).unwrap(), json!({"offset": offset, "data": data}), "{query}");
+    }
+    assert_eq!(get("offset=0").unwrap_err().status(), 410);
+}

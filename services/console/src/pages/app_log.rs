@@ -126,7 +126,7 @@ fn whole_lines(chunk: &Chunk) -> impl Iterator<Item = (u64, &str)> {
     lines.skip(usize::from(chunk.offset > 0))
 }
 
-/// Sorts the lines by time. Those without one, as in rotated files, come first.
+/// Sorts the lines by time. Those without one, as with the logrotate logger, come first.
 fn merge(outputs: &[Output]) -> Vec<Line> {
     let mut all = Vec::new();
     for (source, output) in outputs.iter().enumerate() {

@@ -140,9 +140,9 @@ async fn read(
     if length == 0 {
         return Ok((Chunk { offset, data: String::new() }, offset));
     }
-    let path = format!("{path}&offset={offset}&length={length}");
+    let path = format!("{path}&offset={offset}&length={length}&skip_removed=true");
     let chunk: Chunk = master.get(&path).await?;
-    let end = end_in_file(&chunk, length);
+    let end = end_in_file(&chunk, length.min(size.saturating_sub(chunk.offset)));
     Ok((chunk, end))
 }
 
@@ -202,7 +202,11 @@ pub async fn log(request: PageRequest, Path((framework, id)): Path<(String, Stri
             _ => task::find(&request, &framework, &id).await?,
         };
         let file = request.parameter("file").unwrap_or("stdout");
-        read(&request, &task, file, Some(offset)).await
+        let (mut chunk, end) = read(&request, &task, file, Some(offset)).await?;
+        if chunk.offset > offset {
+            chunk.data.insert_str(0, &format!("\n[log rotation removed {} bytes]\n", chunk.offset - offset));
+        }
+        Ok::<_, RequestError>((chunk, end))
     };
     match chunk.await {
         Ok((chunk, end)) => {

@@ -1,0 +1,112 @@
+//! Reads a task's rotated output as one file whose offsets never change.
+//!
+//! The keeper moves a full file to `NAME.rotated/START-END`, and the current file starts at the highest END. The task
+//! can change all of these files, so they are opened like any other file of its sandbox.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::ops::Range;
+
+use model::sandbox::{FILES, OUTPUT_TIMES};
+
+use super::{Chunk, FilesError, MAX_READ, ResolvedPath};
+
+/// Attempts to open the current file between two rotations.
+const MAX_ATTEMPTS: usize = 100;
+
+/// A rotated file.
+struct Segment {
+    range: Range<u64>,
+    /// Its path, relative to the directory of the current file.
+    path: String,
+}
+
+/// A file and its segments at one moment.
+struct Snapshot {
+    segments: Vec<Segment>,
+    /// None in the middle of a rotation.
+    current: Option<File>,
+    /// Offsets of the current file.
+    range: Range<u64>,
+}
+
+fn end_of(segments: &[Segment]) -> u64 {
+    segments.last().map_or(0, |segment| segment.range.end)
+}
+
+impl ResolvedPath {
+    /// Whether this is output whose beginning has been moved to segments.
+    pub fn is_rotated(&self) -> bool {
+        !self.segments().is_empty()
+    }
+
+    /// Like [`ResolvedPath::chunk`], but starts at a later offset if rotation has removed the requested one.
+    pub fn next_chunk(&self, offset: Option<u64>, length: Option<u64>) -> Result<Chunk, FilesError> {
+        let Snapshot { segments, current, range } = self.snapshot()?;
+        let mut chunk = Chunk { offset: offset.unwrap_or(range.end), size: range.end, data: Vec::new() };
+        let length = length.unwrap_or(MAX_READ).min(MAX_READ);
+        let from = chunk.offset;
+        let old = segments.into_iter().filter(|segment| segment.range.end > from).filter_map(|segment| {
+            // The oldest segment may have been removed since the listing.
+            let (file, size) = self.sibling(&segment.path).file().ok()?;
+            let end = segment.range.end.min(segment.range.start.saturating_add(size));
+            (end > from).then_some((Some(file), segment.range.start..end))
+        });
+        for (file, range) in old.chain([(current, range)]) {
+            if chunk.data.is_empty() {
+                chunk.offset = chunk.offset.max(range.start);
+            }
+            let next = chunk.offset + chunk.data.len() as u64;
+            if let Some(mut file) = file.filter(|_| range.contains(&next)) {
+                let wanted = (length - chunk.data.len() as u64).min(range.end - next);
+                file.seek(SeekFrom::Start(next - range.start))
+                    .and_then(|_| file.take(wanted).read_to_end(&mut chunk.data))
+                    .map_err(|source| FilesError::Io { path: self.path.clone(), source })?;
+            }
+            if chunk.data.len() as u64 == length || next < range.start {
+                break;
+            }
+        }
+        Ok(chunk)
+    }
+
+    fn snapshot(&self) -> Result<Snapshot, FilesError> {
+        let mut start = end_of(&self.segments());
+        for _ in 0..MAX_ATTEMPTS {
+            let opened = self.file();
+            let segments = self.segments();
+            // After a rotation between the two listings, it is unknown which file was opened.
+            if end_of(&segments) != start {
+                start = end_of(&segments);
+                continue;
+            }
+            let (current, size) = match opened {
+                Ok((file, size)) => (Some(file), size),
+                Err(FilesError::Missing(_)) if start > 0 => (None, 0),
+                Err(error) => return Err(error),
+            };
+            return Ok(Snapshot { segments, current, range: start..start.saturating_add(size) });
+        }
+        let source = io::Error::other("it is rotated faster than it can be opened");
+        Err(FilesError::Io { path: self.path.clone(), source })
+    }
+
+    /// The file's segments, oldest first.
+    fn segments(&self) -> Vec<Segment> {
+        let name = self.name();
+        if !FILES.contains(&name.as_str()) && name != OUTPUT_TIMES {
+            return Vec::new();
+        }
+        let directory = format!("{name}.rotated");
+        let entries = self.sibling(&directory).list().unwrap_or_default();
+        let segments = entries.iter().filter_map(|entry| {
+            let name = entry.path.rsplit('/').next()?;
+            let (start, end) = name.split_once('-')?;
+            Some(Segment {
+                range: start.parse().ok()?..end.parse().ok()?,
+                path: format!("{directory}/{name}"),
+            })
+        });
+        segments.collect()
+    }
+}
