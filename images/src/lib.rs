@@ -52,7 +52,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use digest::{Algorithm, Digest, DigestError, Hasher};
 pub use download::{DownloadError, DownloadEvent, DownloadListener, Downloader};
 pub use fence::{Fence, Fenced, is_host_address};
-pub use limits::Limits;
+pub use limits::{DiskReserve, Limits};
 pub use local::{LocalError, LocalPath, host_files};
 pub use manifest::{ConfigError, HistoryEntry, ImageConfig, ManifestError};
 pub use peer::{

@@ -44,6 +44,16 @@ pub struct Limits {
     pub pull_timeout: Duration,
     /// Blobs of at least this many compressed bytes are saved while they arrive, so that a later pull can resume them.
     pub resume_from: u64,
+    /// Space that a pull leaves free on the store's file system. Without it, a pull may fill the disk.
+    pub reserve: Option<DiskReserve>,
+}
+
+/// Free space of a file system, without what is reserved for root.
+#[derive(Debug, Clone, Copy)]
+pub struct DiskReserve {
+    pub bytes: u64,
+    /// Free inodes.
+    pub files: u64,
 }
 
 impl Default for Limits {
@@ -67,6 +77,7 @@ impl Default for Limits {
             max_retry_after: Duration::from_secs(60),
             pull_timeout: Duration::from_secs(3600),
             resume_from: 1 << 20,
+            reserve: None,
         }
     }
 }

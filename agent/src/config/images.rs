@@ -35,6 +35,8 @@ pub struct Images {
     pub policy: Option<PathBuf>,
     /// Garbage collection of unused images, if turned on.
     pub collection: Option<ImageCollection>,
+    /// Whether pulls stop above `--min_free_disk`.
+    pub keeps_min_free_disk: bool,
     /// Size limit of the blobs that are kept for other agents, in bytes; 0 serves none.
     pub blob_cache: u64,
     /// `--insecure`: private images may be exchanged without TLS.
@@ -74,6 +76,7 @@ pub(super) fn images(flags: &Flags) -> Result<Images, BadFlag> {
         local_dirs: dirs(&flags.local_image_dirs, ',')?,
         policy: flags.image_policy.path(),
         collection: collection(flags)?,
+        keeps_min_free_disk: flags.pulls_keep_min_free_disk.get()?,
         blob_cache: blob_cache(flags)?,
         is_insecure: flags.insecure.get()?,
         ignore_runtime: flags.docker_ignore_runtime.get()?,

@@ -223,6 +223,9 @@ model::flags! {
         /// Take no new tasks while a disk with --work_dir, --docker_store_dir or --runtime_dir has less free space: a
         /// size, a percentage, or both, of which the lower one counts. 0 turns this off.
         min_free_disk: String = "5%,1GB",
+        /// Fail an image pull before it takes the disk below --min_free_disk. With --image_gc_config, unused images are
+        /// removed first.
+        pulls_keep_min_free_disk: bool,
         /// Interval between checks of free disk space, for --gc_delay.
         disk_watch_interval: Duration = "1mins",
         /// Finished tasks to keep in memory per framework.

@@ -18,7 +18,7 @@ use wire::v1;
 use super::checkpoint::{self, CheckpointStore, FileStore, Writer};
 use super::collector;
 use super::containerizer::{Prepuller, RuntimeContainerizer, close_earlier_sandboxes};
-use super::disk::{DiskUsage, DiskWatch, watch_free_space};
+use super::disk::{DiskUsage, DiskWatch, pull_reserve, watch_free_space};
 use super::driver::{EventLoop, EventSources, Handle, Input};
 use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
 use super::gpus;
@@ -311,6 +311,7 @@ async fn images(config: &Config) -> Result<ImageStore, AgentError> {
     }
     let root = config.image_dir();
     let mut store = StoreConfig::at(&root);
+    store.limits.reserve = pull_reserve(config);
     store.docker_config = docker_config(config.images.credentials.as_deref())?;
     store.insecure_registries.clone_from(&config.images.insecure_registries);
     store.registry_ca_file.clone_from(&config.images.registry_ca_file);

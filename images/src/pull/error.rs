@@ -84,6 +84,11 @@ pub(super) enum LayerError {
     Unpack(UnpackError),
     #[error("no space left while unpacking it; free some space, e.g. with `tepui image prune`")]
     NoSpace(#[source] UnpackError),
+    #[error(
+        "it would leave less than {amount} {unit} free on the disk; use a smaller image, free some space, or lower the \
+         agent's --min_free_disk"
+    )]
+    BelowReserve { amount: u64, unit: &'static str },
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("the unpacker panicked; please report this bug")]
@@ -96,6 +101,12 @@ pub(super) enum LayerError {
 impl PullError {
     pub(super) fn new(name: &ImageName, failure: PullFailure) -> Self {
         Self { name: name.to_string(), source: Arc::new(failure) }
+    }
+
+    /// Whether a layer would have used the space of [`Limits::reserve`](crate::Limits::reserve).
+    pub fn is_below_reserve(&self) -> bool {
+        let PullFailure::Layer { source, .. } = &*self.source else { return false };
+        matches!(**source, LayerError::BelowReserve { .. })
     }
 
     /// This error and its causes in one line.
@@ -115,6 +126,10 @@ impl PullError {
 }
 
 impl LayerError {
+    pub(super) fn is_no_space(&self) -> bool {
+        matches!(self, Self::NoSpace(_) | Self::BelowReserve { .. })
+    }
+
     /// Whether the received content is wrong, rather than missing.
     pub(super) fn is_content_error(&self) -> bool {
         match self {
@@ -124,13 +139,17 @@ impl LayerError {
             | Self::TooLarge { .. } => true,
             Self::Unpack(error) => !matches!(error, UnpackError::Write { .. }),
             Self::Source(error) => error.is_content_error(),
-            Self::NoSpace(_) | Self::Store(_) | Self::Panicked | Self::Aborted => false,
+            Self::NoSpace(_)
+            | Self::BelowReserve { .. }
+            | Self::Store(_)
+            | Self::Panicked
+            | Self::Aborted => false,
         }
     }
 
     /// Whether the saved part of the blob must be discarded.
     pub(super) fn invalidates_partial(&self) -> bool {
-        self.is_content_error() || matches!(self, Self::NoSpace(_) | Self::Panicked)
+        self.is_content_error() || self.is_no_space() || matches!(self, Self::Panicked)
     }
 }
 

@@ -20,6 +20,7 @@ use super::error::LayerError;
 use super::inflate::Inflater;
 use super::pipe::{self, Flow, TarReader};
 use super::plan::PlannedLayer;
+use super::reserve::{GuardedTar, require_room};
 use crate::digest::{Algorithm, Digest, Hasher};
 use crate::peer::Offer;
 use crate::progress::{Fanout, LayerEvent, Progress as _};
@@ -120,7 +121,7 @@ async fn fetch<S: BlobSource>(
             Ok(lease) => return Ok(lease),
             Err(error) => error,
         };
-        if is_first && matches!(error, LayerError::NoSpace(_)) {
+        if is_first && error.is_no_space() {
             // Tasks matter more than the blob cache.
             if job.store.blocking(|store| store.evict_blobs(u64::MAX, false)).await.unwrap_or(0) == 0 {
                 return Err(error);
@@ -196,6 +197,8 @@ impl Attempt {
         let job = &self.job;
         let blob = &job.layer.blob;
         let from = partial.as_ref().map_or(0, Partial::len);
+        let missing = blob.size.saturating_sub(from);
+        job.store.blocking(move |store| require_room(store, missing)).await?;
         let fanout = job.fanout.clone();
         let digest = blob.digest.clone();
         let waiting = Arc::new(move |_: &str, pause| fanout.layer(&digest, LayerEvent::Waiting { pause }));
@@ -310,7 +313,9 @@ async fn join<T>(stage: JoinHandle<T>) -> Result<T, LayerError> {
 fn unpack(job: &LayerPull, mut tar: TarReader) -> Result<(StagedLayer, Unpacked), LayerError> {
     let (staged, fs) = job.store.staging.stage()?;
     let limits = UnpackLimits { entries: job.store.limits.entries, bytes: job.store.limits.layer_bytes };
-    let unpacked = unpack_below(&mut tar, fs, limits);
+    let mut guarded = GuardedTar::new(&mut tar, &job.store);
+    let unpacked = unpack_below(&mut guarded, fs, limits);
+    guarded.refusal.map_or(Ok(()), Err)?;
     let (unpacked, inherited) = unpacked.map_err(|error| error.unpacking_to(&staged.fs()))?;
     if unpacked.inherits {
         staged.keep_inherited(&inherited)?;

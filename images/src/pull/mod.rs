@@ -11,6 +11,7 @@ mod inflate;
 mod layer;
 mod pipe;
 mod plan;
+mod reserve;
 
 pub use error::PullError;
 pub(crate) use flight::InFlightPulls;

@@ -127,7 +127,7 @@ impl StoreState {
         Ok(blocks_to_free(space.f_blocks, space.f_bavail, headroom).saturating_mul(space.f_frsize))
     }
 
-    pub(super) fn space(&self) -> Result<rustix::fs::StatVfs, StoreError> {
+    pub(crate) fn space(&self) -> Result<rustix::fs::StatVfs, StoreError> {
         let path = self.root.path();
         rustix::fs::statvfs(path).map_err(|e| StoreError::io("measure the file system of", path, e))
     }

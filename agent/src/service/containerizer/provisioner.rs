@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use images::{DockerConfig, Fence, Image, ImageConfig, ImageName, ImageStore, PrunePolicy, PullOptions};
+use images::{
+    DockerConfig, Fence, Image, ImageConfig, ImageName, ImageStore, PrunePolicy, PullError, PullOptions,
+};
 use model::{ContainerId, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
 use security::access::Rule;
@@ -138,11 +140,36 @@ impl Provisioner {
         let options = PullOptions { force: wanted.force, secret, fence, excluded_dirs };
 
         let began = Instant::now();
-        let image = self.store.pull(&name, options, progress).await;
+        let image = self.pull_or_make_room(&name, options, progress).await;
         lock(&self.metrics).record_pull(self.created.elapsed(), began.elapsed());
         image.inspect(|_| self.inventory.note_use(&name)).map_err(|error| {
             failed(format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error)))
         })
+    }
+
+    /// Pulls an image. If the disk is too full for it, garbage collection runs at once, and the pull is repeated.
+    async fn pull_or_make_room(
+        &self,
+        name: &ImageName,
+        options: PullOptions,
+        progress: Arc<PullProgress>,
+    ) -> Result<Image, PullError> {
+        let mut unused_for = self.settings.collection.as_ref().map(|_| Duration::ZERO);
+        loop {
+            let error = match self.store.pull(name, options.clone(), progress.clone()).await {
+                Err(error) if error.is_below_reserve() => error,
+                pulled => return pulled,
+            };
+            // Without `unused_for`, this only removes the layers that the failed pull has completed.
+            let policy = PrunePolicy {
+                unused_for: unused_for.take(),
+                keep: vec![name.clone()],
+                ..PrunePolicy::default()
+            };
+            if self.prune_with(&[], policy).await.unwrap_or(0) == 0 {
+                return Err(error);
+            }
+        }
     }
 
     /// Creates a filesystem from an image in a new directory. Blocks.
@@ -207,8 +234,9 @@ impl Provisioner {
         })
     }
 
-    /// Removes the images that the policy selects, except the named ones and those that the operator excludes.
-    async fn prune_with(&self, excluded: &[String], mut policy: PrunePolicy) -> Result<(), String> {
+    /// Removes the images that the policy selects, except the named ones and those that the operator excludes. Returns
+    /// their number.
+    async fn prune_with(&self, excluded: &[String], mut policy: PrunePolicy) -> Result<usize, String> {
         let configured = self.settings.collection.iter().flat_map(|collection| &collection.excluded);
         for name in excluded.iter().chain(configured) {
             policy.keep.push(self.store.name(name).map_err(|error| error_chain(&error))?);
@@ -223,7 +251,7 @@ impl Provisioner {
                 "removed images"
             );
         }
-        Ok(())
+        Ok(report.names.len())
     }
 
     /// Keeps the list of images current, and expires leases; never returns.
@@ -246,7 +274,7 @@ impl Provisioner {
 impl ImageCache for Provisioner {
     fn prune(&self, excluded: Vec<String>) -> Pending<'_, Result<(), String>> {
         let policy = PrunePolicy { unused_for: Some(Duration::ZERO), ..PrunePolicy::default() };
-        Box::pin(async move { self.prune_with(&excluded, policy).await })
+        Box::pin(async move { self.prune_with(&excluded, policy).await.map(drop) })
     }
 
     fn pulls(&self) -> Vec<ImagePull> {

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use images::DiskReserve;
 use model::size::format_bytes;
 use rustix::fs::{StatVfs, StatVfsMountFlags};
 use tokio::sync::watch;
@@ -16,6 +17,9 @@ use crate::service::port::Background;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the parallel layers of a pull may write between two of their checks.
+const PULL_MARGIN: DiskReserve = DiskReserve { bytes: 2 << 20, files: 128 };
 
 /// A directory of the agent, with the flag that sets it.
 type Directory = (&'static str, PathBuf);
@@ -82,6 +86,20 @@ impl SpaceCheck {
 pub(crate) fn is_short_of_space(limit: MinFreeDisk, path: &Path) -> bool {
     file_system(path).is_ok_and(|(_, space)| {
         !space.f_flag.contains(StatVfsMountFlags::RDONLY) && shortage(limit, &space, true).is_some()
+    })
+}
+
+/// The space that pulls leave free. It is above the limit and its hysteresis, so a pull never makes the disk count as full.
+pub(crate) fn pull_reserve(config: &Config) -> Option<DiskReserve> {
+    let limit = config.min_free_disk;
+    if !config.images.keeps_min_free_disk || limit.is_off() {
+        return None;
+    }
+    let (_, space) = file_system(&config.image_dir()).ok()?;
+    let above = |least: u64, margin: u64| least.saturating_add(least / 10 + margin.min(least));
+    Some(DiskReserve {
+        bytes: above(limit.of_bytes(space.f_blocks.saturating_mul(space.f_frsize)), PULL_MARGIN.bytes),
+        files: above(limit.of_files(space.f_files), PULL_MARGIN.files),
     })
 }
 

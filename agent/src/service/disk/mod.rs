@@ -23,7 +23,7 @@ use crate::service::volume_dirs::VolumeDir;
 use crate::sync::lock;
 use measure::{MeasureError, measure};
 
-pub(crate) use free_space::{is_short_of_space, watch_free_space};
+pub(crate) use free_space::{is_short_of_space, pull_reserve, watch_free_space};
 
 /// The latest disk usage of each running container, in bytes.
 #[derive(Clone, Debug, Default)]

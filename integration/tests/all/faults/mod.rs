@@ -5,6 +5,7 @@ mod clocks;
 mod connections;
 mod failing_calls;
 mod full_disk;
+mod image_space;
 mod keeper_clock;
 mod logs;
 mod registry;
