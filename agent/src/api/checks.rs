@@ -180,6 +180,11 @@ impl Api {
         admitted.map_err(|denied| self.refusal(&denied, route.realm().unwrap_or(READONLY)))
     }
 
+    /// Counts a request against `--restricted_rate_limit`.
+    pub(super) fn admit_restricted(&self, caller: &Caller) -> Result<(), ErrorResponse> {
+        self.limits.admit_restricted(|| self.context.policy.now().rights(caller.subject()))
+    }
+
     /// Requires what a valid call needs. For a call about a container the result guards its stream.
     pub(super) async fn check_call(
         &self,
@@ -192,6 +197,9 @@ impl Api {
             serving::audit::set_is_change(false);
         }
         serving::audit::set_target(container_of(call, kind).map(containers::id_of));
+        if kind != Type::ReadFile {
+            self.admit_restricted(caller)?;
+        }
         let container = container_of(call, kind);
         let check = call_check(kind, container.is_some_and(|id| id.parent.is_some()));
         let admitted = self.context.policy.now().admit(&caller.subject(), check, None);

@@ -164,7 +164,7 @@ impl Api {
             executor_bodies: BodyReader::new(executor::MAX_BODY),
             guard,
             audit: AuditLog::open(&config.audit)?,
-            limits: ClientLimits::new(config.http_rate_limit),
+            limits: ClientLimits::new(config.rate_limits),
             drivers: Drivers::load(config)?,
         })
     }
@@ -211,6 +211,13 @@ impl Api {
     ) -> Result<Response<Body>, ErrorResponse> {
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let found = found?;
+        // Following the logs of many tasks takes many reads. Operator calls are counted when their type is known.
+        let is_read = found.route == Route::Process(process_api::ProcessPage::Read);
+        if !is_read
+            && !matches!(found.route, Route::Operator | Route::Executor | Route::Health | Route::Images)
+        {
+            self.admit_restricted(&caller)?;
+        }
         self.check_route(found.route, request.uri(), &caller)?;
         match found.route {
             Route::Operator => operator::handle(self, request, &query, caller, connection).await,

@@ -16,7 +16,7 @@ use security::access::Acls;
 use security::{GuardFlags, GuardSettings, TlsSettings};
 use serving::address::{hostname_flag, listen_ip};
 use serving::audit::AuditSettings;
-use serving::client_limits::{Rate, rate_from_flags};
+use serving::client_limits::RateLimits;
 use wire::v1;
 
 use crate::flags::{Flags, UnsupportedFlags, UnsupportedSwitches};
@@ -80,7 +80,7 @@ pub struct Config {
     pub guard: GuardSettings,
     pub audit: AuditSettings,
     /// Limit of the HTTP requests of each client.
-    pub http_rate_limit: Option<Rate>,
+    pub rate_limits: RateLimits,
     /// `--acls`, if any.
     pub acls: Option<Arc<Acls>>,
     /// File with the credential for authentication with the master.
@@ -235,7 +235,7 @@ impl Config {
             tls,
             guard,
             audit: AuditSettings::from_flags(&flags.audit, flags.work_dir.path().as_deref(), "agent")?,
-            http_rate_limit: rate_from_flags(&flags.rate_limit)?,
+            rate_limits: RateLimits::from_flags(&flags.rate_limit)?,
             acls: Acls::load(flags.acls.non_empty())?,
             credential: flags.credential.path(),
             master: master(flags)?,

@@ -69,7 +69,9 @@ impl SchedulerProcess {
             encoders: Encoders::new(MAX_ENCODERS),
         };
         let router = router(api).layer(axum::middleware::from_fn(log_change));
-        let server = HttpServer::start(config.http.clone(), router)?;
+        let copy = grants.clone();
+        let policy = move || copy.current_access_policy().unwrap_or_default();
+        let server = HttpServer::start_with_policy(config.http.clone(), router, policy)?;
         let own = own_address(config, server.address());
         leadership.set_own_address(own.clone());
         tracing::info!(address = %server.address(), master = %config.master, "listening");

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use http::header::RETRY_AFTER;
-use model::flags::BadFlag;
+use model::flags::{BadFlag, invalid_flag};
 use model::time::format_duration;
+use security::access::Rights;
 
 use crate::metrics::rate;
 use crate::responses::{ErrorResponse, text};
@@ -19,6 +20,9 @@ model::flags! {
         /// Maximum number of HTTP requests of each client as N/duration, such as 600/1mins; further ones get 429. A
         /// client is a principal, or an IP address if it is unauthenticated. Default: no limit.
         http_rate_limit: Option<String>,
+        /// Maximum number of HTTP requests of each user without a cluster-wide role, such as a team member, as
+        /// N/duration or off; further ones get 429. Reading task logs doesn't count.
+        restricted_rate_limit: String = "off",
     }
 }
 
@@ -32,12 +36,33 @@ const MAX_PERIOD: Duration = Duration::from_secs(86_400);
 /// A number of requests in a time. They may all come at once.
 pub type Rate = (u32, Duration);
 
-/// Reads `--http_rate_limit`.
-pub fn rate_from_flags(flags: &RateLimitFlags) -> Result<Option<Rate>, BadFlag> {
-    let Some(text) = flags.http_rate_limit.non_empty() else { return Ok(None) };
-    let why = "expected N/duration such as 600/1mins, with at most one day";
+/// The request rates that a server allows. By default there are no limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RateLimits {
+    /// For every client.
+    pub all: Option<Rate>,
+    /// For users without a cluster-wide role.
+    pub restricted: Option<Rate>,
+}
+
+impl RateLimits {
+    pub fn from_flags(flags: &RateLimitFlags) -> Result<RateLimits, BadFlag> {
+        let RateLimitFlags { http_rate_limit: all, restricted_rate_limit: restricted } = flags;
+        Ok(RateLimits {
+            all: parse_rate(all.name(), all.non_empty().unwrap_or("off"))?,
+            restricted: parse_rate(restricted.name(), restricted.non_empty())?,
+        })
+    }
+}
+
+/// Parses the value of a flag: a rate, or `off`.
+pub(crate) fn parse_rate(flag: &'static str, text: &str) -> Result<Option<Rate>, BadFlag> {
+    if text.trim().eq_ignore_ascii_case("off") {
+        return Ok(None);
+    }
+    let why = "expected N/duration such as 600/1mins, with at most one day, or off";
     let given = rate(text.trim()).ok().filter(|(_, period)| *period <= MAX_PERIOD);
-    given.map(Some).ok_or_else(|| flags.http_rate_limit.invalid(why))
+    given.map(Some).ok_or_else(|| invalid_flag(flag, text, why))
 }
 
 /// A token bucket, as the time at which it is full again.
@@ -58,7 +83,7 @@ impl Bucket {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Client {
+pub(crate) enum Client {
     Principal(String),
     Address(IpAddr),
     /// All clients beyond [`MAX_CLIENTS`].
@@ -68,7 +93,14 @@ enum Client {
 /// The limits of a server's clients. By default there are none.
 #[derive(Debug, Default)]
 pub struct ClientLimits {
-    rate: Option<Rate>,
+    rates: RateLimits,
+    all: Buckets,
+    restricted: Buckets,
+}
+
+/// A token bucket for each client.
+#[derive(Debug, Default)]
+pub(crate) struct Buckets {
     clients: Mutex<Clients>,
 }
 
@@ -79,8 +111,8 @@ struct Clients {
 }
 
 impl ClientLimits {
-    pub fn new(rate: Option<Rate>) -> ClientLimits {
-        ClientLimits { rate, clients: Mutex::default() }
+    pub fn new(rates: RateLimits) -> ClientLimits {
+        ClientLimits { rates, ..ClientLimits::default() }
     }
 
     /// Counts a request of a principal, or else of an address.
@@ -88,18 +120,60 @@ impl ClientLimits {
     /// # Errors
     /// 429 with `Retry-After`.
     pub fn admit(&self, principal: Option<&str>, address: IpAddr) -> Result<(), ErrorResponse> {
-        let Some((count, period)) = self.rate else { return Ok(()) };
-        let address = address.to_canonical();
-        let client = principal.map_or(Client::Address(address), |name| Client::Principal(name.to_owned()));
-        let Err(wait) = self.take(Instant::now(), client, (count, period)) else { return Ok(()) };
-        let (seconds, period) = (wait.as_secs() + 1, format_duration(period));
-        let name = principal.map_or_else(|| address.to_string(), |name| format!("'{name}'"));
-        let why = format!(
-            "Too many requests of {name}: --http_rate_limit allows {count} in {period}. Try again in {seconds} s"
-        );
-        let mut response = text(StatusCode::TOO_MANY_REQUESTS, &why);
-        response.headers_mut().insert(RETRY_AFTER, seconds.into());
-        Err(response.into())
+        let Some(rate) = self.rates.all else { return Ok(()) };
+        Ok(self.all.admit(Client::new(principal, address), "http_rate_limit", rate)?)
+    }
+
+    /// Counts a request if its client is a user without a cluster-wide role. Unauthenticated clients aren't counted,
+    /// because many may share the address of a gateway.
+    ///
+    /// # Errors
+    /// 429 with `Retry-After`.
+    pub fn admit_restricted(&self, rights: impl FnOnce() -> Rights) -> Result<(), ErrorResponse> {
+        let Some(rate) = self.rates.restricted else { return Ok(()) };
+        let rights = rights();
+        let Some(name) = &rights.subject().name else { return Ok(()) };
+        if rights.subject().is_server() || rights.roles().iter().any(|(_, path)| path.is_root()) {
+            return Ok(());
+        }
+        Ok(self.restricted.admit(Client::Principal(name.clone()), "restricted_rate_limit", rate)?)
+    }
+}
+
+impl Client {
+    pub(crate) fn new(principal: Option<&str>, address: IpAddr) -> Client {
+        principal.map_or(Client::Address(address.to_canonical()), |name| Client::Principal(name.to_owned()))
+    }
+}
+
+/// A request beyond a limit.
+pub(crate) struct LimitExceeded {
+    pub(crate) message: String,
+    retry_after_seconds: u64,
+}
+
+impl From<LimitExceeded> for ErrorResponse {
+    fn from(exceeded: LimitExceeded) -> ErrorResponse {
+        let mut response = text(StatusCode::TOO_MANY_REQUESTS, &exceeded.message);
+        response.headers_mut().insert(RETRY_AFTER, exceeded.retry_after_seconds.into());
+        response.into()
+    }
+}
+
+impl Buckets {
+    /// Counts a request against the rate that `flag` has set.
+    pub(crate) fn admit(&self, client: Client, flag: &str, rate: Rate) -> Result<(), LimitExceeded> {
+        let Err(wait) = self.take(Instant::now(), client.clone(), rate) else { return Ok(()) };
+        let name = match client {
+            Client::Principal(name) => format!("'{name}'"),
+            Client::Address(address) => address.to_string(),
+            Client::Others => "other clients".to_owned(),
+        };
+        let seconds = wait.as_secs() + 1;
+        let allowed = format!("{} in {}", rate.0, format_duration(rate.1));
+        let message =
+            format!("Too many requests of {name}: --{flag} allows {allowed}. Try again in {seconds} s");
+        Err(LimitExceeded { message, retry_after_seconds: seconds })
     }
 
     fn take(&self, now: Instant, client: Client, rate: Rate) -> Result<(), Duration> {
@@ -128,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_client_may_use_its_limit_at_once_and_gets_it_back_evenly() {
-        let (limits, start) = (ClientLimits::default(), Instant::now());
+        let (limits, start) = (Buckets::default(), Instant::now());
         let take = |at: u32| limits.take(start + SECOND * at, Client::Others, (3, 6 * SECOND));
         assert_eq!([0, 0, 0, 0, 1].map(take), [Ok(()), Ok(()), Ok(()), Err(2 * SECOND), Err(SECOND)]);
         assert_eq!([2, 2].map(take), [Ok(()), Err(2 * SECOND)]);
@@ -141,7 +215,7 @@ mod tests {
     fn principals_and_addresses_have_their_own_limits() {
         let mut flags = RateLimitFlags::default();
         flags.http_rate_limit.set("1/1hrs");
-        let limits = ClientLimits::new(rate_from_flags(&flags).unwrap());
+        let limits = ClientLimits::new(RateLimits::from_flags(&flags).unwrap());
         let status = |(principal, last): (Option<&str>, u8)| {
             limits
                 .admit(principal, [10, 0, 0, last].into())
@@ -152,7 +226,7 @@ mod tests {
         assert_eq!(requests.map(status), [200, 429, 200, 200, 429, 200]);
         for bad in ["100", "0/1secs", "1/0secs", "1/2weeks"] {
             flags.http_rate_limit.set(bad);
-            assert!(rate_from_flags(&flags).is_err(), "{bad}");
+            assert!(RateLimits::from_flags(&flags).is_err(), "{bad}");
         }
     }
 }

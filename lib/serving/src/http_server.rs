@@ -16,6 +16,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use model::flags::BadFlag;
+use security::access::AccessPolicy;
 use security::tls::flags::ServerTlsFlags;
 use security::{
     Caller, GuardError, GuardSettings, RequestGuard, ServerTls, TlsError, TlsSettings, await_optional,
@@ -28,7 +29,7 @@ use tower::Service as _;
 
 use crate::audit::{self, AuditError, AuditLog, AuditSettings};
 use crate::body::{Body, BodyError, BodyReader};
-use crate::client_limits::{self, ClientLimits, Rate, RateLimitFlags};
+use crate::client_limits::{ClientLimits, RateLimitFlags, RateLimits};
 use crate::gzip;
 use crate::large_body::ResponseBudget;
 use crate::responses::{self, ErrorResponse};
@@ -91,7 +92,7 @@ pub struct HttpSettings {
     /// Largest body of a request in bytes; larger ones get 413.
     pub largest_body: usize,
     /// Limit of the requests of each client, except those for `public_paths` and the console.
-    pub rate_limit: Option<Rate>,
+    pub rate_limits: RateLimits,
     /// The audit log, which is off unless the server sets this.
     pub audit: AuditSettings,
 }
@@ -120,7 +121,7 @@ impl HttpSettings {
             public_paths: &[],
             limits: ServerLimits::default(),
             largest_body: DEFAULT_MAX_BODY,
-            rate_limit: client_limits::rate_from_flags(&flags.rate_limit)?,
+            rate_limits: RateLimits::from_flags(&flags.rate_limit)?,
             audit: AuditSettings::default(),
         })
     }
@@ -158,6 +159,16 @@ impl HttpServer {
     /// Starts a server that answers requests with `router`. Certificates and credentials are reloaded when their files
     /// change.
     pub fn start(settings: HttpSettings, router: Router) -> Result<HttpServer, ServerError> {
+        HttpServer::start_with_policy(settings, router, AccessPolicy::default)
+    }
+
+    /// Like [`HttpServer::start`]. `policy` returns the current grants, which decide whose requests count against
+    /// `--restricted_rate_limit`.
+    pub fn start_with_policy(
+        settings: HttpSettings,
+        router: Router,
+        policy: impl Fn() -> AccessPolicy + Send + Sync + 'static,
+    ) -> Result<HttpServer, ServerError> {
         let tls = settings.tls.clone().map(ServerTls::load).transpose()?;
         let guard = Arc::new(RequestGuard::load(&settings.guard)?);
         guard.warn_of_listeners(settings.ip, settings.tls.as_ref());
@@ -174,7 +185,8 @@ impl HttpServer {
             public_paths: settings.public_paths,
             bodies: RequestBodies(Arc::new(BodyReader::new(settings.largest_body))),
             budget: ResponseBudget::default(),
-            limits: ClientLimits::new(settings.rate_limit),
+            limits: ClientLimits::new(settings.rate_limits),
+            policy: Box::new(policy),
             audit: AuditLog::open(&settings.audit)?,
         });
         let (end, ended) = oneshot::channel();
@@ -221,6 +233,7 @@ struct App {
     bodies: RequestBodies,
     budget: ResponseBudget,
     limits: ClientLimits,
+    policy: Box<dyn Fn() -> AccessPolicy + Send + Sync>,
     audit: AuditLog,
 }
 
@@ -283,6 +296,7 @@ impl App {
         audit::set_caller(&caller);
         if !is_public && !path.starts_with("/ui/") {
             self.limits.admit(caller.principal.as_deref(), peer)?;
+            self.limits.admit_restricted(|| (self.policy)().rights(caller.subject()))?;
         }
         Ok(caller)
     }

@@ -125,7 +125,7 @@ impl Api {
         let responses = ResponseBudget::default();
         Ok(Api {
             audit: AuditLog::open(&about.config.audit)?,
-            limits: ClientLimits::new(about.config.http_rate_limit),
+            limits: ClientLimits::new(about.config.http_rate_limits),
             about,
             handle,
             leader,
@@ -177,6 +177,10 @@ impl Api {
         // Schedulers can't repeat their calls, and the console's own requests for a page are counted.
         if !matches!(found, Ok(Route::Scheduler | Route::Health | Route::Console)) {
             self.limits.admit(caller.principal.as_deref(), peer)?;
+            // Agents count their own requests, since only they can tell which ones read logs.
+            if !matches!(found, Ok(Route::Agent { .. })) {
+                self.limits.admit_restricted(|| self.policy().rights(caller.subject()))?;
+            }
         }
         let response = std::pin::pin!(async {
             self.dispatch(found, request, caller, connection.clone()).await.unwrap_or_else(Into::into)

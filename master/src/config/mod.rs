@@ -20,7 +20,7 @@ use security::{GuardFlags, GuardSettings, TlsSettings};
 use serving::Pages;
 use serving::address::{hostname_flag, listen_ip};
 use serving::audit::AuditSettings;
-use serving::client_limits::{Rate, rate_from_flags};
+use serving::client_limits;
 use serving::server::ServerLimits;
 
 use crate::flags::{Flags, UnsupportedFlags, UnsupportedSwitches};
@@ -78,7 +78,7 @@ pub struct Config {
     pub guard: GuardSettings,
     pub audit: AuditSettings,
     /// Limit of the HTTP requests of each client.
-    pub http_rate_limit: Option<Rate>,
+    pub http_rate_limits: client_limits::RateLimits,
     pub(crate) rate_limits: RateLimits,
     /// `--acls`, if any.
     pub acls: Option<Arc<Acls>>,
@@ -156,7 +156,7 @@ impl Config {
             tls,
             guard,
             audit: AuditSettings::from_flags(&flags.audit, work_dir.as_deref(), "master")?,
-            http_rate_limit: rate_from_flags(&flags.rate_limit)?,
+            http_rate_limits: client_limits::RateLimits::from_flags(&flags.rate_limit)?,
             rate_limits: RateLimits::from_flags(flags)?,
             acls: Acls::load(flags.acls.non_empty())?,
             starts_closed: false,

@@ -51,6 +51,7 @@ async fn start(membership: Membership) -> Service {
     let has_store = membership.view.storage.embedded_server() == Some(membership.address);
     let store = has_store.then(|| FileStore::open(&membership.layout.cluster_store()).unwrap());
     let config = ServiceConfig {
+        rate_limits: serving::client_limits::RateLimits::default(),
         membership,
         names: Vec::new(),
         routes: axum::Router::new(),

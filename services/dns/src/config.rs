@@ -220,7 +220,7 @@ fn http_settings(flags: &Flags) -> Result<HttpSettings, BadFlag> {
         public_paths: &["/health"],
         limits: ServerLimits::default(),
         largest_body: 0,
-        rate_limit: None,
+        rate_limits: serving::client_limits::RateLimits::default(),
         audit: Default::default(),
     })
 }

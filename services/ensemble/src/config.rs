@@ -217,7 +217,7 @@ fn http_settings(flags: &Flags) -> Result<Option<HttpSettings>, BadFlag> {
         public_paths: &["/health", "/exhibitor/v1/cluster/status"],
         limits: ServerLimits::default(),
         largest_body: 0,
-        rate_limit: None,
+        rate_limits: serving::client_limits::RateLimits::default(),
         audit: Default::default(),
     }))
 }

@@ -3,6 +3,7 @@
 mod claims;
 mod downloads;
 mod name_server;
+mod rate_limits;
 mod schedulers;
 mod single_sign_on;
 mod threat_model;
@@ -31,7 +32,17 @@ pub struct TeamCluster {
 impl TeamCluster {
     /// Starts all servers. The gateway has these addresses for operators and ingress, and the master these flags.
     pub fn start(gateway: ([SocketAddr; 3], TestEnv), master_flags: &[String]) -> TeamCluster {
-        let mut cluster = Cluster::empty(Options::default());
+        TeamCluster::start_with(gateway, master_flags, &[])
+    }
+
+    /// Like [`TeamCluster::start`], with `api_flags` for master, agent, Marathon and Chronos.
+    fn start_with(
+        gateway: ([SocketAddr; 3], TestEnv),
+        master_flags: &[String],
+        api_flags: &[String],
+    ) -> TeamCluster {
+        let mut cluster =
+            Cluster::empty(api_flags.iter().fold(Options::default(), |all, flag| all.agent(flag)));
         let file = |name: &str, text: &str| {
             fs::write(cluster.path(name), text).or_fail(name);
             cluster.path(name).display().to_string()
@@ -42,11 +53,12 @@ impl TeamCluster {
             let own = file(name, &format!("{name} {SECRET}"));
             [format!("--credential={own}"), format!("--{logins_flag}={logins}"), key.clone()]
         };
-        let [of_marathon, of_chronos] = ["marathon", "chronos"].map(|name| flags(name, "http_credentials"));
+        let [of_marathon, of_chronos] =
+            ["marathon", "chronos"].map(|name| [&flags(name, "http_credentials")[..], api_flags].concat());
         let of_gateway = flags("gateway", "credentials");
         let realms =
             ["readonly", "readwrite", "frameworks"].map(|realm| format!("--authenticate_http_{realm}"));
-        cluster.options().master = [&realms, &of_gateway[1..], master_flags].concat();
+        cluster.options().master = [&realms, &of_gateway[1..], master_flags, api_flags].concat();
         cluster.start_master();
         cluster.start_agent();
         let (marathon, chronos) =

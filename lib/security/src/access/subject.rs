@@ -69,7 +69,7 @@ impl Subject {
         self.name.as_deref().or(self.claimed.as_deref())
     }
 
-    pub(super) fn is_server(&self) -> bool {
+    pub fn is_server(&self) -> bool {
         self.name.as_deref() == Some(SERVER_PRINCIPAL)
     }
 

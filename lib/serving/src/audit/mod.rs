@@ -4,6 +4,7 @@
 //! an entry, so a new route can't be forgotten. Handlers refine theirs with the functions of this module. An entry has no
 //! query, header or body, which may contain secrets: only the path, and the names that a handler passes.
 
+mod refusal_limit;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,9 @@ use security::Caller;
 use wire::query::Query;
 
 use crate::body::Body;
+use crate::client_limits::{Client, Rate, parse_rate};
 use crate::responses::{ErrorResponse, blocking, with_type};
+use refusal_limit::RefusalLimit;
 use storage::Storage;
 
 model::flags! {
@@ -34,6 +37,9 @@ model::flags! {
         audit_log: Option<PathBuf>,
         /// Size of the audit log and its predecessor with the suffix .1 together, at least 64KB. 0 turns the log off.
         audit_log_max_size: String = "100MB",
+        /// Maximum number of refused changes of each client, as N/duration or off. Further ones get 429 instead of 401
+        /// or 403, and the audit log only counts them. Allowed requests are never affected.
+        refused_rate_limit: String = "off",
     }
 }
 
@@ -56,6 +62,8 @@ pub struct AuditSettings {
     pub is_named: bool,
     /// Size in bytes of both files together; 0 if the log is off.
     pub max_size: u64,
+    /// Limit of the refused changes of each client.
+    pub refused_rate: Option<Rate>,
 }
 
 impl AuditSettings {
@@ -71,9 +79,16 @@ impl AuditSettings {
                 flags.audit_log_max_size.invalid("expected a size of at least 64KB, such as 100MB, or 0")
             })?,
         };
+        let refused_rate = parse_rate(flags.refused_rate_limit.name(), flags.refused_rate_limit.non_empty())?;
         let named = flags.audit_log.path();
         let file = named.clone().or_else(|| Some(work_dir?.join(FILE_NAME)));
-        Ok(AuditSettings { server: server.to_lowercase(), file, is_named: named.is_some(), max_size })
+        Ok(AuditSettings {
+            server: server.to_lowercase(),
+            file,
+            is_named: named.is_some(),
+            max_size,
+            refused_rate,
+        })
     }
 }
 
@@ -90,6 +105,7 @@ pub struct AuditError {
 pub struct AuditLog {
     server: Arc<str>,
     storage: Option<Arc<Storage>>,
+    refusals: Option<Arc<RefusalLimit>>,
 }
 
 /// An entry that is written when it is dropped, so also if the client disconnects before its answer.
@@ -116,24 +132,25 @@ impl AuditLog {
     /// Opens a file that the operator has named, so that a mistake shows at the start. The default one is created with its
     /// first entry.
     pub fn open(settings: &AuditSettings) -> Result<AuditLog, AuditError> {
+        let refusals = settings.refused_rate.map(|rate| Arc::new(RefusalLimit::new(rate)));
         if settings.max_size == 0 {
-            return Ok(AuditLog::default());
+            return Ok(AuditLog { refusals, ..AuditLog::default() });
         }
         if let Some(path) = settings.file.as_ref().filter(|_| settings.is_named) {
             storage::open(path).map_err(|source| AuditError { path: path.clone(), source })?;
         }
         let storage = Storage::new(settings.file.clone(), settings.max_size);
-        Ok(AuditLog { server: settings.server.as_str().into(), storage: Some(Arc::new(storage)) })
+        Ok(AuditLog { server: settings.server.as_str().into(), storage: Some(Arc::new(storage)), refusals })
     }
 
     /// Answers a request from `peer` with `handle`, and writes its entry.
-    pub async fn record<B, R, F: Future<Output = Response<R>>>(
+    pub async fn record<B, F: Future<Output = Response<Body>>>(
         &self,
         request: Request<B>,
         peer: IpAddr,
         handle: impl FnOnce(Request<B>) -> F,
-    ) -> Response<R> {
-        if self.storage.is_none() {
+    ) -> Response<Body> {
+        if self.storage.is_none() && self.refusals.is_none() {
             return handle(request).await;
         }
         let (method, path) = (request.method(), request.uri().path());
@@ -150,9 +167,23 @@ impl AuditLog {
             ..AuditEntry::default()
         };
         let draft = Draft { log: self.clone(), entry, is_change: !is_read };
+        let has_credentials = request.headers().contains_key(http::header::AUTHORIZATION);
         let answered = async {
-            let response = handle(request).await;
-            change_draft(|draft| draft.finish(response.status()));
+            let mut response = handle(request).await;
+            change_draft(|draft| {
+                draft.finish(response.status());
+                let Some(refusals) = self.refusals.as_ref().filter(|_| draft.is_change) else { return };
+                // A forged address gains little: refusals of all anonymous clients together are limited in the storage.
+                let address = claimed.filter(|_| !draft.entry.allowed).unwrap_or(peer);
+                if !refusals.admit(
+                    Client::new(draft.entry.who.as_deref(), address),
+                    has_credentials,
+                    &mut response,
+                ) {
+                    draft.is_change = false;
+                    self.storage.iter().for_each(|storage| storage.count_omitted());
+                }
+            });
             response
         };
         DRAFT.scope(RefCell::new(draft), answered).await

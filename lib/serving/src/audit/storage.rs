@@ -66,6 +66,10 @@ impl Storage {
         Storage { path, max_file_size: max_size / 2, queue: Mutex::default(), problem: Mutex::default() }
     }
 
+    pub(super) fn count_omitted(&self) {
+        lock(&self.queue).omitted += 1;
+    }
+
     pub(super) fn add(self: &Arc<Self>, mut entry: AuditEntry) {
         let mut queue = lock(&self.queue);
         let is_anonymous_refusal = !entry.allowed && entry.who.is_none();

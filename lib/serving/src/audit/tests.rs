@@ -27,7 +27,7 @@ async fn send(log: &AuditLog, (method, uri): (&str, &str), status: u16, refine: 
     let request = Request::builder().method(method).uri(uri).header("x-forwarded-for", "x, 10.0.0.9");
     let handle = async |_| {
         refine();
-        Response::builder().status(status).body(()).unwrap()
+        Response::builder().status(status).body(Body::Bytes("".into())).unwrap()
     };
     log.record(request.body(()).unwrap(), PEER, handle).await;
 }
@@ -75,7 +75,7 @@ async fn changes_and_refusals_are_recorded_without_their_query() {
 async fn a_request_is_recorded_if_its_client_disconnects() {
     let log = AuditLog::open(&settings(&[]).unwrap()).unwrap();
     let request = Request::put("/x").body(()).unwrap();
-    assert!(log.record(request, PEER, |_| std::future::pending::<Response<()>>()).now_or_never().is_none());
+    assert!(log.record(request, PEER, |_| std::future::pending::<Response<Body>>()).now_or_never().is_none());
     let entries = search(&log, "").await.entries;
     assert_eq!((entries[0].action.as_str(), entries[0].status), ("PUT /x", None));
 }

@@ -199,7 +199,13 @@ fn start_service(
 ) -> Result<Service, CommandError> {
     let dir = membership.layout.store(Component::Cluster.name());
     let audit = AuditSettings::from_flags(&AuditFlags::default(), Some(&dir), "cluster")?;
-    let config = ServiceConfig { membership: membership.clone(), names: flags.host()?.names, routes, audit };
+    let config = ServiceConfig {
+        membership: membership.clone(),
+        names: flags.host()?.names,
+        routes,
+        audit,
+        rate_limits: serving::client_limits::RateLimits::default(),
+    };
     Service::start(config).map_err(failed)
 }
 

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use axum::{Extension, Router};
 use coordination::LeaderDetector as _;
 use serving::audit::AuditSettings;
+use serving::client_limits::RateLimits;
 use serving::{HttpFlags, HttpServer, HttpSettings};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -38,6 +39,7 @@ pub struct ServiceConfig {
     /// Further routes. They run after authentication, and find the [`Handle`] in the request's extensions.
     pub routes: Router,
     pub audit: AuditSettings,
+    pub rate_limits: RateLimits,
 }
 
 /// A running cluster service. Dropping it stops it at once, [`Service::stop`] cleanly.
@@ -57,7 +59,10 @@ impl Service {
         let settings = http_settings(&config)?;
         let handle = Handle(Arc::new(handle::Shared::new(config.membership)?));
         let router = host_api::routes().merge(admin_api::routes()).with_state(handle.clone());
-        let http = HttpServer::start(settings, router.merge(config.routes).layer(Extension(handle.clone())))?;
+        let router = router.merge(config.routes).layer(Extension(handle.clone()));
+        let grants = handle.0.grants.clone();
+        let policy = move || grants.current_access_policy().unwrap_or_default();
+        let http = HttpServer::start_with_policy(settings, router, policy)?;
         let mut upkeep = JoinSet::new();
         upkeep.spawn(upkeep::follow_peers(handle.clone()));
         upkeep.spawn(upkeep::follow_revocations(handle.clone()));
@@ -111,6 +116,7 @@ fn http_settings(config: &ServiceConfig) -> Result<HttpSettings, ClusterError> {
         public_paths: host_api::PATHS,
         largest_body: MAX_BODY,
         audit: config.audit.clone(),
+        rate_limits: config.rate_limits,
         ..HttpSettings::from_flags(&flags, view.settings.ports.cluster, "tepui")?
     })
 }
