@@ -18,7 +18,7 @@ use crate::BUFFER_SIZE;
 use crate::fence::{Fence, Fenced};
 use crate::limits::Limits;
 use crate::registry::{
-    Backoff, GuardedResolver, RETRY_RESET_BYTES, RateWindow, SLOW_FAILURE_COST, client_builder, ip_literal,
+    GuardedResolver, RETRY_RESET_BYTES, RateWindow, Retries, SLOW_FAILURE_COST, client_builder, ip_literal,
     is_forbidden, is_loopback_host, is_rest, is_temporary, next_url, retry_after, tls_config,
 };
 
@@ -186,17 +186,17 @@ struct Download<'a> {
 
 impl Download<'_> {
     async fn run(&mut self, listener: DownloadListener<'_>) -> Result<u64, DownloadError> {
-        let (mut backoff, mut retries_reset_at) = (Backoff::new(&self.downloader.limits), 0);
+        let (mut retries, mut retries_reset_at) = (Retries::new(&self.downloader.limits), 0);
         loop {
             let Err(error) = self.attempt(listener).await else {
                 self.into.flush().await.map_err(DownloadError::Write)?;
                 return Ok(self.got);
             };
             if self.got >= retries_reset_at + RETRY_RESET_BYTES {
-                (backoff, retries_reset_at) = (Backoff::new(&self.downloader.limits), self.got);
+                (retries, retries_reset_at) = (Retries::new(&self.downloader.limits), self.got);
             }
             let requested = if let DownloadError::Status { after, .. } = error { after } else { None };
-            let pause = error.cost().and_then(|cost| backoff.pause(cost, requested));
+            let pause = error.cost().and_then(|cost| retries.pause(cost, requested));
             let Some(pause) = pause else { return Err(error) };
             listener(DownloadEvent::Retry { error: &error, pause });
             tokio::time::sleep(pause).await;

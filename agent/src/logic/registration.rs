@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use backoff::Backoff;
 use model::{AgentId, Timestamp};
 use wire::link::from_master::Body;
 use wire::{link, v1};
@@ -56,9 +57,7 @@ impl State {
 
     /// A random back-off in [0, factor * 2^tries], at most a minute.
     fn backoff(&mut self, tries: u32) -> Duration {
-        let factor = self.settings.registration_backoff;
-        let most = factor.saturating_mul(1u32 << tries.min(16)).min(MAX_BACKOFF);
-        most.mul_f64(self.random.unit())
+        Backoff::new(self.settings.registration_backoff, MAX_BACKOFF).nth(tries).mul_f64(self.random.unit())
     }
 
     pub(super) fn on_master_message(&mut self, link: LinkId, epoch: u64, body: Body) {

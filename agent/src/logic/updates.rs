@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use model::{FrameworkId, TaskId, TaskState, Timestamp};
 use wire::{link, v1};
 
@@ -192,7 +193,7 @@ impl State {
         for key in overdue.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             let Some(stream) = self.streams.get_mut(&key) else { continue };
             let waited = stream.retry.take().map_or(FIRST_RETRY, |(_, wait)| wait);
-            self.send(&key, (waited * 2).min(MAX_RETRY_WAIT));
+            self.send(&key, Backoff::new(FIRST_RETRY, MAX_RETRY_WAIT).after(waited));
         }
     }
 

@@ -7,11 +7,11 @@ use bytes::{Buf, Bytes};
 use reqwest::header::CONTENT_RANGE;
 use reqwest::{Method, Response, StatusCode};
 
-use super::backoff::{Backoff, RETRY_RESET_BYTES};
 use super::client::{RegistrySource, with_mirrors};
 use super::endpoint::{Endpoint, Missing};
 use super::error::RegistryError;
 use super::http::RateWindow;
+use super::retries::{RETRY_RESET_BYTES, Retries};
 use crate::digest::Digest;
 use crate::manifest::Descriptor;
 use crate::source::{BlobBody, FetchOptions, RetryListener, SourceError};
@@ -27,7 +27,7 @@ pub(crate) struct RegistryBody {
     got: u64,
     current: BlobResponse,
     is_resumed: bool,
-    backoff: Backoff,
+    retries: Retries,
     /// Offset at which the retries were last reset.
     retries_reset_at: u64,
     window: RateWindow,
@@ -62,8 +62,8 @@ impl RegistryBody {
             if !endpoint.is_up() {
                 continue;
             }
-            let mut backoff = endpoint.backoff();
-            match blob.request(&endpoint, &start, &mut backoff).await {
+            let mut retries = endpoint.retries();
+            match blob.request(&endpoint, &start, &mut retries).await {
                 Ok(current) => {
                     return Ok(Self {
                         source,
@@ -72,7 +72,7 @@ impl RegistryBody {
                         got: start.from,
                         current,
                         is_resumed: start.from > 0,
-                        backoff: endpoint.backoff(),
+                        retries: endpoint.retries(),
                         retries_reset_at: start.from,
                         window: RateWindow::default(),
                         waiting: start.waiting,
@@ -116,20 +116,20 @@ impl RegistryBody {
         self.window = RateWindow::default();
         if self.got - self.retries_reset_at >= RETRY_RESET_BYTES {
             self.retries_reset_at = self.got;
-            self.backoff = self.endpoint().backoff();
+            self.retries = self.endpoint().retries();
         }
         let start = FetchOptions { from: self.got, waiting: self.waiting.clone() };
         loop {
             let endpoint = self.source.endpoints[self.server].clone();
             tracing::debug!(registry = %endpoint.peer.registry, digest = %self.blob.digest, got = self.got, %error, "resuming");
-            if !self.backoff.wait_for_retry(&error, &self.waiting).await {
+            if !self.retries.wait_for_retry(&error, &self.waiting).await {
                 let Some(next) = self.next_server() else { return Err(error) };
                 endpoint.record_failure(&error);
                 self.server = next;
-                self.backoff = self.endpoint().backoff();
+                self.retries = self.endpoint().retries();
             }
             let endpoint = self.source.endpoints[self.server].clone();
-            match self.blob.request(&endpoint, &start, &mut self.backoff).await {
+            match self.blob.request(&endpoint, &start, &mut self.retries).await {
                 Ok(current) => {
                     self.current = current;
                     return Ok(());
@@ -188,16 +188,16 @@ impl Blob {
         &self,
         endpoint: &Endpoint,
         start: &FetchOptions,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<BlobResponse, RegistryError> {
-        let response = self.get(endpoint, start, backoff).await?;
+        let response = self.get(endpoint, start, retries).await?;
         let ranged = start.from > 0;
         let (response, skip) = match response.status() {
             StatusCode::PARTIAL_CONTENT if ranged && self.is_rest(&response, start.from) => (response, 0),
             StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE if ranged => {
                 drop(response);
                 let whole = FetchOptions { from: 0, waiting: start.waiting.clone() };
-                (self.get(endpoint, &whole, backoff).await?, start.from)
+                (self.get(endpoint, &whole, retries).await?, start.from)
             }
             _ => (response, start.from),
         };
@@ -219,10 +219,10 @@ impl Blob {
         &self,
         endpoint: &Endpoint,
         start: &FetchOptions,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<Response, RegistryError> {
         endpoint
-            .request(Method::GET, &format!("blobs/{}", self.digest), self.digest.to_string(), start, backoff)
+            .request(Method::GET, &format!("blobs/{}", self.digest), self.digest.to_string(), start, retries)
             .await
     }
 

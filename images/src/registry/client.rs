@@ -204,10 +204,10 @@ impl BlobSource for RegistrySource {
     async fn has_blob(&self, of: &Descriptor) -> bool {
         let origin = self.origin();
         // The blob is requested next, with retries.
-        let mut backoff = origin.backoff().at_most(0);
+        let mut retries = origin.retries().at_most(0);
         let path = format!("blobs/{}", of.digest);
         let response = origin
-            .request(Method::HEAD, &path, format!("the blob {}", of.digest), &self.start(), &mut backoff)
+            .request(Method::HEAD, &path, format!("the blob {}", of.digest), &self.start(), &mut retries)
             .await;
         response.is_ok_and(|response| response.status() == StatusCode::OK)
     }

@@ -8,12 +8,12 @@ use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, Response, StatusCode, Url};
 
 use super::auth;
-use super::backoff::Backoff;
 use super::docker_config::Credential;
 use super::error::RegistryError;
 use super::error_message::error_message;
 use super::host::RegistryHost;
 use super::http::{Http, HttpRequest, retry_after};
+use super::retries::Retries;
 use super::token::{AuthRequest, TokenCache};
 use crate::digest::{Algorithm, Digest};
 use crate::manifest::ACCEPT;
@@ -53,9 +53,9 @@ impl Endpoint {
     }
 
     /// Retries for one request or body of this server.
-    pub(super) fn backoff(&self) -> Backoff {
-        let backoff = Backoff::new(&self.http.limits);
-        if self.is_mirror { backoff.at_most(MIRROR_RETRIES) } else { backoff }
+    pub(super) fn retries(&self) -> Retries {
+        let retries = Retries::new(&self.http.limits);
+        if self.is_mirror { retries.at_most(MIRROR_RETRIES) } else { retries }
     }
 
     /// Sends a request for [`API_ROOT`] or a path below `/v2/<repository>/`, with the authorization that the registry
@@ -66,7 +66,7 @@ impl Endpoint {
         path: &str,
         what: String,
         start: &FetchOptions,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<Response, RegistryError> {
         let accept = path.starts_with("manifests/").then_some(ACCEPT);
         let has_digest = path.starts_with("blobs/sha");
@@ -79,16 +79,16 @@ impl Endpoint {
         let url = self.url(&path).await?;
         let mut request =
             HttpRequest { method, url, what, accept, authorization, from, form: None, has_digest, waiting };
-        let mut response = self.http.send(&self.peer, &request, backoff).await?;
+        let mut response = self.http.send(&self.peer, &request, retries).await?;
         if self.requires_tls(&response).await {
             request.url = self.url(&path).await?;
-            response = self.http.send(&self.peer, &request, backoff).await?;
+            response = self.http.send(&self.peer, &request, retries).await?;
         }
         if self.peer.allows_http && response.status() != StatusCode::BAD_REQUEST {
             let scheme = if request.url.scheme() == "https" { "https" } else { "http" };
             self.http.clients.remember(&self.peer, scheme);
         }
-        self.authenticate(request, response, backoff).await
+        self.authenticate(request, response, retries).await
     }
 
     async fn url(&self, path: &str) -> Result<Url, RegistryError> {
@@ -111,7 +111,7 @@ impl Endpoint {
         &self,
         mut request: HttpRequest,
         first: Response,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<Response, RegistryError> {
         let origin = request.url.origin();
         let is_own_response = |response: &Response| response.url().origin() == origin;
@@ -123,7 +123,7 @@ impl Endpoint {
         let mut challenge = auth::challenge(first.headers());
         let refused = request.authorization.take();
         if refused.is_some() && (challenge.is_none() || status == StatusCode::FORBIDDEN) {
-            let repeated = self.http.send(&self.peer, &request, backoff).await?;
+            let repeated = self.http.send(&self.peer, &request, retries).await?;
             if repeated.status().is_success() {
                 return Ok(repeated);
             }
@@ -143,11 +143,11 @@ impl Endpoint {
             challenge: &challenge,
             waiting: &request.waiting,
         };
-        request.authorization = self.tokens.authorize(refusal, backoff).await?;
+        request.authorization = self.tokens.authorize(refusal, retries).await?;
         if request.authorization.is_none() {
             return Err(self.unauthorized(status, refused.as_deref()));
         }
-        let response = self.http.send(&self.peer, &request, backoff).await?;
+        let response = self.http.send(&self.peer, &request, retries).await?;
         if response.status() == StatusCode::UNAUTHORIZED && is_own_response(&response) {
             return Err(self.unauthorized(response.status(), request.authorization.as_deref()));
         }
@@ -173,9 +173,9 @@ impl Endpoint {
         let start = FetchOptions { from: 0, waiting: waiting.clone() };
         let what = format!("the digest of {}:{target}", self.reference.repository);
         // The manifest is requested next, with retries; this request needs none.
-        let mut backoff = self.backoff().at_most(0);
+        let mut retries = self.retries().at_most(0);
         let path = format!("manifests/{target}");
-        let response = self.request(Method::HEAD, &path, what.clone(), &start, &mut backoff).await?;
+        let response = self.request(Method::HEAD, &path, what.clone(), &start, &mut retries).await?;
         if !response.status().is_success() {
             return Err(self.refusal(response, what, Missing::Image(target)).await);
         }
@@ -194,10 +194,10 @@ impl Endpoint {
         limit: u64,
         waiting: &RetryListener,
     ) -> Result<RawDocument, RegistryError> {
-        let mut backoff = self.backoff();
+        let mut retries = self.retries();
         loop {
-            match self.document_once(target, limit, waiting, &mut backoff).await {
-                Err(error) if backoff.wait_for_retry(&error, waiting).await => {}
+            match self.document_once(target, limit, waiting, &mut retries).await {
+                Err(error) if retries.wait_for_retry(&error, waiting).await => {}
                 outcome => return outcome,
             }
         }
@@ -208,12 +208,12 @@ impl Endpoint {
         target: &str,
         limit: u64,
         waiting: &RetryListener,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<RawDocument, RegistryError> {
         let what = format!("the manifest of {}:{target}", self.reference.repository);
         let start = FetchOptions { from: 0, waiting: waiting.clone() };
         let response =
-            self.request(Method::GET, &format!("manifests/{target}"), what.clone(), &start, backoff).await?;
+            self.request(Method::GET, &format!("manifests/{target}"), what.clone(), &start, retries).await?;
         if !response.status().is_success() {
             return Err(self.refusal(response, what, Missing::Image(target)).await);
         }

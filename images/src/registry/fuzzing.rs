@@ -40,7 +40,7 @@ pub(crate) fn range(value: &str, from: u64, size: u64) {
 pub(crate) fn retry_after(value: &str) {
     let (limits, requested) =
         (Limits::default(), http::parse_retry_after(value, std::time::SystemTime::now()));
-    if let Some(pause) = super::backoff::Backoff::new(&limits).pause(1, requested) {
+    if let Some(pause) = super::retries::Retries::new(&limits).pause(1, requested) {
         assert!(pause <= limits.max_retry_after + limits.first_pause, "{value:?}: {pause:?}");
     }
 }

@@ -8,11 +8,11 @@ use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION, RANGE, RETR
 use reqwest::{Method, Response, StatusCode, Url};
 use tokio::time::Instant;
 
-use super::backoff::{self, Backoff};
 use super::certificates::CertificateFiles;
 use super::clients::Clients;
 use super::error::RegistryError;
 use super::host::{RegistryHost, refused};
+use super::retries::{self, Retries};
 use crate::fence::Fence;
 use crate::limits::Limits;
 use crate::source::RetryListener;
@@ -98,25 +98,25 @@ impl Http {
             .map_err(|source| RegistryError::Fenced { registry: peer.registry.clone(), source })
     }
 
-    /// Sends the request until the response is final or the retries are used up. The caller passes `backoff`, because
+    /// Sends the request until the response is final or the retries are used up. The caller passes `retries`, because
     /// reading the response uses up retries too.
     pub(super) async fn send(
         &self,
         peer: &RegistryHost,
         request: &HttpRequest,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<Response, RegistryError> {
         loop {
             let response = match self.follow_redirects(peer, request).await {
                 Ok(response) if is_temporary(response.status()) => response,
                 Ok(response) => return Ok(response),
-                Err(error) if backoff.wait_for_retry(&error, &request.waiting).await => continue,
+                Err(error) if retries.wait_for_retry(&error, &request.waiting).await => continue,
                 Err(error) => return Err(error),
             };
-            let Some(pause) = backoff.pause(1, retry_after(&response)) else { return Ok(response) };
+            let Some(pause) = retries.pause(1, retry_after(&response)) else { return Ok(response) };
             let why = format!("registry {} answers {}", peer.registry, response.status().as_u16());
             drop(response);
-            backoff::sleep(pause, &why, &request.waiting).await;
+            retries::sleep(pause, &why, &request.waiting).await;
         }
     }
 

@@ -3,7 +3,6 @@
 //! Pulls are built on `reqwest`; ARCHITECTURE.md says why. Pushes and tag lists use `oci-client`, in `repository.rs`.
 
 mod auth;
-mod backoff;
 mod blob;
 mod certificates;
 mod client;
@@ -20,6 +19,7 @@ mod host;
 mod http;
 mod mirrors;
 mod repository;
+mod retries;
 mod signatures;
 mod token;
 mod verifier;
@@ -30,7 +30,6 @@ pub use mirrors::{Mirrors, MirrorsError};
 pub use repository::list_tags;
 
 pub(crate) use auth::challenges;
-pub(crate) use backoff::{Backoff, RETRY_RESET_BYTES, SLOW_FAILURE_COST};
 pub(crate) use blob::{RegistryBody, is_rest};
 pub(crate) use certificates::CERTS_DIR;
 pub(crate) use client::{Registries, RegistrySource};
@@ -38,5 +37,6 @@ pub(crate) use clients::client_builder;
 pub(crate) use guard::{GuardedResolver, ip_literal, is_forbidden, is_loopback_host};
 pub(crate) use http::{RateWindow, is_temporary, next_url, retry_after};
 pub(crate) use repository::Repository;
+pub(crate) use retries::{RETRY_RESET_BYTES, Retries, SLOW_FAILURE_COST};
 pub(crate) use token::Access;
 pub(crate) use verifier::config as tls_config;

@@ -159,10 +159,10 @@ impl Repository {
             return Ok(session.clone());
         }
         let start = FetchOptions { from: 0, waiting: self.waiting.clone() };
-        let mut backoff = self.endpoint.backoff();
+        let mut retries = self.endpoint.retries();
         match self
             .endpoint
-            .request(Method::GET, API_ROOT, reference.repository.clone(), &start, &mut backoff)
+            .request(Method::GET, API_ROOT, reference.repository.clone(), &start, &mut retries)
             .await
         {
             // The repository may be open although the API's root isn't; the actual request will tell.

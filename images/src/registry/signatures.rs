@@ -8,10 +8,10 @@ use bytes::Bytes;
 use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
 
-use super::backoff::Backoff;
 use super::client::RegistrySource;
 use super::endpoint::{Endpoint, Missing};
 use super::error::RegistryError;
+use super::retries::Retries;
 use crate::digest::Digest;
 use crate::manifest::{Descriptor, Document};
 use crate::signature::{BUNDLE_TYPE, SIGNATURE_PREDICATE, Signature, SignatureVerifier};
@@ -137,13 +137,13 @@ impl Search<'_> {
 
     /// Reads a path of the repository. Only an outage is an error: after a refusal the signature may be in another place.
     async fn get(&mut self, path: &str) -> Result<Option<RawDocument>, RegistryError> {
-        let mut backoff = self.endpoint.backoff();
+        let mut retries = self.endpoint.retries();
         loop {
-            let error = match self.get_once(path, &mut backoff).await {
+            let error = match self.get_once(path, &mut retries).await {
                 Ok(found) => return Ok(found),
                 Err(error) => error,
             };
-            if backoff.wait_for_retry(&error, &self.start.waiting).await {
+            if retries.wait_for_retry(&error, &self.start.waiting).await {
                 continue;
             }
             if error.is_outage() {
@@ -157,11 +157,11 @@ impl Search<'_> {
     async fn get_once(
         &self,
         path: &str,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<Option<RawDocument>, RegistryError> {
         let endpoint = self.endpoint;
         let what = format!("the signatures of {}", endpoint.reference.repository);
-        let response = endpoint.request(Method::GET, path, what.clone(), &self.start, backoff).await?;
+        let response = endpoint.request(Method::GET, path, what.clone(), &self.start, retries).await?;
         // Not all registries without the referrers API answer 404.
         if matches!(response.status().as_u16(), 400 | 404..=406 | 501) {
             return Ok(None);

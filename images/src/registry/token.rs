@@ -9,11 +9,11 @@ use reqwest::{Method, Url};
 use serde::Deserialize;
 
 use super::auth::{self, Challenge};
-use super::backoff::Backoff;
 use super::docker_config::{Credential, DockerConfig};
 use super::error::RegistryError;
 use super::host::{RegistryHost, refused};
 use super::http::{Http, HttpRequest};
+use super::retries::Retries;
 use crate::lock;
 use crate::reference::RegistryRef;
 use crate::source::RetryListener;
@@ -142,7 +142,7 @@ impl TokenCache {
     pub(super) async fn authorize(
         &self,
         request: AuthRequest<'_>,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<Option<String>, RegistryError> {
         let slot = self.slot(request.of);
         let mut cached = slot.lock().await;
@@ -157,7 +157,7 @@ impl TokenCache {
             (_, Some(token @ Credential::RegistryToken(_))) => token.header().map(CachedToken::for_a_day),
             (Challenge::Basic, credential) => credential.and_then(|c| c.header()).map(CachedToken::for_a_day),
             (Challenge::Bearer { realm, service }, credential) => {
-                Some(request.token(self, realm, service.as_deref(), credential, backoff).await?)
+                Some(request.token(self, realm, service.as_deref(), credential, retries).await?)
             }
         };
         let fresh = fresh.map(|token| CachedToken { credential, ..token });
@@ -239,7 +239,7 @@ impl AuthRequest<'_> {
         realm: &str,
         service: Option<&str>,
         mut credential: Option<Credential>,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<CachedToken, RegistryError> {
         let (url, is_trusted) =
             auth::token_service(self.peer, realm).map_err(|why| match Url::parse(realm) {
@@ -261,8 +261,8 @@ impl AuthRequest<'_> {
         };
         let request = self.token_request(url, service, credential, cache.access);
         loop {
-            match self.token_once(&request, &login, backoff).await {
-                Err(error) if backoff.wait_for_retry(&error, self.waiting).await => {}
+            match self.token_once(&request, &login, retries).await {
+                Err(error) if retries.wait_for_retry(&error, self.waiting).await => {}
                 outcome => return outcome,
             }
         }
@@ -272,9 +272,9 @@ impl AuthRequest<'_> {
         &self,
         request: &HttpRequest,
         login: &str,
-        backoff: &mut Backoff,
+        retries: &mut Retries,
     ) -> Result<CachedToken, RegistryError> {
-        let response = self.http.send(self.peer, request, backoff).await?;
+        let response = self.http.send(self.peer, request, retries).await?;
         let status = response.status();
         let failed = |why: String| RegistryError::Token {
             registry: self.peer.registry.clone(),

@@ -13,6 +13,7 @@ use serde_json::Value;
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("testkit", &[]),
     ("atomic_file", &[]),
+    ("backoff", &[]),
     ("x509", &[]),
     ("wire", &[]),
     ("images", &[]),
@@ -283,9 +284,9 @@ fn crates_depend_only_on_allowed_crates() {
         };
         let dependency = all(&package, "dependencies").filter(|dependency| dependency["kind"] != "dev");
         for dependency in dependency.map(|dependency| text(dependency, "name")) {
-            // Every crate may write files with `atomic_file`, and read certificates with `x509`.
+            // Every crate may write files with `atomic_file`, retry with `backoff`, and read certificates with `x509`.
             let is_restricted =
-                allowed.contains_key(dependency) && !["atomic_file", "x509"].contains(&dependency);
+                allowed.contains_key(dependency) && !["atomic_file", "backoff", "x509"].contains(&dependency);
             if is_restricted && !is_allowed.contains(dependency) {
                 violations.push(format!("{name} uses {dependency}"));
             }

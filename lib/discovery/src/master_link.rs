@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use backoff::Backoff;
 use coordination::{HostPort, Leader, LeaderDetector, MasterLocator};
 use model::error_chain;
 use sdk::client::ClientError;
@@ -28,9 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_MISSED_HEARTBEATS: f64 = 5.0;
 /// Mesos: default heartbeat interval in seconds, unless the master announces another.
 const DEFAULT_HEARTBEAT: f64 = 15.0;
-/// Bounds of the reconnect backoff.
-const MIN_PAUSE: Duration = Duration::from_millis(100);
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// Shorter interruptions aren't logged: a new leader refuses the first calls.
 const LOG_DELAY: Duration = Duration::from_secs(1);
 /// Interval at which a new leader is queried for the agents that have not reregistered.
@@ -126,7 +125,7 @@ pub struct MasterLink {
 impl MasterLink {
     /// Reconnects whenever the connection is lost. Never returns.
     pub async fn run(mut self) {
-        let mut pause = MIN_PAUSE;
+        let mut pause = RECONNECT.first();
         let mut logged = BTreeSet::new();
         let mut since = Instant::now();
         loop {
@@ -135,7 +134,7 @@ impl MasterLink {
                 Err(why) => why,
                 Ok(connection) => {
                     tracing::info!(master = %connection.events.leader(), "following the master's events");
-                    (pause, logged) = (MIN_PAUSE, BTreeSet::new());
+                    (pause, logged) = (RECONNECT.first(), BTreeSet::new());
                     self.leader.send_replace(Some(connection.events.leader().clone().into()));
                     self.is_connected.store(true, Ordering::Relaxed);
                     let why = self.follow(&master, connection).await;
@@ -149,7 +148,7 @@ impl MasterLink {
                 logged.insert(why);
             }
             sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            pause = RECONNECT.after(pause);
         }
     }
 

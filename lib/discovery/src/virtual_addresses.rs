@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use backoff::Backoff;
 use coordination::HostPort;
 use http::StatusCode;
 use model::overview::VirtualAddresses;
@@ -178,7 +179,7 @@ impl Schedule {
             // These names will have no address soon. Requests go on at the usual interval.
             self.missing.clear();
         }
-        self.pause = pause * 2;
+        self.pause = Backoff::new(MIN_PAUSE, self.refresh).after(pause);
         pause
     }
 }

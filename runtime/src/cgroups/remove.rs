@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use backoff::Backoff;
 use rustix::event::{Timespec, poll};
 
 use super::{Cgroups, Error, LEAF, files};
@@ -55,7 +56,8 @@ impl Cgroups {
 
 /// Removes a cgroup with all nested ones, waiting until `deadline` for processes that are exiting.
 pub(super) fn remove_tree(top: &Path, deadline: Instant) -> Result<(), Error> {
-    let mut pause = Duration::from_millis(1);
+    let backoff = Backoff::new(Duration::from_millis(1), MAX_RETRY_PAUSE);
+    let mut pause = backoff.first();
     loop {
         let mut all = files::tree(top)?;
         all.reverse();
@@ -70,7 +72,7 @@ pub(super) fn remove_tree(top: &Path, deadline: Instant) -> Result<(), Error> {
             return Err(Error::Busy { path: path.clone(), processes, source });
         }
         sleep(pause.min(left));
-        pause = (pause * 2).min(MAX_RETRY_PAUSE);
+        pause = backoff.after(pause);
     }
 }
 

@@ -17,6 +17,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use backoff::Backoff;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 
 use super::exit_status::{exec_failed, exit_of, init_failed};
@@ -170,6 +171,6 @@ impl JoinedCommand {
     /// Time until the next call of [`JoinedCommand::clean_up`]. It doubles with each call, as only processes that hang
     /// in the kernel take long.
     pub(crate) fn cleanup_pause(&self) -> Duration {
-        Duration::from_millis(1 << self.cleanups.min(10))
+        Backoff::new(Duration::from_millis(1), Duration::from_secs(1)).nth(self.cleanups)
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use backoff::Backoff;
 use coordination::{HostPort, Leader, LeaderDetector};
 use hyper_util::rt::TokioIo;
 use model::random::SeededRng;
@@ -35,9 +36,8 @@ const REDIRECT_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle time after which a master is pinged, and timeout for its response.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Pause between two tries to connect; doubles up to the second value.
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Delays between attempts to connect.
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// Pause after a working link broke and the next attempt failed: the master has exited, and needs a moment to restart.
 /// Mesos' agents wait up to a second there.
 const PAUSE_AFTER_END: Duration = Duration::from_millis(700);
@@ -126,7 +126,7 @@ impl MasterLink {
                 None => return,
             }
         }
-        let mut pause = MIN_BACKOFF;
+        let mut pause = RECONNECT.first();
         let mut was_broken = false;
         let mut is_immediate = false;
         loop {
@@ -134,9 +134,9 @@ impl MasterLink {
             let reason = self.connect_and_run(is_immediate).await;
             pause = match reason {
                 DisconnectReason::Closed => return,
-                DisconnectReason::Broken | DisconnectReason::Redirected => MIN_BACKOFF,
-                DisconnectReason::Lost if began.elapsed() > STABLE_AFTER => MIN_BACKOFF,
-                DisconnectReason::Lost => (pause * 2).min(MAX_BACKOFF),
+                DisconnectReason::Broken | DisconnectReason::Redirected => RECONNECT.first(),
+                DisconnectReason::Lost if began.elapsed() > STABLE_AFTER => RECONNECT.first(),
+                DisconnectReason::Lost => RECONNECT.after(pause),
             };
             // An immediate attempt shows whether only the connection broke.
             is_immediate = matches!(reason, DisconnectReason::Broken)
@@ -151,7 +151,7 @@ impl MasterLink {
             let new_leader = new_leader(self.detector.leader(), self.tried.iter().cloned().collect());
             match self.wait(tokio::time::timeout(limit, new_leader)).await {
                 None => return,
-                Some(Ok(())) => pause = MIN_BACKOFF,
+                Some(Ok(())) => pause = RECONNECT.first(),
                 Some(Err(_)) => {}
             }
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{InstanceId, PathId, Version};
+use backoff::Backoff;
 use model::{AgentId, CowMap, Timestamp};
 
 use super::event::Agent;
@@ -19,8 +20,7 @@ const MIN_RUN_TIME: Duration = Duration::from_secs(10);
 /// Failed launches of the same config before an agent may be avoided.
 const MIN_FAILURES: u32 = 2;
 /// How long an agent is avoided. This doubles with each further failure.
-const MIN_AVOID_TIME: Duration = Duration::from_secs(20);
-const MAX_AVOID_TIME: Duration = Duration::from_secs(300);
+const AVOID_TIME: Backoff = Backoff::new(Duration::from_secs(20), Duration::from_secs(300));
 /// Failures are forgotten after this time.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
@@ -47,7 +47,7 @@ struct FailedLaunches {
 
 impl FailedLaunches {
     fn avoid_time(&self) -> Duration {
-        MIN_AVOID_TIME.saturating_mul(1 << (self.count - MIN_FAILURES).min(8)).min(MAX_AVOID_TIME)
+        AVOID_TIME.nth(self.count - MIN_FAILURES)
     }
 
     /// Whether no launch was successful since the first failure.

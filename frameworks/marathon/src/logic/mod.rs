@@ -10,7 +10,6 @@
 mod addresses;
 mod agents;
 mod amounts;
-mod backoff;
 pub(crate) mod constraints;
 mod demand;
 mod dependencies;
@@ -21,6 +20,7 @@ mod failing_agents;
 mod health;
 mod instance_tasks;
 mod kill;
+mod launch_delay;
 mod moves;
 mod notice;
 mod orphans;
@@ -61,7 +61,6 @@ use model::{CowMap, Timestamp};
 pub use addresses::HeldAddresses;
 pub use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 pub use api::{BadId, DeploymentId, InstanceId, PathId, Uuid, Version};
-pub use backoff::Backoff;
 pub use effect::{Accepted, Effect, Launch, RequestError};
 pub use event::{
     Agent, AppChange, Change, CheckEvent, Event, InverseOffer, Limits, NetworkAddresses, Offer, Request,
@@ -69,6 +68,7 @@ pub use event::{
 };
 pub use health::{CheckResponse, CheckState, Health};
 pub use instance_tasks::InstanceTask;
+pub use launch_delay::LaunchDelay;
 pub use notice::{InstanceInfo, Notice, NoticeKind};
 pub use place::Mismatch;
 pub use ports::PortRequest;

@@ -10,7 +10,7 @@ use model::Timestamp;
 use super::notice::NoticeKind;
 use super::spec::Count;
 use super::state::{AppState, Deployment, Goal, State};
-use super::{Backoff, Effect};
+use super::{Effect, LaunchDelay};
 
 /// The steps of a deployment, as the API shows them. The logic itself doesn't need steps.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -253,7 +253,7 @@ impl State {
         let Some(app) = self.apps.get_mut(id) else { return };
         let config = |goal: &Option<Goal>| goal.as_ref().map(|goal| goal.config);
         if config(&app.record.active) != config(&app.record.desired) {
-            app.backoff = Backoff::default();
+            app.backoff = LaunchDelay::default();
             app.restarts = super::Restarts::default();
         }
         (app.record.active, app.record.any_config) = (app.record.desired.clone(), any_config);

@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 
 use super::addresses::HeldAddresses;
 use super::amounts::AgentSize;
-use super::backoff::Backoff;
 use super::demand::OfferDemand;
 use super::event::{Agent, Limits, NetworkAddresses, Offer};
 use super::failing_agents::FailingAgents;
 use super::health::{CheckResponse, CheckState};
 use super::instance_tasks::InstanceTask;
+use super::launch_delay::LaunchDelay;
 use super::moves::Moves;
 use super::orphans::Orphans;
 use super::progress::{DeploymentPlan, Progress};
@@ -311,7 +311,7 @@ pub struct AppState {
     pub specs: BTreeMap<ConfigId, SharedSpec>,
     /// The instances match the active goal.
     pub converged: bool,
-    pub backoff: Backoff,
+    pub backoff: LaunchDelay,
     /// How many instances are still to be launched, and since when.
     pub missing: Option<(u32, Timestamp)>,
     /// The number of its agents, if it runs on all.

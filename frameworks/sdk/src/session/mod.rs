@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use backoff::{Backoff, jitter};
 use coordination::HostPort;
 use model::random::SeededRng;
 use model::{FrameworkId, Timestamp};
@@ -352,9 +353,8 @@ impl Session {
 
     /// A jittered delay between half and all of the backoff, so that schedulers don't all reconnect at once.
     fn pause(&mut self) -> Duration {
-        let full =
-            self.options.backoff.saturating_mul(1 << self.failures.min(16)).min(self.options.max_backoff);
-        full.mul_f64(0.5 + self.random.unit() / 2.0)
+        let backoff = Backoff::new(self.options.backoff, self.options.max_backoff);
+        jitter(backoff.nth(self.failures), self.random.unit())
     }
 
     fn fail(&mut self, why: String, out: &mut Vec<Effect>) {

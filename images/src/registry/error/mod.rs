@@ -5,9 +5,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::backoff::SLOW_FAILURE_COST;
 use super::certificates::CERTS_DIR;
 use super::guard::NoAddress;
+use super::retries::SLOW_FAILURE_COST;
 
 /// A failed request to a registry. Each message names the registry (host and port) and the object that was requested.
 #[derive(Debug, Clone, thiserror::Error)]

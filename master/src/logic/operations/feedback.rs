@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use model::{AgentId, FrameworkId};
 use wire::v1::OperationState;
 use wire::v1::scheduler::call::reconcile_operations;
@@ -142,7 +143,7 @@ pub(in crate::logic) fn on_timer(state: &mut State, key: &OperationKey) {
     } else if interval >= MAX_RETRY && row.receiver().is_none_or(|id| !state.frameworks.contains(&id)) {
         forget(state, key);
     } else {
-        deliver(state, key, (interval * 2).min(MAX_RETRY));
+        deliver(state, key, Backoff::new(FIRST_RETRY, MAX_RETRY).after(interval));
     }
 }
 

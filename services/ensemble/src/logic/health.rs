@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use backoff::Backoff;
+
 use super::answers::Mode;
 
 /// Time allowed for loading the data, during which a server doesn't respond.
@@ -24,8 +26,7 @@ pub const REFUSING: &str = "it refuses further connections from this host; close
 
 /// Uptime after which the restart backoff is reset.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
-const MIN_DELAY: Duration = Duration::from_secs(1);
-const MAX_DELAY: Duration = Duration::from_secs(30);
+const RESTART: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// The result of probing a running server.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
@@ -132,8 +133,8 @@ impl RestartDelay {
     /// Returns the next delay, given how long the server ran.
     pub fn after(&mut self, uptime: Duration) -> Duration {
         let delay = match self.last {
-            Some(last) if uptime < STABLE_AFTER => (last * 2).min(MAX_DELAY),
-            _ => MIN_DELAY,
+            Some(last) if uptime < STABLE_AFTER => RESTART.after(last),
+            _ => RESTART.first(),
         };
         self.last = Some(delay);
         delay

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use backoff::Backoff;
 use security::tls::Validity;
 
 use super::transport::RenewalWindow;
@@ -70,16 +71,16 @@ struct Advice {
 
 /// Exponential backoff.
 #[derive(Clone, Copy, Debug, Default)]
-struct Pause {
+struct NextAttempt {
     failures: u32,
     until: u64,
 }
 
-impl Pause {
-    /// Doubles with each failure.
-    fn extend(&mut self, now: u64, first: u64, longest: u64) -> u64 {
-        let pause = first.saturating_mul(1 << self.failures.min(20)).min(longest);
-        *self = Pause { failures: self.failures + 1, until: now + pause };
+impl NextAttempt {
+    /// Records a failure, and returns the delay until the next attempt.
+    fn postpone(&mut self, now: u64, first: u64, longest: u64) -> Duration {
+        let pause = Backoff::new(Duration::from_secs(first), Duration::from_secs(longest)).nth(self.failures);
+        *self = NextAttempt { failures: self.failures + 1, until: now + pause.as_secs() };
         pause
     }
 }
@@ -87,9 +88,9 @@ impl Pause {
 /// The order history that determines rate limiting and backoff.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    pauses: BTreeMap<String, Pause>,
+    pauses: BTreeMap<String, NextAttempt>,
     advice: BTreeMap<String, Advice>,
-    server_pause: Pause,
+    server_pause: NextAttempt,
     /// Times of the last orders.
     orders: VecDeque<u64>,
 }
@@ -158,21 +159,21 @@ impl Schedule {
     }
 
     pub(super) fn succeeded(&mut self, now: u64, name: &str) {
-        self.server_pause = Pause::default();
+        self.server_pause = NextAttempt::default();
         self.pauses.retain(|_, pause| pause.until + MAX_PAUSE > now);
-        self.pauses.insert(name.to_owned(), Pause { failures: 0, until: now + LOAD_TIME });
+        self.pauses.insert(name.to_owned(), NextAttempt { failures: 0, until: now + LOAD_TIME });
     }
 
     /// Records that the server refused the name, perhaps because of a limit. Returns the pause until the next order for it.
     pub(super) fn name_failed(&mut self, now: u64, name: &str, is_limited: bool) -> Duration {
         let first = if is_limited { LIMIT_PAUSE } else { FIRST_PAUSE };
         let pause = self.pauses.entry(name.to_owned()).or_default();
-        Duration::from_secs(pause.extend(now, first, MAX_PAUSE))
+        pause.postpone(now, first, MAX_PAUSE)
     }
 
     /// Records that the server can't be used. Returns the pause until the next order.
     pub(super) fn server_failed(&mut self, now: u64) -> Duration {
-        Duration::from_secs(self.server_pause.extend(now, FIRST_SERVER_PAUSE, MAX_SERVER_PAUSE))
+        self.server_pause.postpone(now, FIRST_SERVER_PAUSE, MAX_SERVER_PAUSE)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::{PathId, Version};
+use backoff::Backoff;
 use model::{Milli, Timestamp};
 
 use super::spec::Spec;
@@ -14,14 +15,14 @@ const RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// An app's launch delay. It isn't stored: after a failover there is one early launch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Backoff {
+pub struct LaunchDelay {
     pub delay: Duration,
     last_failure: Timestamp,
     /// The app's next launch is at this time or later.
     pub until: Timestamp,
 }
 
-impl Backoff {
+impl LaunchDelay {
     /// Lengthens the delay. Instances that fail together count as one failure: only those launched after the last failure
     /// count. Returns whether it was a new one.
     pub(super) fn on_failure(
@@ -34,10 +35,10 @@ impl Backoff {
         if launched.millis() < self.last_failure.micros() / 1000 {
             return false;
         }
-        let (first, most) = (seconds(spec.backoff_seconds), seconds(spec.max_launch_delay_seconds));
+        let backoff = Backoff::new(seconds(spec.backoff_seconds), seconds(spec.max_launch_delay_seconds))
+            .with_factor(u64::try_from(spec.backoff_factor.millis()).unwrap_or(1000));
         let ran_long = now >= started.time() + RESET_AFTER;
-        let next = if ran_long { first } else { longer(self.delay, spec.backoff_factor).max(first) };
-        self.delay = next.min(most);
+        self.delay = if ran_long { backoff.first() } else { backoff.after(self.delay) };
         (self.last_failure, self.until) = (now, now + self.delay);
         true
     }
@@ -45,11 +46,6 @@ impl Backoff {
 
 fn seconds(number: Milli) -> Duration {
     Duration::from_millis(u64::try_from(number.millis()).unwrap_or_default())
-}
-
-fn longer(delay: Duration, factor: Milli) -> Duration {
-    let micros = delay.as_micros().saturating_mul(u128::try_from(factor.millis()).unwrap_or(1000)) / 1000;
-    Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
 impl State {
@@ -66,7 +62,7 @@ impl State {
         self.failing_agents = Default::default();
         for id in &waiting {
             if let Some(app) = self.apps.get_mut(id) {
-                app.backoff = Backoff::default();
+                app.backoff = LaunchDelay::default();
             }
         }
         self.dirty.extend(waiting);

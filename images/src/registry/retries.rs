@@ -1,7 +1,8 @@
-//! Pauses between retries: exponential back-off with jitter, up to a limit.
+//! The retry budget of a request, with its backoff and the server's `Retry-After`.
 
 use std::time::Duration;
 
+use backoff::Backoff;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use super::error::RegistryError;
@@ -13,20 +14,25 @@ pub(crate) const RETRY_RESET_BYTES: u64 = 1 << 20;
 /// Retries that a failure uses up if it has already taken time, or will hardly go away.
 pub(crate) const SLOW_FAILURE_COST: u32 = 3;
 
-/// The pauses of one request or body.
+/// The remaining retries of one request or body.
 #[derive(Debug)]
-pub(crate) struct Backoff {
+pub(crate) struct Retries {
     left: u32,
     next: Duration,
-    max_pause: Duration,
+    backoff: Backoff,
     /// Remaining time for which the server may postpone requests.
     retry_after_budget: Duration,
 }
 
-impl Backoff {
+impl Retries {
     pub(crate) fn new(limits: &Limits) -> Self {
-        let (max_pause, retry_after_budget) = (limits.max_pause, limits.max_retry_after);
-        Self { left: limits.retries, next: limits.first_pause, max_pause, retry_after_budget }
+        let backoff = Backoff::new(limits.first_pause, limits.max_pause);
+        Self {
+            left: limits.retries,
+            next: backoff.first(),
+            backoff,
+            retry_after_budget: limits.max_retry_after,
+        }
     }
 
     /// Limits the number of retries.
@@ -39,8 +45,8 @@ impl Backoff {
     /// are left, or the server requests longer pauses than allowed.
     pub(crate) fn pause(&mut self, cost: u32, requested: Option<Duration>) -> Option<Duration> {
         self.left = self.left.checked_sub(cost)?;
-        let own = jitter(self.next.min(self.max_pause));
-        self.next = (self.next * 2).min(self.max_pause);
+        let own = jitter(self.next);
+        self.next = self.backoff.after(self.next);
         let Some(pause) = requested else { return Some(own) };
         self.retry_after_budget = self.retry_after_budget.checked_sub(pause)?;
         // Clients that the server postponed must not all return at the same moment.
@@ -67,7 +73,7 @@ fn jitter(pause: Duration) -> Duration {
     let mut random = [0; 4];
     // Without randomness the whole pause is used.
     let part = SystemRandom::new().fill(&mut random).map_or(u32::MAX, |()| u32::from_le_bytes(random));
-    pause.mul_f64(0.5 + f64::from(part) / f64::from(u32::MAX) / 2.0)
+    backoff::jitter(pause, f64::from(part) / f64::from(u32::MAX))
 }
 
 #[cfg(test)]
@@ -86,36 +92,36 @@ mod tests {
             max_pause: seconds(1),
             ..Limits::default()
         };
-        let mut backoff = Backoff::new(&limits);
-        let pauses: Vec<Duration> = std::iter::from_fn(|| backoff.pause(1, None)).collect();
+        let mut retries = Retries::new(&limits);
+        let pauses: Vec<Duration> = std::iter::from_fn(|| retries.pause(1, None)).collect();
         assert_eq!(pauses.len(), 8);
         for (n, pause) in pauses.iter().enumerate() {
             let whole = Duration::from_millis((100 << n).min(1000));
             assert!(*pause >= whole / 2 && *pause <= whole, "{n}: {pause:?}");
         }
-        let first = || Backoff::new(&limits).pause(1, None).unwrap();
+        let first = || Retries::new(&limits).pause(1, None).unwrap();
         assert!((0..20).map(|_| first()).collect::<std::collections::BTreeSet<_>>().len() > 1);
-        assert_eq!(Backoff::new(&limits).at_most(0).pause(1, None), None);
+        assert_eq!(Retries::new(&limits).at_most(0).pause(1, None), None);
         // Expensive failures are retried less often.
-        let mut dear = Backoff::new(&limits);
+        let mut dear = Retries::new(&limits);
         assert_eq!(std::iter::from_fn(|| dear.pause(3, None)).count(), 2);
-        assert_eq!(Backoff::new(&limits).at_most(1).pause(3, None), None);
+        assert_eq!(Retries::new(&limits).at_most(1).pause(3, None), None);
     }
 
     #[test]
     fn a_registry_that_is_started_again_is_waited_for() {
-        let mut backoff = Backoff::new(&Limits::default());
-        let all: Duration = std::iter::from_fn(|| backoff.pause(1, None)).sum();
+        let mut retries = Retries::new(&Limits::default());
+        let all: Duration = std::iter::from_fn(|| retries.pause(1, None)).sum();
         assert!(all >= seconds(14) && all <= seconds(30), "{all:?}");
     }
 
     #[test]
     fn what_a_server_asks_for_is_bounded_in_all() {
         let limits = Limits { retries: 9, max_retry_after: seconds(60), ..Limits::default() };
-        let pause_after = |pause| Backoff::new(&limits).pause(1, Some(seconds(pause)));
+        let pause_after = |pause| Retries::new(&limits).pause(1, Some(seconds(pause)));
         assert!(pause_after(60).unwrap() >= seconds(60), "longer than a pause of our own");
         assert_eq!(pause_after(61), None, "a pause beyond the bound is no pause but an error");
-        let mut again = Backoff::new(&limits);
+        let mut again = Retries::new(&limits);
         assert_eq!(std::iter::from_fn(|| again.pause(1, Some(seconds(25)))).count(), 2);
         assert_eq!(pause_after(u64::MAX), None);
     }
