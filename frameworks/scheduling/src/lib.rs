@@ -19,6 +19,7 @@ mod change_log;
 mod clock;
 mod config;
 mod constraint;
+pub mod container;
 mod effect;
 mod error;
 mod event;

@@ -13,7 +13,7 @@ use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::Value;
 
 use super::Refusal;
-use crate::logic::spec::{Network, OverlayNetwork};
+use crate::logic::spec::{NetworkMode, OverlayNetwork};
 use crate::logic::{Definition, JobName, JobState, Launch, RunId, Spec, Time, View};
 use crate::messages::task_info;
 
@@ -143,10 +143,10 @@ fn join_by_default(spec: &mut Spec, network: &str, body: &Value) {
     let container = spec.task.container.get_or_insert_default();
     // Chronos: the mode means nothing for a container of type MESOS that has networks.
     let is_ignored = !container.docker && !container.networks.is_empty();
-    if has_mode && container.network != Network::User && !is_ignored {
+    if has_mode && container.network != NetworkMode::Container && !is_ignored {
         return;
     }
-    container.network = Network::User;
+    container.network = NetworkMode::Container;
     if container.networks.is_empty() {
         container.networks.push(OverlayNetwork::default());
     }

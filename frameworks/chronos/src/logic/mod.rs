@@ -23,6 +23,7 @@ mod run_set;
 mod schedule;
 pub mod spec;
 mod state;
+mod stored_container;
 mod tasks;
 mod time;
 mod zone;

@@ -7,10 +7,12 @@ use api::JobName;
 use model::Milli;
 use model::resources::Ranges;
 use model::secrets::FileMode;
-use scheduling::{Agent, Expression, ExternalVolume, ResourceLimits, milli, number_text};
+pub use scheduling::container::{Fetch, NetworkMode, Parameter, PortMapping, Volume, VolumeMode};
+use scheduling::{Agent, Expression, ResourceLimits, milli, number_text};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::schedule::Schedule;
+use super::stored_container;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -132,7 +134,7 @@ pub struct TaskSpec {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<JobSecret>,
     /// Files that are downloaded into the sandbox first.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", with = "stored_container")]
     pub fetch: Vec<Fetch>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub constraints: Vec<Constraint>,
@@ -159,21 +161,6 @@ pub struct JobSecret {
     pub pull_config: bool,
 }
 
-/// A file that is downloaded into the sandbox.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Fetch {
-    pub uri: String,
-    pub executable: bool,
-    /// Whether the agent keeps it for other tasks.
-    pub cache: bool,
-    /// Whether archives are unpacked.
-    pub extract: bool,
-    /// Its name in the sandbox, if it differs from that in the URI.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub output_file: Option<String>,
-}
-
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Container {
@@ -183,46 +170,36 @@ pub struct Container {
     pub image: String,
     /// Whether the image is pulled even if the agent has it.
     pub force_pull_image: bool,
-    pub network: Network,
+    #[serde(with = "stored_container::StoredNetwork")]
+    pub network: NetworkMode,
     /// Overlay networks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<OverlayNetwork>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", with = "stored_container")]
     pub volumes: Vec<Volume>,
     /// Options of `docker run`; see [`model::docker`].
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub parameters: Vec<(String, String)>,
+    #[serde(skip_serializing_if = "Vec::is_empty", with = "stored_container")]
+    pub parameters: Vec<Parameter>,
 }
 
 impl Container {
     /// The port mappings in use. Docker: there are none in the host's network.
     pub fn port_mappings(&self) -> impl Iterator<Item = &PortMapping> {
-        let has_own = !self.docker || self.network != Network::Host;
+        let has_own = !self.docker || self.network != NetworkMode::Host;
         self.networks.iter().filter(move |_| has_own).flat_map(|network| &network.port_mappings)
     }
 
     /// Chooses the host port for each mapping from the `free` ones; `None` if one isn't available.
     pub fn host_ports(&self, free: &Ranges) -> Option<Vec<u16>> {
-        let named: BTreeSet<u16> = self.port_mappings().map(|mapping| mapping.host_port).collect();
+        let named: BTreeSet<u16> = self.port_mappings().filter_map(|mapping| mapping.host_port).collect();
         let numbers = free.numbers().filter_map(|port| u16::try_from(port).ok());
         let mut others = numbers.filter(|port| *port > 0 && !named.contains(port));
-        let choose = |mapping: &PortMapping| match mapping.host_port {
+        let choose = |mapping: &PortMapping| match mapping.host_port.unwrap_or(0) {
             0 => others.next(),
             port => Some(port).filter(|_| free.contains(&Ranges::one(port.into(), port.into()))),
         };
         self.port_mappings().map(choose).collect()
     }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-pub enum Network {
-    #[default]
-    Host,
-    /// A bridge on the host.
-    Bridge,
-    /// Overlay networks.
-    User,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -232,33 +209,8 @@ pub struct OverlayNetwork {
     /// Labels for the network's plugin.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", with = "stored_container")]
     pub port_mappings: Vec<PortMapping>,
-}
-
-/// A host port that is forwarded to a port of the container.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct PortMapping {
-    /// 0 for any.
-    pub host_port: u16,
-    pub container_port: u16,
-    /// `tcp` or `udp`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub protocol: Option<String>,
-}
-
-/// A directory that is mounted in the container.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Volume {
-    /// The host directory; `None` creates one in the sandbox.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub host_path: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub external: Option<ExternalVolume>,
-    pub container_path: String,
-    pub writable: bool,
 }
 
 /// A placement constraint: `["rack", "EQUALS", "r1"]`.

@@ -1,13 +1,12 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
 use model::resources::Ranges;
-use sdk::launch::{docker_port, labels, volume};
+use scheduling::container::{DockerSettings, container_info};
+use sdk::launch::labels;
 use wire::v1;
-use wire::v1::container_info::docker_info::Network as DockerNetwork;
-use wire::v1::container_info::{DockerInfo, Type};
 use wire::v1::network_info::PortMapping;
 
-use crate::logic::spec::{Container, Network, OverlayNetwork};
+use crate::logic::spec::{Container, NetworkMode, OverlayNetwork};
 
 /// The container, without image and the SDK's options, of a task that uses these host ports.
 pub(super) fn container(
@@ -19,37 +18,24 @@ pub(super) fn container(
     let mut mapped = ports.into_iter().zip(container.port_mappings()).map(|(host_port, port)| PortMapping {
         host_port: host_port.into(),
         container_port: port.container_port.into(),
-        protocol: port.protocol.clone(),
+        protocol: Some(port.protocol.clone()).filter(|protocol| !protocol.is_empty()),
     });
-    let volumes = container.volumes.iter();
-    let volumes = volumes.map(|one| match &one.external {
-        Some(external) => external.to_wire(&one.container_path, one.writable),
-        None => volume(&one.container_path, one.host_path.clone(), one.writable),
-    });
+    let volumes =
+        container.volumes.iter().filter_map(|volume| volume.to_wire(container.force_pull_image)).collect();
     let networks = container.networks.iter();
-    let mut info = v1::ContainerInfo { volumes: volumes.collect(), ..v1::ContainerInfo::default() };
-    if container.docker {
-        info.set_type(Type::Docker);
-        let kind = match container.network {
-            Network::Host => DockerNetwork::Host,
-            Network::Bridge => DockerNetwork::Bridge,
-            Network::User => DockerNetwork::User,
-        };
-        info.docker = Some(DockerInfo {
-            network: Some(kind.into()),
-            port_mappings: mapped.map(docker_port).collect(),
-            parameters,
-            ..DockerInfo::default()
-        });
-        // Mesos: Docker's own networks have no names, even if the job names them.
-        let named = networks.filter(|_| container.network == Network::User);
-        info.network_infos = named.map(|one| network(one, Vec::new())).collect();
-    } else {
-        info.set_type(Type::Mesos);
+    if !container.docker {
         let own = networks.map(|one| network(one, mapped.by_ref().take(one.port_mappings.len()).collect()));
-        info.network_infos = own.collect();
+        return container_info(None, volumes, own.collect());
     }
-    info
+    let docker = DockerSettings {
+        network: container.network,
+        port_mappings: mapped.collect(),
+        privileged: None,
+        parameters,
+    };
+    // Mesos: Docker's own networks have no names, even if the job names them.
+    let named = networks.filter(|_| container.network == NetworkMode::Container);
+    container_info(Some(docker), volumes, named.map(|one| network(one, Vec::new())).collect())
 }
 
 fn network(network: &OverlayNetwork, port_mappings: Vec<PortMapping>) -> v1::NetworkInfo {

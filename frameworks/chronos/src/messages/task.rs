@@ -9,7 +9,7 @@ use wire::v1::command_info::Uri;
 
 use super::container::container;
 use crate::logic::Launch;
-use crate::logic::spec::{Fetch, JobSecret, TaskSpec};
+use crate::logic::spec::{Fetch, JobSecret, Parameter, TaskSpec};
 
 /// Chronos: a command that begins like this is downloaded and run.
 const DOWNLOAD_SCHEMES: [&str; 3] = ["http://", "https://", "ftp://"];
@@ -18,8 +18,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let task = &launch.spec.task;
     let own = task.container.as_ref();
     let parameters = own.into_iter().flat_map(|container| &container.parameters);
-    let pairs = parameters.map(|(key, value)| (key.as_str(), value.as_str()));
-    let (options, for_agent) = model::docker::split(pairs);
+    let (options, for_agent) = model::docker::split(parameters.map(Parameter::as_pair));
     let line = task.command.trim();
     let is_downloaded = DOWNLOAD_SCHEMES.iter().any(|scheme| line.starts_with(scheme)) && !line.contains(' ');
     let download = is_downloaded.then(|| Uri {
@@ -42,7 +41,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
             max_completion: task.max_completion_time,
             ..CommandTask::default()
         },
-        uris: download.into_iter().chain(task.fetch.iter().map(uri)).collect(),
+        uris: download.into_iter().chain(task.fetch.iter().map(Fetch::to_wire)).collect(),
         options,
         container: own.map(|own| container(own, &launch.resources.ports(), for_agent)),
         labels: task_labels(&modes.collect(), &launch.spec.path(&launch.job)),
@@ -83,16 +82,6 @@ fn command(launch: &Launch, is_downloaded: bool) -> Command {
         more = more.replace(';', "");
     }
     Command::Shell(format!("{} {more}", program.trim_end()))
-}
-
-fn uri(fetch: &Fetch) -> Uri {
-    Uri {
-        value: fetch.uri.clone(),
-        executable: Some(fetch.executable),
-        extract: Some(fetch.extract),
-        cache: Some(fetch.cache),
-        output_file: fetch.output_file.clone(),
-    }
 }
 
 /// Variables of the job and of Chronos; the latter take precedence.

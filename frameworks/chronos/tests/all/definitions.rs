@@ -231,3 +231,16 @@ fn external_volumes_are_named_volumes_of_the_jobs_path() {
     let refusal = read(&fields("shop/data")).unwrap_err();
     assert!(refusal.message.contains("is for /shop and all below it, not for /a"), "{}", refusal.message);
 }
+
+#[test]
+fn stored_containers_keep_their_format() {
+    let ports = json!([{"hostPort": 0, "containerPort": 80}, {"hostPort": 53, "containerPort": 54, "protocol": "udp"}]);
+    let stored = json!({
+        "docker": true, "image": "busybox", "forcePullImage": false, "network": "USER",
+        "networks": [{"name": "shop", "portMappings": ports}],
+        "volumes": [{"hostPath": "/a", "containerPath": "/b", "writable": false}, {"containerPath": "c", "writable": true}],
+        "parameters": [["tmpfs", "/tmp"]],
+    });
+    let container: chronos::logic::spec::Container = serde_json::from_value(stored.clone()).unwrap();
+    assert_eq!(json!(container), stored);
+}

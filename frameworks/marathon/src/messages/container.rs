@@ -1,14 +1,13 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
-use sdk::launch::{docker_port, image_volume, labels, volume};
+use scheduling::container::{DockerSettings, container_info};
+use sdk::launch::labels;
 use wire::v1;
-use wire::v1::container_info::docker_info::Network as DockerNetwork;
-use wire::v1::container_info::{DockerInfo, Type};
 use wire::v1::network_info::{IpAddress, PortMapping, Protocol};
 
 use super::environment::Port;
 use crate::logic::Launch;
-use crate::logic::spec::{BRIDGE_NAME, ContainerType, Docker, IP_ADDRESS, Network, NetworkMode, VolumeMode};
+use crate::logic::spec::{BRIDGE_NAME, ContainerType, IP_ADDRESS, Network, NetworkMode};
 
 /// The container without image and the SDK's options; `None` for an app without one.
 pub(super) fn container(
@@ -19,26 +18,17 @@ pub(super) fn container(
     let spec = &launch.spec;
     let container = spec.container.as_ref()?;
     let docker = container.docker.as_ref().filter(|_| container.r#type == ContainerType::Docker);
-    let kind = if docker.is_some() { Type::Docker } else { Type::Mesos };
-    let volumes = container.volumes.iter();
-    // Persistent volumes are among the task's resources, and secrets are added later.
-    let volumes = volumes.filter(|one| one.persistent.is_none() && one.secret.is_none());
-    let pull = container.docker.as_ref().is_some_and(|docker| docker.force_pull_image);
-    let volumes = volumes.map(|one| {
-        let writable = one.mode == VolumeMode::Rw;
-        match (&one.external, &one.image) {
-            (Some(external), _) => external.to_wire(&one.container_path, writable),
-            (None, Some(image)) => image_volume(&one.container_path, image, pull, writable),
-            (None, None) => volume(&one.container_path, one.host_path.clone(), writable),
-        }
+    let docker = docker.map(|docker| {
+        let network = spec.networks.first().map(|network| network.mode).unwrap_or_default();
+        // Here a mapping can't name its network. With several networks each has its own mappings.
+        let has_mappings = network != NetworkMode::Host && spec.networks.len() == 1;
+        let port_mappings =
+            ports.iter().filter(|port| port.on_host && has_mappings).flat_map(mappings).collect();
+        DockerSettings { network, port_mappings, privileged: Some(docker.privileged), parameters }
     });
-    Some(v1::ContainerInfo {
-        r#type: kind.into(),
-        volumes: volumes.collect(),
-        docker: docker.map(|docker| DockerInfo { parameters, ..docker_info(docker, &spec.networks, ports) }),
-        network_infos: networks(launch, container.r#type, ports),
-        ..v1::ContainerInfo::default()
-    })
+    let pull = container.docker.as_ref().is_some_and(|docker| docker.force_pull_image);
+    let volumes = container.volumes.iter().filter_map(|volume| volume.to_wire(pull)).collect();
+    Some(container_info(docker, volumes, networks(launch, container.r#type, ports)))
 }
 
 /// The mappings of a port: one for each protocol. Endpoints of pods may also name protocols that use TCP, such as
@@ -55,23 +45,6 @@ fn mappings(port: &Port<'_>) -> impl Iterator<Item = PortMapping> {
     let mapping =
         move |protocol: &str| PortMapping { host_port, container_port, protocol: Some(protocol.to_owned()) };
     protocols.into_iter().map(mapping)
-}
-
-fn docker_info(docker: &Docker, networks: &[Network], ports: &[Port<'_>]) -> DockerInfo {
-    let network = match networks.first().map(|network| network.mode) {
-        None | Some(NetworkMode::Host) => DockerNetwork::Host,
-        Some(NetworkMode::Bridge) => DockerNetwork::Bridge,
-        Some(NetworkMode::Container) => DockerNetwork::User,
-    };
-    // Here a mapping can't name its network. With several networks each has its own mappings.
-    let has_mappings = network != DockerNetwork::Host && networks.len() == 1;
-    let mapped = ports.iter().filter(|port| port.on_host && has_mappings);
-    DockerInfo {
-        network: Some(network.into()),
-        port_mappings: mapped.flat_map(mappings).map(docker_port).collect(),
-        privileged: Some(docker.privileged),
-        ..DockerInfo::default()
-    }
 }
 
 /// Networks other than the host's, with the addresses that the instance gets. Docker's bridge needs no more than its

@@ -6,6 +6,7 @@ use std::ops::Range;
 use model::resources::Resource;
 use model::{Milli, Resources};
 use scheduling::LaunchInfo;
+use scheduling::container::Fetch;
 use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription, labels, volume};
 use wire::v1;
@@ -14,7 +15,7 @@ use wire::v1::volume::{Source, source};
 
 use super::container::networks;
 use super::environment::{Port, container_variables, ports};
-use super::task::{discovery, health_check, uri};
+use super::task::{discovery, health_check};
 use crate::logic::Launch;
 use crate::logic::spec::{
     ContainerType, Pod, PodCommand, PodContainer, PodResources, PodVolume, VolumeMount,
@@ -88,7 +89,7 @@ fn describe(
             kill_grace: spec.kill_grace(Some(container)),
             ..CommandTask::default()
         },
-        uris: container.artifacts.iter().map(uri).collect(),
+        uris: container.artifacts.iter().map(Fetch::to_wire).collect(),
         container: Some(v1::ContainerInfo {
             r#type: Type::Mesos.into(),
             volumes: container

@@ -5,21 +5,19 @@ use routing::claims::CREATED_LABEL;
 use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription, labels};
 use wire::v1;
-use wire::v1::command_info::Uri;
 use wire::v1::discovery_info::Visibility;
 use wire::v1::health_check::{HttpCheckInfo, TcpCheckInfo, Type as CheckType};
 
 use super::container::container;
 use super::environment::{Port, ports, variables};
 use crate::logic::Launch;
-use crate::logic::spec::{Fetch, HealthCheck, HealthProtocol, IpProtocol};
+use crate::logic::spec::{Fetch, HealthCheck, HealthProtocol, IpProtocol, Parameter};
 
 pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let Launch { id, instance, spec, resources, .. } = launch;
     let (ports, docker) = (ports(launch), spec.docker());
     let parameters = docker.into_iter().flat_map(|docker| &docker.parameters);
-    let pairs = parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str()));
-    let (mut options, for_agent) = model::docker::split(pairs);
+    let (mut options, for_agent) = model::docker::split(parameters.map(Parameter::as_pair));
     let environment = variables(launch, std::mem::take(&mut options.env));
     let checks = spec.health_checks.iter().enumerate();
     let mut by_agent = checks.filter(|(i, _)| instance.is_checked_by_agent(spec, *i)).map(|(_, check)| check);
@@ -41,7 +39,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
             kill_grace: spec.kill_grace(None),
             ..CommandTask::default()
         },
-        uris: spec.fetch.iter().map(uri).collect(),
+        uris: spec.fetch.iter().map(Fetch::to_wire).collect(),
         options,
         container: container(launch, &ports, for_agent),
         labels: app_labels(launch),
@@ -67,16 +65,6 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
         labels.push((READINESS_GATE.to_owned(), "true".to_owned()));
     }
     labels
-}
-
-pub(super) fn uri(fetch: &Fetch) -> Uri {
-    Uri {
-        value: fetch.uri.clone(),
-        executable: Some(fetch.executable),
-        extract: Some(fetch.extract),
-        cache: Some(fetch.cache),
-        output_file: fetch.dest_path.clone(),
-    }
 }
 
 /// Discovery information, by which Mesos-DNS and load balancers find these ports of the instance.

@@ -8,7 +8,7 @@ use scheduling::json::field_changes;
 use scheduling::milli;
 use serde_json::{Value, json};
 
-use crate::logic::spec::{Container, Network, TaskSpec};
+use crate::logic::spec::{Container, NetworkMode, TaskSpec};
 use crate::logic::{Definition, Job, JobName, JobState, Schedule, Spec, Time, Trigger, View, Zone};
 
 /// A duration in ISO 8601.
@@ -122,7 +122,7 @@ impl View {
                 "cache": file.cache,
                 "extract": file.extract,
             });
-            if let Some(name) = &file.output_file {
+            if let Some(name) = &file.dest_path {
                 shown["output_file"] = name.as_str().into();
             }
             shown
@@ -165,9 +165,9 @@ fn container_json(container: &Container) -> Value {
         let labels = network.labels.iter().map(|(key, value)| json!({"key": key, "value": value}));
         let ports = network.port_mappings.iter().map(|port| {
             json!({
-                "hostPort": port.host_port.to_string(),
+                "hostPort": port.host_port.unwrap_or(0).to_string(),
                 "containerPort": port.container_port.to_string(),
-                "protocol": port.protocol.as_deref().unwrap_or_default(),
+                "protocol": port.protocol,
             })
         });
         json!({
@@ -177,9 +177,8 @@ fn container_json(container: &Container) -> Value {
         })
     });
     let volumes = container.volumes.iter().map(|volume| {
-        let mode = if volume.writable { "RW" } else { "RO" };
         let mut shown =
-            json!({"hostPath": volume.host_path, "containerPath": volume.container_path, "mode": mode});
+            json!({"hostPath": volume.host_path, "containerPath": volume.container_path, "mode": volume.mode});
         if let Some(external) = &volume.external {
             let options: Vec<_> =
                 external.options.iter().map(|(key, value)| json!({"key": key, "value": value})).collect();
@@ -188,11 +187,10 @@ fn container_json(container: &Container) -> Value {
         }
         shown
     });
-    let parameters = container.parameters.iter().map(|(key, value)| json!({"key": key, "value": value}));
     let network = match container.network {
-        Network::Host => "HOST",
-        Network::Bridge => "BRIDGE",
-        Network::User => "USER",
+        NetworkMode::Host => "HOST",
+        NetworkMode::Bridge => "BRIDGE",
+        NetworkMode::Container => "USER",
     };
     json!({
         "type": if container.docker { "DOCKER" } else { "MESOS" },
@@ -200,7 +198,7 @@ fn container_json(container: &Container) -> Value {
         "network": network,
         "networkInfos": networks.collect::<Vec<_>>(),
         "volumes": volumes.collect::<Vec<_>>(),
-        "parameters": parameters.collect::<Vec<_>>(),
+        "parameters": container.parameters,
         "forcePullImage": container.force_pull_image,
     })
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use scheduling::ExternalVolume;
 use scheduling::json::Field;
 
-use crate::logic::spec::{Container, Network, OverlayNetwork, PortMapping, Volume};
+use crate::logic::spec::{
+    Container, NetworkMode, OverlayNetwork, Parameter, PortMapping, Volume, VolumeMode,
+};
 
 /// Reads a container. Chronos: without an image there is none. Here a container of type MESOS with volumes or networks
 /// needs no image, because its command would miss them.
@@ -18,7 +20,8 @@ pub(super) fn read(field: &Field<'_>) -> Option<Container> {
         return None;
     }
     let kinds = [("DOCKER", true), ("MESOS", false)];
-    let networks = [("HOST", Network::Host), ("BRIDGE", Network::Bridge), ("USER", Network::User)];
+    let networks =
+        [("HOST", NetworkMode::Host), ("BRIDGE", NetworkMode::Bridge), ("USER", NetworkMode::Container)];
     let mut container = Container {
         docker: field.get("type").word(&kinds).unwrap_or(true),
         image,
@@ -59,10 +62,10 @@ fn parameter_text(item: &Field<'_>) -> (String, String) {
     (text("key"), text("value"))
 }
 
-fn parameter(item: &Field<'_>) -> (String, String) {
+fn parameter(item: &Field<'_>) -> Parameter {
     let (key, value) = parameter_text(item);
     item.check_docker_option(&key, &value);
-    (key, value)
+    Parameter { key, value }
 }
 
 fn network(item: &Field<'_>) -> OverlayNetwork {
@@ -74,9 +77,10 @@ fn network(item: &Field<'_>) -> OverlayNetwork {
             mapping.refuse("a port mapping needs a 'containerPort'");
         }
         Some(PortMapping {
-            host_port: number("hostPort").unwrap_or(0),
+            host_port: Some(number("hostPort").unwrap_or(0)),
             container_port: container_port?,
-            protocol: mapping.get("protocol").loose_text().filter(|protocol| !protocol.is_empty()),
+            protocol: mapping.get("protocol").loose_text().unwrap_or_default(),
+            ..PortMapping::default()
         })
     };
     OverlayNetwork {
@@ -95,6 +99,7 @@ fn volume(item: &Field<'_>) -> Option<Volume> {
         host_path: item.get("hostPath").loose_text().filter(|path| !path.is_empty()),
         external: ExternalVolume::read(item),
         container_path: container_path?,
-        writable: item.get("mode").word(&[("RW", true), ("RO", false)]).unwrap_or(true),
+        mode: item.get("mode").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]).unwrap_or_default(),
+        ..Volume::default()
     })
 }

@@ -232,12 +232,12 @@ fn fetch(job: &Field<'_>) -> Vec<Fetch> {
             executable: flag("executable", false),
             cache: flag("cache", false),
             extract: flag("extract", true),
-            output_file: item.get("output_file").loose_text().filter(|name| !name.is_empty()),
+            dest_path: item.get("output_file").loose_text().filter(|name| !name.is_empty()),
         })
     };
     let files: Vec<Fetch> = job.get("fetch").objects().iter().filter_map(file).collect();
     if files.is_empty() {
-        let plain = |uri| Fetch { uri, executable: false, cache: false, extract: true, output_file: None };
+        let plain = |uri| Fetch { uri, executable: false, cache: false, extract: true, dest_path: None };
         return uris.into_iter().map(plain).collect();
     }
     if !uris.is_empty() && !files.iter().map(|file| &file.uri).eq(&uris) {
