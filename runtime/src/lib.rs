@@ -96,7 +96,7 @@ pub use recover::{CleanupError, ContainerState, RecoveredContainer};
 pub use requests::ResizeError;
 pub use spec::{
     AttachedNetwork, Capability, ContainerId, ContainerKind, ContainerSpec, Controller, Device, DeviceAccess,
-    DeviceEdits, DriverLink, DriverMount, HostEntry, HugetlbLimit, IdRange, Inode, InvalidId, IoMax,
-    Isolation, Limits, MemoryDir, NameResolution, Network, Rlimit, Rootfs, RotateBy, Rotation, SandboxMount,
-    Secret, Stdin, Volume, VolumeSource, WindowSize,
+    DeviceEdits, DriverLink, DriverMount, HostEntry, HugetlbLimit, IdRange, Inode, InvalidId, InvalidLimits,
+    IoMax, Isolation, Limits, MemoryDir, NameResolution, Network, Rlimit, Rootfs, RotateBy, Rotation,
+    SandboxMount, Secret, Stdin, UnknownCapability, Volume, VolumeSource, WindowSize,
 };

@@ -45,7 +45,7 @@ impl Runtime {
     pub fn resize(&self, id: &ContainerId, limits: &Limits) -> Result<(), ResizeError> {
         let refused = |why| ResizeError::Refused { id: id.clone(), why };
         let unreachable = |source| ResizeError::Unreachable { id: id.clone(), source };
-        limits.check().map_err(refused)?;
+        limits.check().map_err(|why| refused(why.to_string()))?;
         let _turn = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         let Greeted { mut keeper, version, .. } = self.greet(id).map_err(unreachable)?;
         if version < VERSION_WITH_RESIZE {

@@ -185,7 +185,7 @@ mod tests {
     /// The error of a call in JSON, or the kind of call.
     fn read(body: &str) -> String {
         let parsed = calls::decode(ContentType::Json, body.as_bytes())
-            .and_then(|call| parse(call, &FrameworkId::new("F"), &ExecutorId::new("x")));
+            .and_then(|call| Ok(parse(call, &FrameworkId::new("F"), &ExecutorId::new("x"))?));
         match parsed {
             Ok(ParsedCall::Report(Event::ExecutorUpdate { status, .. })) => {
                 format!("update of {}", status.task_id.value)
@@ -195,7 +195,7 @@ mod tests {
                 format!("subscribe with {} updates", subscribe.unacknowledged_updates.len())
             }
             Ok(other) => format!("{other:?}"),
-            Err(why) => why,
+            Err(why) => why.into(),
         }
     }
 

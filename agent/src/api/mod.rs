@@ -153,7 +153,8 @@ impl Api {
         Ok(Api {
             about: Arc::new(about),
             context,
-            metrics_rate: RateLimiter::from_environment().map_err(AgentError::Environment)?,
+            metrics_rate: RateLimiter::from_environment()
+                .map_err(|why| AgentError::Environment(why.to_string()))?,
             // Mesos: statistics also have a limit of two requests a second; requests above it wait.
             statistics_rate: RateLimiter::default(),
             recent_usage: RecentUsage::default(),

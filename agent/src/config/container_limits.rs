@@ -108,7 +108,7 @@ pub(super) fn limits(flags: &Flags, isolators: &Isolators) -> Result<Limits, Bad
         ..Limits::default()
     };
     for FlagLimits { flag, value, limits: part, .. } in limits_by_flag(flags, &limits) {
-        part.check().map_err(|why| invalid_flag(flag, &value, &why))?;
+        part.check().map_err(|why| invalid_flag(flag, &value, &why.to_string()))?;
         let is_missing = |one: &&Controller| !isolators.runtime.controllers.contains(one);
         if let Some(controller) = part.needed_controllers().iter().find(is_missing) {
             let why = format!("it needs cgroups/{} in --isolation", controller.as_str());

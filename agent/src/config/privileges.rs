@@ -54,16 +54,17 @@ fn capabilities(
 
 /// Reads Mesos' JSON, `{"capabilities": ["NET_RAW", ...]}`, or a comma-separated list of names.
 fn read(text: &str) -> Result<BTreeSet<Capability>, String> {
+    let parse = |name: &str| name.parse::<Capability>().map_err(|why| why.to_string());
     let expected =
         || r#"expected {"capabilities":["NET_RAW",...]} or names such as NET_RAW,SYS_PTRACE"#.to_owned();
     if !text.trim_start().starts_with('{') {
         let names: Vec<&str> = text.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
-        return if names.is_empty() { Err(expected()) } else { names.into_iter().map(str::parse).collect() };
+        return if names.is_empty() { Err(expected()) } else { names.into_iter().map(parse).collect() };
     }
     let json: serde_json::Value =
         serde_json::from_str(text).map_err(|why| format!("{}: {why}", expected()))?;
     let names = json["capabilities"].as_array().ok_or_else(expected)?;
-    names.iter().map(|name| name.as_str().ok_or_else(expected)?.trim().parse()).collect()
+    names.iter().map(|name| parse(name.as_str().ok_or_else(expected)?.trim())).collect()
 }
 
 #[cfg(test)]

@@ -226,7 +226,7 @@ fn period(text: &str) -> Result<String, CommandError> {
     if text.trim_start().starts_with(['P', 'p']) {
         return Ok(text.trim().to_owned());
     }
-    let time = parse_duration(text).map_err(|why| invalid_flag("epsilon", text, &why))?;
+    let time = parse_duration(text).map_err(|why| invalid_flag("epsilon", text, &why.to_string()))?;
     Ok(format!("PT{}S", time.as_secs_f64()))
 }
 

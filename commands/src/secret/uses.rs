@@ -27,7 +27,9 @@ pub fn arguments() -> [Arg; 3] {
 /// Reads the flags. Errors don't show what was given, which may be a value instead of a path.
 pub fn read(matches: &ArgMatches) -> Result<Vec<SecretUse>, CommandError> {
     let source = |flag: &str, text: &str| {
-        text.parse::<SecretPath>().map(|path| path.to_string()).map_err(|why| invalid_flag(flag, "…", &why))
+        text.parse::<SecretPath>()
+            .map(|path| path.to_string())
+            .map_err(|why| invalid_flag(flag, "…", &why.to_string()))
     };
     let mut all = Vec::new();
     let [variable, file]: [fn(String) -> SecretTarget; 2] = [SecretTarget::Variable, SecretTarget::File];

@@ -1,6 +1,7 @@
 //! Compares agents' values with constraints.
 
 use regex::{Regex, RegexBuilder};
+use wire::InvalidInput;
 
 /// Memory limit of an expression in bytes: a short text such as `(\w{99}){99}` can need a lot.
 const MAX_EXPRESSION_SIZE: usize = 1 << 20;
@@ -20,7 +21,7 @@ enum Engine {
 }
 
 impl Expression {
-    pub fn new(text: &str) -> Result<Expression, String> {
+    pub fn new(text: &str) -> Result<Expression, InvalidInput> {
         let text = without_quotations(text);
         let refused = |why: regex::Error| {
             let why = why.to_string();
@@ -39,10 +40,10 @@ impl Expression {
         // The expression is compiled by itself first: `a)|(b` must not become valid by the group around it.
         match linear(&text).and_then(|_| linear(&whole)) {
             Ok(expression) => Ok(Expression(Engine::Linear(expression))),
-            Err(why @ regex::Error::CompiledTooBig(_)) => Err(refused(why)),
+            Err(why @ regex::Error::CompiledTooBig(_)) => Err(refused(why).into()),
             Err(why) => match backtracking(&text).and_then(|_| backtracking(&whole)) {
                 Ok(expression) => Ok(Expression(Engine::Backtracking(Box::new(expression)))),
-                Err(_) => Err(refused(why)),
+                Err(_) => Err(refused(why).into()),
             },
         }
     }

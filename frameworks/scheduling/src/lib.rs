@@ -66,7 +66,7 @@ pub use leader::{Service, TermEnd};
 pub use leader_proxy::with_body;
 pub use leadership::{LeadershipHandle, LeadershipState, RequestTarget};
 pub use logic::{EffectOf, EventOf, LaunchInfo, PreparedCall, SchedulerLogic};
-pub use master_client::MasterClient;
+pub use master_client::{MasterClient, NoResponse};
 pub use master_link::capabilities;
 pub use offer::{
     Agent, InverseOffer, NetworkAddresses, Offer, Status, read_inverse_offer, read_offer, read_status,

@@ -7,6 +7,15 @@ use sdk::http::{HttpClient, HttpRequest, HttpResponse};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+/// Why the master sent no response.
+#[derive(Debug, thiserror::Error)]
+pub enum NoResponse {
+    #[error("no master leads")]
+    NoLeader,
+    #[error("{0}")]
+    Failed(String),
+}
+
 /// Sends each request to the master that leads at that moment.
 #[derive(Clone, Debug)]
 pub struct MasterClient {
@@ -20,10 +29,13 @@ impl MasterClient {
     }
 
     /// Returns the response, whatever its status, or why there is none.
-    pub async fn send(&self, request: HttpRequest, timeout: Duration) -> Result<HttpResponse, String> {
-        let master = self.leader().ok_or("no master leads")?;
+    pub async fn send(&self, request: HttpRequest, timeout: Duration) -> Result<HttpResponse, NoResponse> {
+        let master = self.leader().ok_or(NoResponse::NoLeader)?;
         let request = HttpRequest { timeout, ..request };
-        self.client.send_request(&master.address, &request).await.map_err(|error| model::error_chain(&error))
+        self.client
+            .send_request(&master.address, &request)
+            .await
+            .map_err(|error| NoResponse::Failed(model::error_chain(&error)))
     }
 
     /// Fetches JSON; `None` unless the request succeeds.

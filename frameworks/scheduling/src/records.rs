@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use coordination::RecordChange;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use wire::InvalidInput;
 
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     serde_json::to_vec(value).expect("records have text keys and finite numbers")
 }
 
-pub fn decode<T: DeserializeOwned>(content: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(content).map_err(|error| error.to_string())
+pub fn decode<T: DeserializeOwned>(content: &[u8]) -> Result<T, InvalidInput> {
+    Ok(serde_json::from_slice(content).map_err(|error| error.to_string())?)
 }
 
 pub fn change(key: String, content: Option<Vec<u8>>) -> RecordChange {

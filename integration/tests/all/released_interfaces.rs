@@ -180,9 +180,14 @@ fn flags_of_releases_are_accepted() {
         let flags: Vec<String> = flags.iter().map(|flag| format!("--{flag}=1")).collect();
         // All flags in one call, since each call takes a process.
         if help(command, &flags).is_none() {
-            let is_refused = |flag: &&String| help(command, std::slice::from_ref(*flag)).is_none();
+            // Some flags take no value, and `--format` takes only certain ones.
+            let is_refused = |flag: &&String| {
+                ["=1", "", "=json"].iter().all(|value| help(command, &[flag.replace("=1", value)]).is_none())
+            };
             let refused: Vec<&String> = flags.iter().filter(is_refused).collect();
-            wrong.push(format!("{name} refuses {refused:?}"));
+            if !refused.is_empty() {
+                wrong.push(format!("{name} refuses {refused:?}"));
+            }
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

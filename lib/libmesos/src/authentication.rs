@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use wire::InvalidInput;
 
 use crate::messages::{Text, decode, message, short_name};
 use crate::{Login, Logins, Message, Peer, Pid};
@@ -68,9 +69,9 @@ impl Authentications {
         logins: &Logins,
         helper: &Peer,
         (name, body): (&str, Bytes),
-    ) -> Result<Reply, String> {
+    ) -> Result<Reply, InvalidInput> {
         if body.len() > MAX_BODY {
-            return Err(format!("it is larger than {MAX_BODY} bytes"));
+            return Err(format!("it is larger than {MAX_BODY} bytes").into());
         }
         let text = decode::<Text>(body)?.text;
         let reply = |name, text: &str| message(name, &Text { text: text.to_owned() });
@@ -100,7 +101,8 @@ impl Authentications {
                 if self.logins.len() >= MAX_LOGINS {
                     return Err(format!(
                         "more than {MAX_LOGINS} drivers have authenticated within {LOGIN_TIMEOUT:?}"
-                    ));
+                    )
+                    .into());
                 }
                 self.logins.insert(driver, (login, now));
                 message("AuthenticationCompletedMessage", &())
@@ -108,7 +110,7 @@ impl Authentications {
             (_, Some(_)) => {
                 reply("AuthenticationErrorMessage", "Unexpected step or mechanism; expecting CRAM-MD5")
             }
-            (_, None) => return Err("no authentication is in progress".to_owned()),
+            (_, None) => return Err("no authentication is in progress".into()),
         };
         Ok(Reply { message, is_refusal: false })
     }
@@ -168,7 +170,7 @@ mod tests {
             let name = format!("mesos.internal.Authenticat{name}Message");
             let body = Text { text: text.to_owned() }.encode_to_vec().into();
             let reply = self.all.step((self.now, 42), &logins("fw hush"), &self.helper, (&name, body));
-            reply.map_or_else(|why| why, |reply| reply.message.name.to_owned())
+            reply.map_or_else(|why| why, |reply| reply.message.name.to_owned().into()).into()
         }
 
         fn get_challenge(&mut self) {

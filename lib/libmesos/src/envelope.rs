@@ -8,6 +8,7 @@ use http::{HeaderMap, Method, Request, Version};
 use security::TlsPeer;
 use serving::address::is_own;
 use serving::server::ConnectionHandle;
+use wire::InvalidInput;
 
 use crate::Pid;
 
@@ -67,9 +68,9 @@ impl Peer {
     ///
     /// # Errors
     /// The reason why no reply could reach it.
-    pub fn of(headers: &HeaderMap, connection: &ConnectionHandle) -> Result<Peer, String> {
+    pub fn of(headers: &HeaderMap, connection: &ConnectionHandle) -> Result<Peer, InvalidInput> {
         if PROXY_HEADERS.iter().any(|name| headers.contains_key(*name)) {
-            return Err("libmesos doesn't work through a proxy; give the driver a direct address".to_owned());
+            return Err("libmesos doesn't work through a proxy; give the driver a direct address".into());
         }
         let pid = sender(headers).unwrap_or_default().parse();
         Ok(Peer {
@@ -140,6 +141,6 @@ mod tests {
         let from = ("libprocess-from", "x@127.0.0.1:1");
         assert!(Peer::of(post("/", &[from]).headers(), &connection).is_ok());
         let forwarded = post("/", &[from, ("x-forwarded-for", "203.0.113.5")]);
-        assert!(Peer::of(forwarded.headers(), &connection).unwrap_err().contains("proxy"));
+        assert!(Peer::of(forwarded.headers(), &connection).unwrap_err().to_string().contains("proxy"));
     }
 }

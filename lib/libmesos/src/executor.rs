@@ -1,6 +1,7 @@
 //! Translates between the messages of the executor driver and the calls and events of the v1 executor API.
 
 use bytes::Bytes;
+use wire::InvalidInput;
 use wire::v1;
 use wire::v1::executor::{Call, Event, call, event};
 use wire::v1::task_status::Source;
@@ -26,7 +27,7 @@ impl FromExecutor {
     ///
     /// # Errors
     /// The type is unknown, or the body is invalid.
-    pub fn decode(name: &str, body: Bytes) -> Result<FromExecutor, String> {
+    pub fn decode(name: &str, body: Bytes) -> Result<FromExecutor, InvalidInput> {
         let of = |kind: call::Type, framework_id, executor_id| Call {
             r#type: Some(kind.into()),
             framework_id,
@@ -62,7 +63,7 @@ impl FromExecutor {
                     ..of(call::Type::Message, framework_id, executor_id)
                 }
             }
-            _ => return Err("the agent doesn't know this type of message".to_owned()),
+            _ => return Err("the agent doesn't know this type of message".into()),
         };
         Ok(FromExecutor { call, is_again: name == "ReregisterExecutorMessage" })
     }
@@ -199,6 +200,6 @@ mod tests {
         let tasks = vec![encode_v1(&v1::TaskInfo::default()); MAX_UNACKNOWLEDGED + 1];
         let body = messages::ReregisterExecutor { tasks, ..Default::default() }.encode_to_vec().into();
         let refusal = FromExecutor::decode("mesos.internal.ReregisterExecutorMessage", body).unwrap_err();
-        assert!(refusal.contains("more than 20000"), "{refusal}");
+        assert!(refusal.to_string().contains("more than 20000"), "{refusal}");
     }
 }

@@ -4,6 +4,7 @@
 //! required fields and their size in memory.
 
 use bytes::Bytes;
+use wire::InvalidInput;
 use wire::{V1Message, v1};
 
 use crate::Message;
@@ -15,16 +16,16 @@ pub fn message(name: &'static str, body: &impl prost::Message) -> Message {
     Message { name, body: body.encode_to_vec(), from: None }
 }
 
-pub fn decode<T: prost::Message + Default>(body: Bytes) -> Result<T, String> {
-    T::decode(body).map_err(|why| why.to_string())
+pub fn decode<T: prost::Message + Default>(body: Bytes) -> Result<T, InvalidInput> {
+    Ok(T::decode(body).map_err(|why| why.to_string())?)
 }
 
 pub fn encode_v1(part: &impl V1Message) -> Bytes {
     wire::proto::encode(part).into()
 }
 
-pub fn decode_v1<T: V1Message>(part: &[u8]) -> Result<T, String> {
-    wire::proto::decode(part).map_err(|why| why.to_string())
+pub fn decode_v1<T: V1Message>(part: &[u8]) -> Result<T, InvalidInput> {
+    Ok(wire::proto::decode(part).map_err(|why| why.to_string())?)
 }
 
 /// The name of a type in the package `mesos.internal`; empty for others.

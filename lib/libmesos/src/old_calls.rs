@@ -138,7 +138,7 @@ fn decode_all<T: V1Message>(parts: &[Bytes]) -> Result<Vec<T>, String> {
     if parts.len() > MAX_PARTS {
         return Err(format!("the message has more than {MAX_PARTS} tasks or offers"));
     }
-    parts.iter().map(|part| decode_v1(part)).collect()
+    parts.iter().map(|part| Ok(decode_v1(part)?)).collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Translates between the messages of the scheduler driver and the calls and events of the v1 scheduler API.
 
 use bytes::Bytes;
+use wire::InvalidInput;
 use wire::v1;
 use wire::v1::scheduler::{Call, Event, call, event};
 use wire::v1::task_status::Reason;
@@ -28,9 +29,9 @@ impl FromScheduler {
     ///
     /// # Errors
     /// The type is unknown, or the body is invalid.
-    pub fn decode(name: &str, body: Bytes) -> Result<FromScheduler, String> {
+    pub fn decode(name: &str, body: Bytes) -> Result<FromScheduler, InvalidInput> {
         match short_name(name) {
-            _ if name == CALL => decode_call(&body),
+            _ if name == CALL => Ok(decode_call(&body)?),
             "DeactivateFrameworkMessage" => {
                 Ok(FromScheduler::Deactivate(decode::<messages::Deactivate>(body)?.framework_id))
             }
@@ -45,10 +46,11 @@ impl FromScheduler {
                 Ok(FromScheduler::Call { call: call.into(), takes_over: false })
             }
             "RegisterSlaveMessage" | "ReregisterSlaveMessage" => {
-                Err("agents of Mesos can't join this cluster; run tepui agent on that host".to_owned())
+                Err("agents of Mesos can't join this cluster; run tepui agent on that host".into())
             }
-            other => decode_old(other, body)?
-                .ok_or_else(|| "the master doesn't know this type of message".to_owned()),
+            other => {
+                decode_old(other, body)?.ok_or_else(|| "the master doesn't know this type of message".into())
+            }
         }
     }
 }
@@ -192,7 +194,12 @@ mod tests {
         let subscribe = call.subscribe.unwrap();
         assert_eq!((&*subscribe.framework_info.name, &*subscribe.suppressed_roles[0]), ("n", "r"));
         let without_name = Bytes::from_static(b"\x10\x01\x1a\x05\x0a\x03\x0a\x01u");
-        assert!(FromScheduler::decode("mesos.scheduler.Call", without_name).unwrap_err().contains("name"));
+        assert!(
+            FromScheduler::decode("mesos.scheduler.Call", without_name)
+                .unwrap_err()
+                .to_string()
+                .contains("name")
+        );
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Parses and formats attributes of agents, as in `--attributes=rack:r1;zone:a;level:3;ports:[1-5]`.
 
+use wire::InvalidInput;
 use wire::v1;
 use wire::v1::value::{Scalar, Text, Type};
 
@@ -11,9 +12,9 @@ use crate::role::Role;
 ///
 /// # Errors
 /// Names the part that is no `name:value`, or whose brackets have invalid content.
-pub fn parse(text: &str) -> Result<Vec<v1::Attribute>, String> {
+pub fn parse(text: &str) -> Result<Vec<v1::Attribute>, InvalidInput> {
     let parts = text.split([';', '\n']).map(str::trim).filter(|p| !p.is_empty());
-    parts.map(parse_attribute).collect()
+    parts.map(|part| Ok(parse_attribute(part)?)).collect()
 }
 
 fn parse_attribute(part: &str) -> Result<v1::Attribute, String> {
@@ -84,7 +85,10 @@ mod tests {
     #[test]
     fn what_is_no_attribute_is_refused() {
         for bad in ["rack", ":x", "rack:", "a:[1", "a:{x", "a:[5-3]", "a:[]"] {
-            assert!(parse(bad).unwrap_err().contains("is not a valid attribute; expected"), "{bad}");
+            assert!(
+                parse(bad).unwrap_err().to_string().contains("is not a valid attribute; expected"),
+                "{bad}"
+            );
         }
     }
 }

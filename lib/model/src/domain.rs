@@ -1,5 +1,6 @@
 //! Fault domains: region and zone of a master or agent.
 
+use wire::InvalidInput;
 use wire::v1::DomainInfo;
 
 const EXPECTED: &str = "expected {\"fault_domain\":{\"region\":{\"name\":\"r\"},\"zone\":{\"name\":\"z\"}}}";
@@ -8,12 +9,12 @@ const EXPECTED: &str = "expected {\"fault_domain\":{\"region\":{\"name\":\"r\"},
 ///
 /// # Errors
 /// Describes the expected format. Mesos: a domain without a fault domain is refused.
-pub fn parse(text: &str) -> Result<DomainInfo, String> {
+pub fn parse(text: &str) -> Result<DomainInfo, InvalidInput> {
     let domain: DomainInfo =
         wire::json::from_slice(text.as_bytes()).map_err(|why| format!("{why}; {EXPECTED}"))?;
     let named =
         domain.fault_domain.as_ref().is_some_and(|f| !f.region.name.is_empty() && !f.zone.name.is_empty());
-    if named { Ok(domain) } else { Err(EXPECTED.to_owned()) }
+    if named { Ok(domain) } else { Err(EXPECTED.to_owned().into()) }
 }
 
 /// The region, if there is one.
@@ -38,7 +39,7 @@ mod tests {
             r#"{"fault_domain":{"region":{"name":"eu"}}}"#,
             r#"{"fault_domain":{"region":{"name":""},"zone":{"name":"a"}}}"#,
         ] {
-            assert!(parse(bad).unwrap_err().contains("expected {"), "{bad}");
+            assert!(parse(bad).unwrap_err().to_string().contains("expected {"), "{bad}");
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use jiff::SignedDuration;
 use jiff::civil::{self, DateTime};
 use jiff::fmt::temporal::Pieces;
+use wire::InvalidInput;
 
 /// The Unix epoch in UTC. `jiff::Timestamp` isn't used, because it lacks the last day of 9999, a common "never".
 const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
@@ -115,7 +116,7 @@ fn zero_padded(text: &str) -> String {
 ///
 /// # Errors
 /// A message that describes the expected format.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, InvalidInput> {
     let text = text.trim();
     let split = text.find(|c: char| !(c.is_ascii_digit() || c == '.' || c == '-')).unwrap_or(text.len());
     let (number, unit) = text.split_at(split);
@@ -130,9 +131,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         "hrs" | "hr" | "h" => 3600.0,
         "days" | "day" | "d" => 86400.0,
         "weeks" | "week" | "w" => 604_800.0,
-        _ => return Err(bad()),
+        _ => return Err(bad().into()),
     };
-    Duration::try_from_secs_f64(number * seconds).map_err(|_| bad())
+    Ok(Duration::try_from_secs_f64(number * seconds).map_err(|_| bad())?)
 }
 
 /// Formats a duration as Mesos' flags do, in the largest unit that divides it.

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use ring::hmac;
 use serde::Deserialize;
+use wire::InvalidInput;
 
 use crate::file::{BadFile, read_secret};
 
@@ -38,7 +39,7 @@ impl Credential {
     ///
     /// # Errors
     /// The reason why it is invalid, without the secret.
-    pub fn new(principal: &str, secret: &str) -> Result<Credential, String> {
+    pub fn new(principal: &str, secret: &str) -> Result<Credential, InvalidInput> {
         let one = Credential { principal: principal.to_owned(), secret: secret.to_owned() };
         check(&one)?;
         Ok(one)
@@ -67,7 +68,7 @@ impl fmt::Debug for Credential {
 ///
 /// # Errors
 /// A description of the problem, without any secret.
-pub fn parse_list(text: &str) -> Result<Vec<Credential>, String> {
+pub fn parse_list(text: &str) -> Result<Vec<Credential>, InvalidInput> {
     let all = if text.trim_start().starts_with('{') {
         from_json::<Credentials>(text, r#"{"credentials": [{"principal": …, "secret": …}]}"#)?.credentials
     } else {
@@ -78,14 +79,14 @@ pub fn parse_list(text: &str) -> Result<Vec<Credential>, String> {
 }
 
 /// Parses one credential: `{"principal": …, "secret": …}`, or a line of both.
-pub fn parse_one(text: &str) -> Result<Credential, String> {
+pub fn parse_one(text: &str) -> Result<Credential, InvalidInput> {
     let one = if text.trim_start().starts_with('{') {
         from_json::<Credential>(text, r#"{"principal": …, "secret": …}"#)?
     } else {
         let mut all = lines(text)?;
         match (all.pop(), all.is_empty()) {
             (Some(one), true) => one,
-            _ => return Err("expected one principal with its secret".to_owned()),
+            _ => return Err("expected one principal with its secret".into()),
         }
     };
     check(&one)?;
@@ -99,7 +100,7 @@ fn from_json<T: serde::de::DeserializeOwned>(text: &str, expected: &str) -> Resu
 }
 
 /// Parses `user:password`.
-pub fn parse_login(text: &str) -> Result<Credential, String> {
+pub fn parse_login(text: &str) -> Result<Credential, InvalidInput> {
     let (principal, secret) = text.split_once(':').ok_or("expected user:password, or the path of a file")?;
     Credential::new(principal, secret)
 }
@@ -133,12 +134,12 @@ fn check(one: &Credential) -> Result<(), String> {
 fn read_text<T>(
     flag: &'static str,
     path: &Path,
-    parse: impl FnOnce(&str) -> Result<T, String>,
+    parse: impl FnOnce(&str) -> Result<T, InvalidInput>,
 ) -> Result<T, SecretError> {
     let content = |why| BadFile::content(flag, path, why);
     let bytes = read_secret(flag, path, "a file of principals and secrets")?;
     let text = std::str::from_utf8(&bytes).map_err(|_| content("expected a text in UTF-8".to_owned()))?;
-    Ok(parse(text).map_err(content)?)
+    Ok(parse(text).map_err(|why| content(why.into()))?)
 }
 
 /// Reads a file with a list of credentials.
@@ -232,10 +233,10 @@ mod tests {
             "{",
         ] {
             let why = parse_list(bad).unwrap_err();
-            assert!(!why.contains("hush") && !why.is_empty(), "{bad}: {why}");
+            assert!(!why.to_string().contains("hush") && !why.to_string().is_empty(), "{bad}: {why}");
         }
         for bad in ["", "a b\nc d", r#"{"credentials": []}"#, r#"{"principal": "", "secret": "hush"}"#] {
-            assert!(!parse_one(bad).unwrap_err().contains("hush"), "{bad}");
+            assert!(!parse_one(bad).unwrap_err().to_string().contains("hush"), "{bad}");
         }
     }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use serde::Deserialize;
+use wire::InvalidInput;
 
 /// Disabled endpoints, which are answered with 403.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,18 +31,18 @@ impl Firewall {
     ///
     /// # Errors
     /// A description of the problem.
-    pub fn parse(text: &str) -> Result<Firewall, String> {
+    pub fn parse(text: &str) -> Result<Firewall, InvalidInput> {
         let expected = r#"expected {"disabled_endpoints": {"paths": ["/files/browse"]}}"#;
         let rules: Rules = serde_json::from_str(text).map_err(|why| format!("{expected}: {why}"))?;
         let paths = rules.disabled_endpoints.map(|endpoints| endpoints.paths).unwrap_or_default();
         if let Some(bad) = paths.iter().find(|path| !path.starts_with('/')) {
-            return Err(format!("{expected}: '{bad}' doesn't begin with a slash"));
+            return Err(format!("{expected}: '{bad}' doesn't begin with a slash").into());
         }
         Ok(Firewall { paths })
     }
 
     /// Reads the value of the flag. Mesos: JSON, or the path of a file with it.
-    pub fn of_flag(value: &str) -> Result<Firewall, String> {
+    pub fn of_flag(value: &str) -> Result<Firewall, InvalidInput> {
         if value.starts_with('/') {
             let text = fs::read_to_string(Path::new(value)).map_err(|why| format!("can't be read: {why}"))?;
             return Firewall::parse(&text);
@@ -85,8 +86,8 @@ mod tests {
             r#"{"disabled_endpoints": {"paths": ["state"]}}"#,
             r#"{"disabled_endpoints": {"path": "/state"}}"#,
         ] {
-            assert!(Firewall::parse(bad).unwrap_err().contains("disabled_endpoints"), "{bad}");
+            assert!(Firewall::parse(bad).unwrap_err().to_string().contains("disabled_endpoints"), "{bad}");
         }
-        assert!(Firewall::of_flag("/nowhere/rules").unwrap_err().contains("can't be read"));
+        assert!(Firewall::of_flag("/nowhere/rules").unwrap_err().to_string().contains("can't be read"));
     }
 }

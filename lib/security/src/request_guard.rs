@@ -50,7 +50,7 @@ pub enum GuardError {
     Secret(#[from] SecretError),
     /// The firewall rules are invalid.
     #[error("--firewall_rules: {0}")]
-    Rules(String),
+    Rules(wire::InvalidInput),
 }
 
 /// The flags from which [`GuardSettings`] are read. Their names differ between servers.
@@ -119,7 +119,7 @@ impl GuardSettings {
             Some(login) => {
                 // The value is a secret, so the error doesn't quote it.
                 let refused = |why: String| credentials.invalid_value("…", why);
-                Some(CredentialSource::Given(parse_login(login).map_err(refused)?))
+                Some(CredentialSource::Given(parse_login(login).map_err(|why| refused(why.into()))?))
             }
         };
         Ok(GuardSettings {

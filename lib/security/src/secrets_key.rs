@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 use ring::hmac;
+use wire::InvalidInput;
 
 use crate::credentials::SecretError;
 use crate::file::{BadFile, read_secret};
@@ -68,11 +69,13 @@ impl SecretsKeys {
     }
 
     /// Parses a key a line. The error has no part of a key.
-    pub fn parse(text: &str) -> Result<SecretsKeys, String> {
+    pub fn parse(text: &str) -> Result<SecretsKeys, InvalidInput> {
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
         let keys: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
         if keys.is_empty() || keys.iter().any(|key| key.len() < KEY_LENGTH) {
-            return Err(format!("expected a key of at least {KEY_LENGTH} random characters on each line"));
+            return Err(
+                format!("expected a key of at least {KEY_LENGTH} random characters on each line").into()
+            );
         }
         Ok(SecretsKeys(keys.iter().map(|key| derive(key.as_bytes())).collect()))
     }
@@ -81,7 +84,7 @@ impl SecretsKeys {
         let text = String::from_utf8(read_secret(FLAG, path, "a file with a key")?);
         let text = text.map_err(|_| "expected text in UTF-8, as `openssl rand -hex 32` prints it".to_owned());
         Ok(text
-            .and_then(|text| SecretsKeys::parse(&text))
+            .and_then(|text| Ok(SecretsKeys::parse(&text)?))
             .map_err(|why| BadFile::content(FLAG, path, why))?)
     }
 

@@ -7,7 +7,7 @@ use http::header::HOST;
 use http::{HeaderMap, HeaderValue, Uri};
 use wire::query::{Query, decode, encode};
 
-use crate::client::{SignInClient, read};
+use crate::client::{SignInClient, SignInError, read};
 use crate::identity::Derived;
 use crate::messages::{Authorization, Proof, START_PATH, SignedIn, StartRequest, TOKEN_PATH};
 
@@ -36,31 +36,31 @@ pub enum Redirect {
 
 impl BrowserSignIn<'_> {
     /// Takes the next step. The error is a message for the user.
-    pub async fn step(&self) -> Result<Redirect, String> {
+    pub async fn step(&self) -> Result<Redirect, SignInError> {
         let query = Query::parse(self.uri.query().unwrap_or_default());
         let Some(state) = query.get("state") else {
             return self.start(query.get("next").unwrap_or_default()).await;
         };
-        let (verifier, next) = self
-            .started(state)
-            .ok_or("This sign-in wasn't started in this browser, or it took too long; try again")?;
+        let (verifier, next) = self.started(state).ok_or(SignInError::UnknownAttempt)?;
         let Some(code) = query.get("code") else {
             let why = query.get("error_description").or(query.get("error")).unwrap_or("it names no reason");
-            return Err(format!("The provider has refused the sign-in: {why}"));
+            return Err(SignInError::RefusedByProvider(why.to_owned()));
         };
         let proof = Proof::Code { code: code.to_owned(), verifier, redirect_uri: self.redirect_uri() };
         Ok(Redirect::Back { next, signed_in: read(&self.client.post(TOKEN_PATH, &proof).await?)? })
     }
 
-    async fn start(&self, next: &str) -> Result<Redirect, String> {
+    async fn start(&self, next: &str) -> Result<Redirect, SignInError> {
         let request = StartRequest { redirect_uri: self.redirect_uri() };
-        let Authorization { url, verifier } = read(&self.client.post(START_PATH, &request).await?)?;
+        let response = self.client.post(START_PATH, &request).await?;
+        let Authorization { url, verifier } = read(&response)?;
         let secure = if self.is_encrypted { "; Secure" } else { "" };
         let cookie = format!(
             "{COOKIE_NAME}={verifier}.{}; Path={SIGN_IN_PATH}; Max-Age={COOKIE_LIFETIME}; HttpOnly; SameSite=Lax{secure}",
             encode(next)
         );
-        let mut cookie = HeaderValue::try_from(cookie).map_err(|_| "The master's answer can't be read")?;
+        let mut cookie =
+            HeaderValue::try_from(cookie).map_err(|_| SignInError::InvalidResponse(response.from.clone()))?;
         cookie.set_sensitive(true);
         Ok(Redirect::Provider { url, cookie })
     }

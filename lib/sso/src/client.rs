@@ -1,4 +1,4 @@
-//! Client for a master's SSO endpoints. Errors are messages for the user.
+//! Client for a master's SSO endpoints.
 
 use std::time::Duration;
 
@@ -15,6 +15,23 @@ use crate::messages::{
 
 /// How long a sign-in page waits for the name of the provider.
 const NAME_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a sign-in failed, worded for the user.
+#[derive(Debug, thiserror::Error)]
+pub enum SignInError {
+    #[error("The master doesn't answer: {0}")]
+    Unreachable(String),
+    #[error("The answer of the master at {0} can't be read")]
+    InvalidResponse(HostPort),
+    #[error("The master at {0} has no single sign-on; start it with --oidc_issuer")]
+    NotConfigured(HostPort),
+    #[error("This sign-in wasn't started in this browser, or it took too long; try again")]
+    UnknownAttempt,
+    #[error("The provider has refused the sign-in: {0}")]
+    RefusedByProvider(String),
+    #[error("{0}")]
+    Failed(String),
+}
 
 #[derive(Clone, Debug)]
 pub struct SignInClient {
@@ -46,11 +63,11 @@ impl SignInClient {
     }
 
     /// Starts a sign-in for a command.
-    pub async fn device_code(&self) -> Result<DeviceCode, String> {
+    pub async fn device_code(&self) -> Result<DeviceCode, SignInError> {
         read(&self.post(DEVICE_PATH, &()).await?)
     }
 
-    pub async fn poll(&self, code: &DeviceCode) -> Result<DevicePoll, String> {
+    pub async fn poll(&self, code: &DeviceCode) -> Result<DevicePoll, SignInError> {
         let answer = self.post(TOKEN_PATH, &Proof::Device { device_code: code.device_code.clone() }).await?;
         match answer.status {
             StatusCode::ACCEPTED => {
@@ -64,23 +81,24 @@ impl SignInClient {
         &self,
         path: &str,
         body: &(impl Serialize + Sync),
-    ) -> Result<HttpResponse, String> {
+    ) -> Result<HttpResponse, SignInError> {
         let body = serde_json::to_vec(body).expect("the bodies contain only strings");
         let request = HttpRequest::post(path, wire::media::JSON, body.into());
         let answer = self.client.send_request(&self.master, &request).await;
-        answer.map_err(|why| format!("The master doesn't answer: {}", error_chain(&why)))
+        answer.map_err(|why| SignInError::Unreachable(error_chain(&why)))
     }
 }
 
-pub(crate) fn read<T: DeserializeOwned>(answer: &HttpResponse) -> Result<T, String> {
+pub(crate) fn read<T: DeserializeOwned>(answer: &HttpResponse) -> Result<T, SignInError> {
     let master = &answer.from;
     match answer.status {
-        status if status.is_success() => serde_json::from_slice(&answer.body)
-            .map_err(|_| format!("The answer of the master at {master} can't be read")),
+        status if status.is_success() => {
+            serde_json::from_slice(&answer.body).map_err(|_| SignInError::InvalidResponse(master.clone()))
+        }
         // The console has all other paths below /ui.
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED | StatusCode::UNAUTHORIZED => {
-            Err(format!("The master at {master} has no single sign-on; start it with --oidc_issuer"))
+            Err(SignInError::NotConfigured(master.clone()))
         }
-        _ => Err(answer.message()),
+        _ => Err(SignInError::Failed(answer.message())),
     }
 }

@@ -21,7 +21,7 @@ mod settings;
 mod tests;
 
 pub use browser::{BrowserSignIn, Redirect, SIGN_IN_PATH};
-pub use client::{DevicePoll, SignInClient};
+pub use client::{DevicePoll, SignInClient, SignInError};
 pub use messages::{DeviceCode, SignedIn};
 pub use routes::routes;
 pub use settings::{Flags, Settings};

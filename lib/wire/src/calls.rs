@@ -1,5 +1,6 @@
 //! Decodes the calls of the v1 APIs. Errors have Mesos' texts, since users search for them.
 
+use crate::InvalidInput;
 use crate::json::{JsonError, V1Message};
 use crate::media::{self, BodyError, ContentType};
 use crate::proto::DecodeError;
@@ -11,12 +12,11 @@ const MAX_SHOWN: usize = 200;
 ///
 /// # Errors
 /// 400 with this text: the body is invalid, or required fields are missing.
-pub fn decode<T: V1Message>(media: ContentType, body: &[u8]) -> Result<T, String> {
-    media::decode_body(media, body).map_err(|error| match error {
-        BodyError::Json(JsonError::Syntax { at, what }) if what.starts_with("expected ") => {
-            syntax_error(&body[at..], body[..at].iter().filter(|byte| **byte == b'\n').count() + 1)
+pub fn decode<T: V1Message>(media: ContentType, body: &[u8]) -> Result<T, InvalidInput> {
+    Ok(media::decode_body(media, body).map_err(|error| match error {
+        BodyError::Json(JsonError::Syntax { at, what }) => {
+            format!("Failed to parse body into JSON: {}", describe_syntax_error(body, at, what))
         }
-        BodyError::Json(error @ JsonError::Syntax { .. }) => error.to_string(),
         BodyError::Json(error) => format!("Failed to convert JSON into Call protobuf: {}", describe(error)),
         // Mesos: this text for all errors.
         BodyError::Protobuf(DecodeError::Malformed | DecodeError::Field(_)) => {
@@ -26,14 +26,18 @@ pub fn decode<T: V1Message>(media: ContentType, body: &[u8]) -> Result<T, String
             "Failed to parse body into Call protobuf: nested too deeply".to_owned()
         }
         BodyError::Protobuf(error) => format!("Failed to parse body into Call protobuf: {error}"),
-    })
+    })?)
 }
 
 /// `rest` is the body from the unexpected character on.
-fn syntax_error(rest: &[u8], line: usize) -> String {
-    let rest = rest.split(|byte| *byte == b'\n').next().unwrap_or_default();
+pub fn describe_syntax_error(body: &[u8], at: usize, what: &str) -> String {
+    if !what.starts_with("expected ") {
+        return format!("{what} at byte {at}");
+    }
+    let line = body[..at].iter().filter(|byte| **byte == b'\n').count() + 1;
+    let rest = body[at..].split(|byte| *byte == b'\n').next().unwrap_or_default();
     let shown: String = String::from_utf8_lossy(rest).chars().take(MAX_SHOWN).collect();
-    format!("Failed to parse body into JSON: syntax error at line {line} near: {}", shown.trim_end())
+    format!("syntax error at line {line} near: {}", shown.trim_end())
 }
 
 /// Mesos: names the field itself, without the fields around it.

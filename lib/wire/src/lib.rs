@@ -12,6 +12,7 @@
 #![warn(missing_docs)]
 
 pub mod calls;
+mod invalid_input;
 pub mod json;
 pub mod link;
 mod maps;
@@ -24,6 +25,7 @@ pub mod recordio;
 mod required;
 mod secret;
 
+pub use invalid_input::InvalidInput;
 pub use json::V1Message;
 #[deprecated(note = "renamed to `V1Message`")]
 pub use json::V1Message as Json;

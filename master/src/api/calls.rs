@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use model::{AgentId, FrameworkId, OfferId};
+use wire::InvalidInput;
 use wire::v1;
 use wire::v1::allocator::inverse_offer_status::Status;
 use wire::v1::scheduler::Call;
@@ -19,15 +20,15 @@ pub enum ParsedCall {
 }
 
 /// Parses and validates a call. The error is the body of a 400 response.
-pub fn parse_call(call: Call) -> Result<ParsedCall, String> {
+pub fn parse_call(call: Call) -> Result<ParsedCall, InvalidInput> {
     // Mesos: an unknown number counts as a missing type.
     let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok()).ok_or_else(|| missing("type"))?;
     if kind == Type::Subscribe {
-        return subscribe(call);
+        return Ok(subscribe(call)?);
     }
     let framework = checked_id(&require(call.framework_id.as_ref(), "framework_id")?.value, "framework_id")?;
     if kind == Type::UpdateFramework {
-        return update_framework(framework, call);
+        return Ok(update_framework(framework, call)?);
     }
     Ok(ParsedCall::Act { framework, action: action(kind, call)? })
 }

@@ -5,7 +5,6 @@ use security::Caller;
 use security::access::Action;
 use serving::responses::need_method;
 use wire::json::JsonError;
-use wire::media::ContentType;
 use wire::v1;
 use wire::v1::master::call::Type;
 use wire::v1::master::{Call, response};
@@ -90,9 +89,10 @@ fn invalid_body(request: &str, converting: &str, body: &[u8], error: &JsonError)
     let shown: String = String::from_utf8_lossy(body).chars().take(MAX_SHOWN).collect();
     let parsing = format!("Failed to parse {request} request JSON '{shown}'");
     if serde_json::from_slice::<serde_json::Value>(body).is_err() {
-        let why = wire::calls::decode::<QuotaRequest>(ContentType::Json, body).err().unwrap_or_default();
-        let why = why.strip_prefix("Failed to parse body into JSON: ").map(str::to_owned);
-        let why = why.unwrap_or_else(|| format!("syntax error at line 1 near: {shown}"));
+        let why = match wire::json::from_slice::<QuotaRequest>(body) {
+            Err(JsonError::Syntax { at, what }) => wire::calls::describe_syntax_error(body, at, what),
+            _ => format!("syntax error at line 1 near: {shown}"),
+        };
         return bad_request(format!("{parsing}: {why}"));
     }
     let why = match error {

@@ -39,7 +39,7 @@ pub async fn handle(
     let headers = request.headers().clone();
     let revocation = request.extensions_mut().remove().unwrap_or_default();
     let call = read::<Call>(api, request).await?;
-    match calls::parse_call(call).map_err(|why| invalid(&why))? {
+    match calls::parse_call(call).map_err(|why| invalid(&why.to_string()))? {
         ParsedCall::Subscribe(mut subscription) => {
             check_principal(caller.principal.clone(), &mut subscription.info)?;
             subscribe(api, &headers, caller, connection, *subscription, revocation).await

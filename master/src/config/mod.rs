@@ -227,7 +227,7 @@ fn virtual_addresses(flags: &Flags) -> Result<Option<Subnet>, BadFlag> {
     if text == "none" {
         return Ok(None);
     }
-    let subnet = text.parse::<Subnet>().and_then(|subnet| check_subnet(subnet).map(|()| subnet));
+    let subnet = text.parse::<Subnet>().and_then(|subnet| Ok(check_subnet(subnet).map(|()| subnet)?));
     subnet.map(Some).map_err(|why| flags.virtual_addresses.invalid(why))
 }
 
@@ -366,7 +366,7 @@ fn allocation_interval(flags: &Flags) -> Result<Duration, BadFlag> {
 
 /// Parses `N/duration`: N agents in that time, evenly distributed.
 fn removal_interval(text: &str) -> Result<Duration, String> {
-    serving::metrics::rate(text).map(|(count, per)| per / count)
+    Ok(serving::metrics::rate(text).map(|(count, per)| per / count)?)
 }
 
 /// Parses a percentage such as `50%` into a fraction of one.

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use model::networks::MAX_HOST_ADDRESSES;
 use model::{AgentId, ExecutorId, FrameworkId, TaskState};
 use security::access::AccessRecord;
+use wire::InvalidInput;
 use wire::link;
 use wire::link::from_agent::Body;
 
@@ -20,7 +21,7 @@ const MAX_CHOSEN: usize = 10_000;
 const MAX_TEAMS: usize = 10_000;
 
 /// Converts a message. None if it needs no event; the error says why the message is invalid.
-pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, String> {
+pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidInput> {
     Ok(Some(match body {
         Some(Body::Pong(pong)) => Event::Pong { link, problem: pong.problem.map(registration::shorten) },
         Some(Body::Unregister(_)) => Event::AgentUnregisters { link },
@@ -64,7 +65,7 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, String> 
             Event::ToTracker { link, message: message.into() }
         }
         Some(Body::Register(_) | Body::Reregister(_) | Body::Heartbeat(_)) => return Ok(None),
-        None => return Err("a message of an unknown kind".to_owned()),
+        None => return Err("a message of an unknown kind".into()),
     }))
 }
 
@@ -156,7 +157,7 @@ mod tests {
                 None => assert!(matches!(event, Ok(Some(Event::NetworkNeeds { .. }))), "{event:?}"),
                 Some(words) => {
                     let why = event.unwrap_err();
-                    assert!(why.contains(words), "{why}");
+                    assert!(why.to_string().contains(words), "{why}");
                 }
             }
         }

@@ -427,7 +427,7 @@ impl AgentMessages {
                 }
                 // The link stays open, because the agent would send an unacknowledged status again on the next one.
                 Err(why) => {
-                    tracing::warn!(link = link.0, why, "dropped an invalid message of an agent");
+                    tracing::warn!(link = link.0, %why, "dropped an invalid message of an agent");
                 }
             }
         }

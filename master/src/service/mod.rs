@@ -85,7 +85,8 @@ pub async fn start(
     let config = &about.config;
     let (handle, sources) = handle::channel(clock, config);
     let (leading, is_leading) = watch::channel(false);
-    let metrics_rate = RateLimiter::from_environment().map_err(MasterError::Environment)?;
+    let metrics_rate =
+        RateLimiter::from_environment().map_err(|why| MasterError::Environment(why.to_string()))?;
     let leader = coordination.leader();
     let agents = AgentAuthenticator::of(config, guard.clone())?;
     // Dropping the set aborts its tasks.

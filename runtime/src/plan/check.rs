@@ -20,7 +20,7 @@ pub(crate) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
     if matches!(spec.stdin, Stdin::Terminal(_)) && spec.stdout.is_none() {
         return Err(refused("a terminal needs a file for its output".to_owned()));
     }
-    spec.limits.check().map_err(refused)?;
+    spec.limits.check().map_err(|why| refused(why.to_string()))?;
     rlimits::wanted(spec, None)?;
     capabilities(spec)?;
     user_namespace(spec)?;

@@ -61,23 +61,26 @@ impl Ord for Capability {
     }
 }
 
+/// A name that no capability has.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a capability of Linux")]
+pub struct UnknownCapability(String);
+
 impl FromStr for Capability {
-    type Err = String;
+    type Err = UnknownCapability;
 
     /// Parses `CAP_CHOWN` or `chown`, in any case.
-    fn from_str(name: &str) -> Result<Self, String> {
+    fn from_str(name: &str) -> Result<Self, UnknownCapability> {
         let upper = name.to_ascii_uppercase();
         let full = if upper.starts_with("CAP_") { upper } else { format!("CAP_{upper}") };
-        caps::Capability::from_str(&full)
-            .map(Self)
-            .map_err(|_| format!("{name:?} is not a capability of Linux"))
+        caps::Capability::from_str(&full).map(Self).map_err(|_| UnknownCapability(name.to_owned()))
     }
 }
 
 impl TryFrom<String> for Capability {
-    type Error = String;
+    type Error = UnknownCapability;
 
-    fn try_from(name: String) -> Result<Self, String> {
+    fn try_from(name: String) -> Result<Self, UnknownCapability> {
         name.parse()
     }
 }

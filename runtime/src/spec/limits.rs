@@ -64,6 +64,19 @@ impl Default for Limits {
     }
 }
 
+/// Limits that no host would accept.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidLimits {
+    #[error("{shown:?} is not a list of {name}; write it as 0-3,5")]
+    List { shown: String, name: &'static str },
+    #[error("the I/O weight must be 1 to 10000, not {0}")]
+    IoWeight(u16),
+    #[error("the limit of {0} processes and threads is too low for a container, give at least {MIN_PIDS}")]
+    TooFewPids(u64),
+    #[error("there are limits for more than {MAX_LIMITS} devices or page sizes")]
+    TooManyLimits,
+}
+
 impl Limits {
     /// The controllers that these limits need, beyond the default limit that every container has.
     #[must_use]
@@ -79,7 +92,7 @@ impl Limits {
     }
 
     /// Refuses limits that no kernel accepts.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), InvalidLimits> {
         for (name, list) in [("CPUs", &self.cpuset_cpus), ("memory nodes", &self.cpuset_mems)] {
             let plain = |list: &&String| {
                 !list.is_empty()
@@ -88,19 +101,17 @@ impl Limits {
             };
             if let Some(list) = list.as_ref().filter(|list| !plain(list)) {
                 let shown: String = list.chars().take(80).collect();
-                return Err(format!("{shown:?} is not a list of {name}; write it as 0-3,5"));
+                return Err(InvalidLimits::List { shown, name });
             }
         }
         if let Some(weight) = self.io_weight.filter(|weight| !IO_WEIGHTS.contains(weight)) {
-            return Err(format!("the share of block devices must be 1 to 10000, not {weight}"));
+            return Err(InvalidLimits::IoWeight(weight));
         }
         if let Some(few) = self.pids_max.filter(|most| *most < MIN_PIDS) {
-            return Err(format!(
-                "the limit of {few} processes and threads is too low for a container, give at least {MIN_PIDS}"
-            ));
+            return Err(InvalidLimits::TooFewPids(few));
         }
         if self.io_max.len() > MAX_LIMITS || self.hugetlb.len() > MAX_LIMITS {
-            return Err(format!("there are limits for more than {MAX_LIMITS} devices or sizes of pages"));
+            return Err(InvalidLimits::TooManyLimits);
         }
         Ok(())
     }

@@ -17,10 +17,10 @@ mod network;
 mod rotation;
 mod volume;
 
-pub use capability::Capability;
+pub use capability::{Capability, UnknownCapability};
 pub use devices::{Device, DeviceAccess, DeviceEdits, DriverLink, DriverMount};
 pub use isolation::{Controller, IdRange, Isolation};
-pub use limits::{HugetlbLimit, IoMax, Limits};
+pub use limits::{HugetlbLimit, InvalidLimits, IoMax, Limits};
 pub use names::{HostEntry, NameResolution};
 pub use network::{AttachedNetwork, Network};
 pub use rotation::{RotateBy, Rotation};

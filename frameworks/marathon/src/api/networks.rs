@@ -98,7 +98,7 @@ impl Api {
             // Older masters and Apache Mesos lack this endpoint.
             Ok(response) if response.status == StatusCode::NOT_FOUND => return None,
             Ok(response) => format!("HTTP {}", response.status.as_u16()),
-            Err(why) => why,
+            Err(why) => why.to_string(),
         };
         tracing::warn!(why, "the master doesn't list the overlay networks, so those of apps aren't checked");
         None

@@ -82,12 +82,16 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String])
         let path: SecretPath = one.source.parse().ok()?;
         // First, so that the client learns nothing about the secrets of others.
         if let Err(why) = path.check_use(id.as_str()) {
-            return Some(why);
+            return Some(why.to_string());
         }
         match listed.iter().find(|secret| secret["path"] == path.as_str()) {
-            Some(secret) => Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?)),
+            Some(secret) => {
+                Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?).into())
+            }
             None if answer["partial"] == true || planned.contains(&one.source) => None,
-            None => Some(format!("there is no secret {path}; create it with `tepui secret set {path}`")),
+            None => {
+                Some(format!("there is no secret {path}; create it with `tepui secret set {path}`").into())
+            }
         }
     })
 }

@@ -48,7 +48,7 @@ impl Stack {
         }
         let mut stack: Stack = serde_json::from_value(body).map_err(|why| refuse(why.to_string()))?;
         for network in &mut stack.networks {
-            let subnet: Subnet = network.subnet.parse().map_err(refuse)?;
+            let subnet = network.subnet.parse::<Subnet>().map_err(|why| refuse(why.into()))?;
             if network.gateway.is_empty() {
                 network.gateway = subnet.first().to_string();
             }

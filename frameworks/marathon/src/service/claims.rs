@@ -151,7 +151,7 @@ impl ClaimClient {
 
     /// Returns a success, or the refusal of a claim.
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, String> {
-        let response = self.master.send(request, REQUEST_TIMEOUT).await?;
+        let response = self.master.send(request, REQUEST_TIMEOUT).await.map_err(|why| why.to_string())?;
         match response.status {
             status if status.is_success() || status == StatusCode::CONFLICT => Ok(response),
             StatusCode::NOT_FOUND => Err("the master has no claims; upgrade it".to_owned()),

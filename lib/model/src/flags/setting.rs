@@ -47,7 +47,7 @@ impl FlagValue for Duration {
     const FORM: FlagType = FlagType::Duration;
 
     fn parse(text: &str) -> Result<Duration, String> {
-        parse_duration(text)
+        Ok(parse_duration(text)?)
     }
 }
 

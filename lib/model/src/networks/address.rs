@@ -5,6 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use ipnet::Ipv4Net;
+use wire::InvalidInput;
 
 /// A subnet such as 10.0.0.0/24.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,9 +59,9 @@ impl Subnet {
 }
 
 impl FromStr for Subnet {
-    type Err = String;
+    type Err = InvalidInput;
 
-    fn from_str(text: &str) -> Result<Subnet, String> {
+    fn from_str(text: &str) -> Result<Subnet, InvalidInput> {
         let invalid = || format!("'{}' is not a valid subnet such as 10.0.0.0/24", text.escape_default());
         // The parser of ipnet accepts leading zeros, which other tools read as octal.
         let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
@@ -68,7 +69,9 @@ impl FromStr for Subnet {
         let given =
             prefix.parse().ok().and_then(|prefix| Ipv4Net::new(address, prefix).ok()).ok_or_else(invalid)?;
         if given != given.trunc() {
-            return Err(format!("{given} is an address in the subnet {}; give the subnet", given.trunc()));
+            return Err(
+                format!("{given} is an address in the subnet {}; give the subnet", given.trunc()).into()
+            );
         }
         Ok(Subnet(given))
     }
@@ -109,9 +112,9 @@ impl AddressRange {
 
 /// Reads `10.0.0.100-10.0.0.200`, or all addresses of a subnet.
 impl FromStr for AddressRange {
-    type Err = String;
+    type Err = InvalidInput;
 
-    fn from_str(text: &str) -> Result<AddressRange, String> {
+    fn from_str(text: &str) -> Result<AddressRange, InvalidInput> {
         if text.contains('/') {
             let subnet: Subnet = text.parse()?;
             return Ok(AddressRange { first: subnet.network(), last: subnet.broadcast() });
@@ -128,7 +131,7 @@ impl FromStr for AddressRange {
         if range.first <= range.last {
             return Ok(range);
         }
-        Err(format!("the range {range} ends before it begins"))
+        Err(format!("the range {range} ends before it begins").into())
     }
 }
 
@@ -177,10 +180,10 @@ mod tests {
             ["", "10.0.0.0", "10.0.0/24", "10.0.0.0/33", "10.0.0.0/-1", "10.0.0.0/24/1", "fd00::/8", "a/b"]
         {
             let why = text.parse::<Subnet>().unwrap_err();
-            assert!(why.contains("is not a valid subnet such as"), "{text}: {why}");
+            assert!(why.to_string().contains("is not a valid subnet such as"), "{text}: {why}");
         }
         let why = "10.0.0.7/24".parse::<Subnet>().unwrap_err();
-        assert_eq!(why, "10.0.0.7/24 is an address in the subnet 10.0.0.0/24; give the subnet");
+        assert_eq!(why.to_string(), "10.0.0.7/24 is an address in the subnet 10.0.0.0/24; give the subnet");
     }
 
     #[test]

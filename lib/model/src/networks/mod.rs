@@ -6,6 +6,7 @@ use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use wire::InvalidInput;
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
@@ -95,7 +96,7 @@ pub fn interface_names(wanted: &[WantedInterface]) -> Vec<String> {
 ///
 /// # Errors
 /// The reason, for users.
-pub fn check_name(name: &str) -> Result<(), String> {
+pub fn check_name(name: &str) -> Result<(), InvalidInput> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let begins_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
     if !begins_well || name.len() > MAX_NAME || !name.chars().all(is_allowed) {
@@ -103,10 +104,10 @@ pub fn check_name(name: &str) -> Result<(), String> {
             "'{}' can't be the name of a network: use up to {MAX_NAME} letters, digits, '-', '_' and '.', a letter or \
              digit first",
             name.escape_default()
-        ));
+        ).into());
     }
     if RESERVED_NAMES.contains(&name) {
-        return Err(format!("the network name '{name}' has another meaning; choose another one"));
+        return Err(format!("the network name '{name}' has another meaning; choose another one").into());
     }
     Ok(())
 }
@@ -116,9 +117,11 @@ pub fn check_name(name: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// The reason, for users.
-pub fn check(wanted: &[WantedInterface], known: &Networks) -> Result<(), String> {
+pub fn check(wanted: &[WantedInterface], known: &Networks) -> Result<(), InvalidInput> {
     if wanted.len() > MAX_INTERFACES {
-        return Err(format!("{} networks are more than the {MAX_INTERFACES} of a container", wanted.len()));
+        return Err(
+            format!("{} networks are more than the {MAX_INTERFACES} of a container", wanted.len()).into()
+        );
     }
     check_interfaces(&interface_names(wanted))?;
     let mut joined: Vec<(&str, Option<Subnet>)> = Vec::new();
@@ -126,17 +129,18 @@ pub fn check(wanted: &[WantedInterface], known: &Networks) -> Result<(), String>
         let name = one.network.as_str();
         let network = known.networks.iter().find(|network| network.name == name);
         if network.is_none() && !known.cni.contains(&one.network) {
-            return Err(unknown(name, known));
+            return Err(unknown(name, known).into());
         }
         if joined.iter().any(|(other, _)| *other == name) {
-            return Err(format!("a container can have only one interface in network '{name}'"));
+            return Err(format!("a container can have only one interface in network '{name}'").into());
         }
         let subnet = network.map(|network| network.subnet.parse::<Subnet>()).transpose()?;
         let overlaps = |other: &Option<Subnet>| subnet.zip(*other).is_some_and(|(a, b)| a.overlaps(b));
         if let Some((other, _)) = joined.iter().find(|(_, other)| overlaps(other)) {
             return Err(format!(
                 "the subnets of networks '{other}' and '{name}' overlap, so one container can't be in both"
-            ));
+            )
+            .into());
         }
         if let (Some(network), Some(subnet), Some(address)) = (network, subnet, &one.address) {
             check_address(address, network, subnet)?;

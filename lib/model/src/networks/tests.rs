@@ -124,10 +124,10 @@ fn requests_that_can_not_work_are_refused_with_the_reason() {
         (at("10.0.0.255"), "10.0.0.255 is the broadcast address"),
     ] {
         let why = check(&wanted, &known()).expect_err(words);
-        assert!(why.contains(words), "{why}");
+        assert!(why.to_string().contains(words), "{why}");
     }
     let why = check(&[one("web")], &Networks::default()).unwrap_err();
-    assert!(why.contains("none exists yet"), "{why}");
+    assert!(why.to_string().contains("none exists yet"), "{why}");
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_long_list_of_networks_is_cut() {
     let cni = (0..14).map(|number| format!("n{number}")).collect();
     let known = Networks { cni, ..Default::default() };
     let why = check(&[interface("web", None, None)], &known).unwrap_err();
-    assert!(why.contains("n0, n1, n2, n3, n4, n5, n6, n7, n8, n9 and 4 more"), "{why}");
+    assert!(why.to_string().contains("n0, n1, n2, n3, n4, n5, n6, n7, n8, n9 and 4 more"), "{why}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use wire::InvalidInput;
 use wire::v1;
 use wire::v1::resource::disk_info::source;
 use wire::v1::resource::reservation_info::Type as ReservationType;
@@ -15,9 +16,9 @@ use crate::role::Role;
 ///
 /// # Errors
 /// The first rule that the message breaks.
-pub fn validate_message(message: &v1::Resource) -> Result<Resource, String> {
+pub fn validate_message(message: &v1::Resource) -> Result<Resource, InvalidInput> {
     if message.name.is_empty() {
-        return Err("Empty resource name".to_owned());
+        return Err("Empty resource name".into());
     }
     value(message)?;
     disk(message)?;
@@ -25,13 +26,13 @@ pub fn validate_message(message: &v1::Resource) -> Result<Resource, String> {
     both_formats(message)?;
     if message.shared.is_some() {
         if message.name != "disk" {
-            return Err(format!("Resource {} cannot be shared", message.name));
+            return Err(format!("Resource {} cannot be shared", message.name).into());
         }
         if message.disk.as_ref().is_none_or(|disk| disk.persistence.is_none()) {
-            return Err("Only persistent volumes can be shared".to_owned());
+            return Err("Only persistent volumes can be shared".into());
         }
     }
-    Resource::from_wire(message).map_err(|bad| bad.to_string())
+    Ok(Resource::from_wire(message).map_err(|bad| bad.to_string())?)
 }
 
 fn value(message: &v1::Resource) -> Result<(), &'static str> {

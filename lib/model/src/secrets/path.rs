@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use wire::InvalidInput;
+
 /// Maximum length of a path in bytes.
 const MAX_LENGTH: usize = 512;
 
@@ -11,12 +13,12 @@ const MAX_LENGTH: usize = 512;
 pub struct SecretPath(String);
 
 impl FromStr for SecretPath {
-    type Err = String;
+    type Err = InvalidInput;
 
     /// DC/OS: a path begins at the root, with or without the first slash.
-    fn from_str(text: &str) -> Result<SecretPath, String> {
+    fn from_str(text: &str) -> Result<SecretPath, InvalidInput> {
         if text.len() > MAX_LENGTH {
-            return Err(format!("the path of a secret has at most {MAX_LENGTH} characters"));
+            return Err(format!("the path of a secret has at most {MAX_LENGTH} characters").into());
         }
         let names: Vec<&str> = text.trim().split('/').filter(|name| !name.is_empty()).collect();
         let is_valid = |name: &&str| {
@@ -28,7 +30,7 @@ impl FromStr for SecretPath {
         if names.is_empty() || !names.iter().all(is_valid) {
             return Err("the path of a secret is like /shop/db-password: letters, digits, '-', '_' and '.' \
                         between slashes"
-                .to_owned());
+                .into());
         }
         Ok(SecretPath(format!("/{}", names.join("/"))))
     }
@@ -51,13 +53,13 @@ impl SecretPath {
 
     /// Checks that an app, job or task with this path may use the secret. DC/OS: it must be the secret's directory, or
     /// below it.
-    pub fn check_use(&self, user: &str) -> Result<(), String> {
+    pub fn check_use(&self, user: &str) -> Result<(), InvalidInput> {
         let rest = user.strip_prefix(self.folder().trim_end_matches('/'));
         if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
             return Ok(());
         }
         let (directory, user) = (self.folder(), user.escape_debug());
-        Err(format!("the secret {self} is for {directory} and all below it, not for {user}"))
+        Err(format!("the secret {self} is for {directory} and all below it, not for {user}").into())
     }
 }
 
@@ -77,7 +79,7 @@ mod tests {
             assert_eq!(text.parse::<SecretPath>().unwrap().as_str(), "/shop/DB_1.pem");
         }
         for text in ["", "/", "a/../b", "./a", "a b", "a=hush", "ü", "a%2Fb", &"a".repeat(513)] {
-            assert!(!text.parse::<SecretPath>().unwrap_err().contains("hush"), "{text}");
+            assert!(!text.parse::<SecretPath>().unwrap_err().to_string().contains("hush"), "{text}");
         }
     }
 

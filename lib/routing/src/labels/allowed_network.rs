@@ -4,6 +4,7 @@ use core::net::IpAddr;
 use std::str::FromStr;
 
 use ipnet::IpNet;
+use wire::InvalidInput;
 
 /// A network, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,16 +17,16 @@ impl AllowedNetwork {
 }
 
 impl FromStr for AllowedNetwork {
-    type Err = String;
+    type Err = InvalidInput;
 
-    fn from_str(text: &str) -> Result<AllowedNetwork, String> {
+    fn from_str(text: &str) -> Result<AllowedNetwork, InvalidInput> {
         // The parser of ipnet accepts leading zeros, which other tools read as octal.
         let parse = || match text.split_once('/') {
             Some((address, prefix)) => IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok(),
             None => text.parse::<IpAddr>().ok().map(IpNet::from),
         };
         let invalid = || format!("'{}' is not a valid network such as 10.1.40.0/24", text.escape_default());
-        parse().map(AllowedNetwork).ok_or_else(invalid)
+        Ok(parse().map(AllowedNetwork).ok_or_else(invalid)?)
     }
 }
 

@@ -130,7 +130,7 @@ fn own_port(
 }
 
 fn exposure(port: &PortLabels<'_>, hosts: &str, options: &RouteOptions) -> Result<Exposure, Problem> {
-    let hosts: Result<Vec<HostPattern>, String> = parts(hosts).map(HostPattern::parse).collect();
+    let hosts: Result<Vec<HostPattern>, _> = parts(hosts).map(HostPattern::parse).collect();
     let paths = port.get("PATH").map_or_else(|| Ok(vec![PathPattern::any()]), paths);
     let weight = port.get("BACKEND_WEIGHT").or_else(|| port.get("WEIGHT")).map_or(Ok(0), str::parse::<i64>);
     let entry_points = match (port.is_emptied("HTTP_FRONTEND_ACL"), port.is_emptied("HTTPS_FRONTEND_ACL")) {
@@ -157,7 +157,7 @@ fn options(port: &PortLabels<'_>) -> Result<RouteOptions, Problem> {
         return Err(port.problem("MODE", format!("'{}' is neither http nor tcp", mode.escape_default())));
     }
     let networks = port.get("BACKEND_NETWORK_ALLOWED_ACL").unwrap_or_default();
-    let allowed: Result<Vec<AllowedNetwork>, String> = networks.split_whitespace().map(str::parse).collect();
+    let allowed: Result<Vec<AllowedNetwork>, _> = networks.split_whitespace().map(str::parse).collect();
     let redirect = port.get("HTTP_BACKEND_REDIR").map(redirect_target).transpose();
     // HAProxy: `server … ssl verify none alpn h2`, or `server … proto h2`.
     let server: Vec<&str> =

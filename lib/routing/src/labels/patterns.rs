@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use wire::InvalidInput;
+
 /// Longest host name. DNS: 253.
 const MAX_HOST: usize = 253;
 /// Longest path in a label.
@@ -18,7 +20,7 @@ pub enum HostPattern {
 
 impl HostPattern {
     /// Parses a host name case-insensitively, ignoring a port or trailing dot.
-    pub fn parse(text: &str) -> Result<HostPattern, String> {
+    pub fn parse(text: &str) -> Result<HostPattern, InvalidInput> {
         let refused =
             || format!("'{}' is not a valid host name such as shop.example.com", text.escape_default());
         let without_port = match text.rsplit_once(':') {
@@ -36,7 +38,7 @@ impl HostPattern {
                 && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
         };
         if domain.len() > MAX_HOST || !domain.split('.').all(is_label) {
-            return Err(refused());
+            return Err(refused().into());
         }
         let domain = domain.to_owned();
         Ok(if is_wildcard { HostPattern::Below(domain) } else { HostPattern::Exact(domain) })
@@ -64,13 +66,13 @@ pub struct PathPattern {
 
 impl PathPattern {
     /// All paths that begin with `text`. marathon-lb and Traefik: `/api` matches `/apiary`, too.
-    pub fn beginning(text: &str) -> Result<PathPattern, String> {
-        PathPattern::new(text, false)
+    pub fn beginning(text: &str) -> Result<PathPattern, InvalidInput> {
+        Ok(PathPattern::new(text, false)?)
     }
 
     /// Only this path.
-    pub fn exact(text: &str) -> Result<PathPattern, String> {
-        PathPattern::new(text, true)
+    pub fn exact(text: &str) -> Result<PathPattern, InvalidInput> {
+        Ok(PathPattern::new(text, true)?)
     }
 
     fn new(text: &str, is_exact: bool) -> Result<PathPattern, String> {
@@ -135,16 +137,16 @@ pub enum PortChoice {
 
 impl PortChoice {
     /// Reads Traefik's form: `80`, `index:1` or `name:http`.
-    pub fn parse(text: &str) -> Result<PortChoice, String> {
+    pub fn parse(text: &str) -> Result<PortChoice, InvalidInput> {
         let refused =
             || format!("'{}' is not a valid port such as 80, index:0 or name:http", text.escape_default());
         if let Some(index) = text.strip_prefix("index:") {
-            return index.trim().parse().map(PortChoice::Index).map_err(|_| refused());
+            return Ok(index.trim().parse().map(PortChoice::Index).map_err(|_| refused())?);
         }
         if let Some(name) = text.strip_prefix("name:") {
             return Ok(PortChoice::Name(name.trim().to_owned()));
         }
-        text.parse().map(PortChoice::Number).map_err(|_| refused())
+        Ok(text.parse().map(PortChoice::Number).map_err(|_| refused())?)
     }
 }
 

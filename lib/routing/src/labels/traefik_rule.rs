@@ -27,7 +27,7 @@ impl Alternative {
         let name = name.to_ascii_lowercase();
         let (is_exact, is_stripped) = match name.as_str() {
             "host" => {
-                let hosts: Result<Vec<HostPattern>, String> = values.map(HostPattern::parse).collect();
+                let hosts: Result<Vec<HostPattern>, _> = values.map(HostPattern::parse).collect();
                 return put(&mut self.hosts, hosts?, "hosts");
             }
             "path" => (true, false),
@@ -45,7 +45,7 @@ impl Alternative {
             self.stripped.extend(values.clone().map(str::to_owned));
         }
         let path = if is_exact { PathPattern::exact } else { PathPattern::beginning };
-        let paths: Result<Vec<PathPattern>, String> = values.map(path).collect();
+        let paths: Result<Vec<PathPattern>, _> = values.map(path).collect();
         put(&mut self.paths, paths?, "paths")
     }
 

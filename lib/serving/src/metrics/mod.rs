@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::time::parse_duration;
+use wire::InvalidInput;
 use wire::query::Query;
 use wire::v1;
 
@@ -124,9 +125,9 @@ impl Snapshot {
 
 /// Parses `?timeout=10secs`, by which Mesos limits the wait for slow gauges. Gauges are never slow here, so no metric
 /// is left out; an invalid duration is refused all the same.
-pub fn timeout(query: &Query) -> Result<Option<Duration>, String> {
+pub fn timeout(query: &Query) -> Result<Option<Duration>, InvalidInput> {
     let timeout = query.get("timeout").map(parse_duration).transpose();
-    timeout.map_err(|why| format!("Failed to parse timeout: {why}.\n"))
+    Ok(timeout.map_err(|why| format!("Failed to parse timeout: {why}.\n"))?)
 }
 
 #[allow(clippy::cast_precision_loss)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::time::parse_duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use wire::InvalidInput;
 
 /// Mesos' environment variable for the rate: `N/duration`, or empty for no limit.
 pub const VARIABLE: &str = "LIBPROCESS_METRICS_SNAPSHOT_ENDPOINT_RATE_LIMIT";
@@ -31,18 +32,18 @@ impl RateLimiter {
 
     /// Reads Mesos' environment variable for `/metrics/snapshot`. Without it there is no limit: Mesos has one because
     /// its metrics are slow to collect.
-    pub fn from_environment() -> Result<RateLimiter, String> {
+    pub fn from_environment() -> Result<RateLimiter, InvalidInput> {
         RateLimiter::parse(&std::env::var(VARIABLE).unwrap_or_default())
     }
 
     /// Parses `N/duration`.
-    pub fn parse(text: &str) -> Result<RateLimiter, String> {
+    pub fn parse(text: &str) -> Result<RateLimiter, InvalidInput> {
         if text.is_empty() {
             return Ok(RateLimiter::every(Duration::ZERO));
         }
-        rate(text)
+        Ok(rate(text)
             .map(|(count, per)| RateLimiter::every(per / count))
-            .map_err(|why| format!("{VARIABLE}={text}: {why}"))
+            .map_err(|why| format!("{VARIABLE}={text}: {why}"))?)
     }
 
     /// Waits until the request may proceed. A request that is cancelled while it waits doesn't count.
@@ -56,12 +57,12 @@ impl RateLimiter {
 }
 
 /// Parses a rate in the format of Mesos' flags: `N/duration`, such as `1/10mins`.
-pub fn rate(text: &str) -> Result<(u32, Duration), String> {
+pub fn rate(text: &str) -> Result<(u32, Duration), InvalidInput> {
     let bad = || "expected N/duration such as 1/10mins".to_owned();
     let (count, per) = text.split_once('/').ok_or_else(bad)?;
     let count = count.trim().parse::<u32>().ok().filter(|count| *count > 0).ok_or_else(bad)?;
     let per = parse_duration(per).map_err(|_| bad())?;
-    if per.is_zero() { Err(bad()) } else { Ok((count, per)) }
+    if per.is_zero() { Err(bad().into()) } else { Ok((count, per)) }
 }
 
 #[cfg(test)]
@@ -76,7 +77,7 @@ mod tests {
             assert!(rate(bad).is_err(), "{bad}");
         }
         assert!(RateLimiter::parse("").unwrap().between.is_zero());
-        assert!(RateLimiter::parse("nonsense").unwrap_err().contains(VARIABLE));
+        assert!(RateLimiter::parse("nonsense").unwrap_err().to_string().contains(VARIABLE));
     }
 
     #[tokio::test]

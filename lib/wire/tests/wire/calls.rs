@@ -7,7 +7,7 @@ use wire::v1::TaskStatus;
 use wire::v1::scheduler::Call;
 
 fn error<T: V1Message>(body: &str) -> String {
-    decode::<T>(ContentType::Json, body.as_bytes()).map(drop).unwrap_err()
+    decode::<T>(ContentType::Json, body.as_bytes()).map(drop).unwrap_err().into()
 }
 
 /// The texts are recorded from Mesos 1.11.
@@ -38,9 +38,12 @@ fn errors_have_the_texts_of_mesos() {
         "Failed to convert JSON into Call protobuf: Failed to find enum for 'TASK_NONSENSE'"
     );
     let malformed = decode::<Call>(ContentType::Protobuf, b"abc").unwrap_err();
-    assert_eq!(malformed, "Failed to parse body into Call protobuf");
+    assert_eq!(malformed.to_string(), "Failed to parse body into Call protobuf");
     let missing = decode::<TaskStatus>(ContentType::Protobuf, b"").unwrap_err();
-    assert_eq!(missing, "Failed to parse body into Call protobuf: Missing required fields: task_id, state");
+    assert_eq!(
+        missing.to_string(),
+        "Failed to parse body into Call protobuf: Missing required fields: task_id, state"
+    );
 }
 
 #[test]

@@ -208,9 +208,9 @@ impl Drivers {
         };
         if is_subscribe {
             self.need_leader().await?;
-            self.send(peer, &error(&why)).await?;
+            self.send(peer, &error(&why.to_string())).await?;
         }
-        Err(why)
+        Err(why.into())
     }
 
     /// Handles a call when `--rate_limits` allows it. `name` is that of its message.

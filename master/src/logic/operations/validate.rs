@@ -144,7 +144,7 @@ fn normalize(requester: Requester<'_>, operation: &mut Operation) -> Result<Vec<
     let messages = resources_of_operation(operation).ok_or_else(|| missing_field(kind))?;
     let is_resize = matches!(kind, Type::GrowVolume | Type::ShrinkVolume);
     let rewrite = |message: &mut v1::Resource| {
-        let mut resource = if is_resize { validate_message(message) } else { valid_resource(message) }?;
+        let mut resource = if is_resize { validate_message(message)? } else { valid_resource(message)? };
         if resource.kind.allocated_to.is_none() {
             resource = resource.allocated_to(requester.role());
         }

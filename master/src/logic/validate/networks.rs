@@ -40,7 +40,7 @@ pub(super) fn check(
     let is_relevant = |name: &String| !are_known || wanted.iter().any(|one| one.network == *name);
     let relevant = state.networks.table.iter().filter(|(name, _)| is_relevant(name));
     let networks = relevant.map(|(name, network)| network.overview(name)).collect();
-    networks::check(&wanted, &Networks { networks, cni })
+    Ok(networks::check(&wanted, &Networks { networks, cni })?)
 }
 
 /// Whether an agent has registered so recently that its needs may be on their way.

@@ -105,7 +105,7 @@ impl EventLoop<'_> {
     }
 
     fn resize(&mut self, new: Limits) -> Result<(), Failure> {
-        new.check().map_err(|why| Failure::refused(Stage::Cgroup, why))?;
+        new.check().map_err(|why| Failure::refused(Stage::Cgroup, why.to_string()))?;
         let updated = self.cgroups.update(&new, &self.controllers);
         updated.or_failure(Stage::Cgroup, "can't change the container's limits")?;
         // A lower limit of memory was not applied.

@@ -115,7 +115,7 @@ fn read_request(flags: &Flags, matches: &ArgMatches) -> Result<PullRequest, Comm
     }
     // The error doesn't repeat the text, which may be a value instead of a path.
     let secret = text("pull_secret").map(str::parse::<SecretPath>).transpose();
-    let secret = secret.map_err(|why| invalid_flag("pull_secret", "…", &why))?;
+    let secret = secret.map_err(|why| invalid_flag("pull_secret", "…", &why.to_string()))?;
     let path = text("path").map(|path| Path::parse(path).map_err(|why| invalid_flag("path", path, &why)));
     Ok(PullRequest {
         image: image.to_owned(),

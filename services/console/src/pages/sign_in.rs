@@ -125,7 +125,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
 pub async fn single_sign_on(UncheckedRequest(request): UncheckedRequest) -> Response {
     let settings = &request.console.settings;
     let step = async {
-        let client = settings.master.sign_in_client().map_err(|why| why.text())?;
+        let client = settings.master.sign_in_client().map_err(|why| sso::SignInError::Failed(why.text()))?;
         let is_encrypted = settings.is_encrypted;
         BrowserSignIn { client, uri: &request.uri, headers: &request.headers, is_encrypted }.step().await
     };
@@ -139,7 +139,7 @@ pub async fn single_sign_on(UncheckedRequest(request): UncheckedRequest) -> Resp
             "This server doesn't accept the master's tokens; start it with the same --jwt_secret_key."
                 .to_owned()
         }
-        Err(why) => why,
+        Err(why) => why.to_string(),
     };
     audit::set_sign_in(None, false);
     form(&request, &request.query, StatusCode::FORBIDDEN, error).await

@@ -180,7 +180,8 @@ pub(super) async fn single_sign_on(
         let client = logins.sign_in_client().ok_or(why)?;
         match (BrowserSignIn { client, uri: &uri, headers: &headers, is_encrypted: logins.is_encrypted })
             .step()
-            .await?
+            .await
+            .map_err(|why| why.to_string())?
         {
             Redirect::Provider { url, cookie } => Ok::<_, String>((url, Some(cookie))),
             Redirect::Back { next, signed_in } => {

@@ -35,7 +35,7 @@ impl TrustedProxies {
     /// Parses a list of networks separated by commas or spaces.
     pub fn parse(list: &str) -> Result<TrustedProxies, String> {
         let networks = list.split([',', ' ', '\n']).filter(|network| !network.is_empty());
-        networks.map(str::parse).collect::<Result<_, _>>().map(TrustedProxies)
+        Ok(networks.map(str::parse).collect::<Result<_, _>>().map(TrustedProxies)?)
     }
 
     pub fn contains(&self, address: IpAddr) -> bool {

@@ -21,7 +21,7 @@ pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) 
             pull_config: item.get("pullConfig").boolean().unwrap_or(false),
         };
         if let Err(why) = secret.source.parse::<SecretPath>().and_then(|path| path.check_use(job)) {
-            source.refuse(&why);
+            source.refuse(&why.to_string());
         }
         let given = [secret.variable.is_some(), secret.file.is_some(), secret.pull_config];
         if given.into_iter().filter(|is_given| *is_given).count() != 1 {

@@ -20,7 +20,7 @@ pub(super) fn read(definition: &Field<'_>, id: &PathId) -> BTreeMap<String, Secr
         let source = field.text();
         let checked = source.as_ref().map(|source| source.parse::<SecretPath>()?.check_use(id.as_str()));
         if let Some(Err(why)) = checked {
-            field.refuse(&why);
+            field.refuse(&why.to_string());
         }
         secrets.insert(name, SecretSource { source: source.unwrap_or_default() });
     }

@@ -103,7 +103,7 @@ impl Constraint {
 
 /// Compiles an expression that must match the whole value.
 fn whole(text: &str) -> Result<Expression, BadConstraint> {
-    Expression::new(text).map_err(|why| BadConstraint::Expression(text.to_owned(), why))
+    Expression::new(text).map_err(|why| BadConstraint::Expression(text.to_owned(), why.into()))
 }
 
 impl PartialEq for Constraint {
