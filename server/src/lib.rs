@@ -6,3 +6,5 @@
 
 pub mod commands;
 mod console;
+mod process;
+mod settings;

@@ -21,7 +21,8 @@ struct Flag {
 
 /// The flags in the help of a command: each begins with dashes, and its description follows on the same line or below.
 fn flags_of(command: &str) -> Vec<Flag> {
-    let help = help(command, &[]).or_fail(format!("the help of {command}"));
+    let all = (command == "server").then(|| "--help_all".to_owned());
+    let help = help(command, all.as_slice()).or_fail(format!("the help of {command}"));
     let mut flags: Vec<Flag> = Vec::new();
     let mut is_open = false;
     for line in help.lines() {

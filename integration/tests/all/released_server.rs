@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::released::compile;
 use crate::released_cluster::contains;
+use crate::server::settings::agent_flags;
 use crate::server::site::{Site, Size, start_first_server};
 
 const SERVER: &str =
@@ -83,6 +84,15 @@ fn a_server_opens_the_work_directory_of_each_release() {
         set_clock(&site, &agent);
         agent.start(&format!("tepui agent --join={}", site.user.run("cat agent.token")));
         site.wait_until_healthy(Size { servers: 1, agents: 2 });
+        if archive.to_string_lossy().contains("/servers/ecad3002") {
+            for host in [&server, &agent] {
+                assert_eq!(
+                    agent_flags(&site, &server, host)["container_logger"],
+                    "sandbox",
+                    "legacy defaults"
+                );
+            }
+        }
         site.user.run("tepui login --join=$(cat user.token) --context=member");
         site.wait_for("echo value | tepui secret set /shop/new --context=member", |output| output.code == 0);
         site.user.try_run("echo value | tepui secret set /notes/new --context=member").expect(1);

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use agent::{Agent, Config, Recover};
+use agent::{Config, Recover};
 use anyhow::anyhow;
 use clap::{ArgMatches, Command};
 use cluster::{AGENT_DIR, ClusterError, Follower, Layout, Membership};
@@ -14,7 +14,7 @@ use command_line::invocation::{
 use command_line::logging::Level;
 use command_line::process::ShutdownSignal;
 use coordination::LeaderDetector;
-use model::flags::FlagValues;
+use model::flags::{FlagGroup as _, FlagValues};
 use security::tls::flags as tls;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -22,6 +22,8 @@ use super::install::{InstallFlag, Installer, Unit};
 use super::join::{self, JoinFlag};
 use super::server::ports;
 use super::service::{LOGGING, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments};
+use crate::process::{self, AgentPart, Running};
+use crate::settings::defaults;
 
 model::flags! {
     pub struct AgentFlags {
@@ -53,7 +55,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let has_joined =
         || master.text().is_none() && Membership::read(&layout).is_ok_and(|member| member.is_some());
     if token.is_some() || has_joined() {
-        let installer = Installer::from_flags::<AgentFlags>(Unit::Agent, &flags, matches, layout.root())?;
+        let installer = Installer::from_flags(Unit::Agent, &TABLE, &flags, matches, layout.root())?;
         block_on(serve_joined(flags.values, &layout, token.as_deref(), installer))?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -95,11 +97,12 @@ async fn serve_joined(
     let membership = Box::pin(cluster::open_agent(layout, ip, token)).await.map_err(join::not_opened)?;
     authority::keep_renewed(&layout.tls()).map_err(failed)?;
     let mut follower = Follower::start(&membership).map_err(failed)?;
+    defaults::apply(membership.view.settings.defaults, agent::Flags::table(), &mut values);
     let config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
     if let Some(installer) = installer {
         let address = (membership.address, flags.port.get()?).into();
         if !installer.is_running() {
-            ports::check_tcp(address, "the agent").map_err(failed)?;
+            ports::check_tcp(address, flags.port.name()).map_err(failed)?;
         }
         return installer.start(address).await.map_err(failed);
     }
@@ -119,25 +122,27 @@ async fn serve(
     // A supervisor such as systemd restarts an agent that the master has removed, but not one that has finished on
     // request.
     let mut is_done = config.recover == Recover::Cleanup;
-    let mut agent = Agent::start(config, detector).await.map_err(failed)?;
+    let mut running = Running::default();
+    let agent = Some(AgentPart { config, master: detector });
+    running.start(Box::new(process::Config { agent, ..process::Config::default() })).await.map_err(failed)?;
     loop {
         tokio::select! {
-            ended = agent.ended() => return match ended {
+            ended = running.ended() => return match ended {
                 Ok(()) if !is_done => Err(failed(anyhow!("the master has removed this agent; see the log above for the reason and the remedy"))),
-                ended => ended.map_err(failed),
+                ended => ended,
             },
             () = stop.received() => {
                 tracing::info!("shutting down; tasks of checkpointing frameworks keep running");
-                return agent.stop().await.map_err(failed);
+                return running.stop().await;
             }
             error = &mut removal, if !is_done => {
-                agent.stop().await.map_err(failed)?;
+                running.stop().await?;
                 return Err(failed(error));
             }
             _ = leave.recv() => {
                 tracing::info!("killing all tasks, then unregistering");
                 is_done = true;
-                agent.shut_down();
+                running.agents.iter().for_each(agent::Running::shut_down);
             }
         }
     }

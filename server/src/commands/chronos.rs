@@ -8,7 +8,8 @@ use command_line::logging::Level;
 use security::tls::flags as tls;
 
 use super::scheduler::{self, login};
-use super::service::LOGGING;
+use super::service::{LOGGING, raise_open_files};
+use crate::process;
 
 model::flags! {
     pub struct ChronosFlags {
@@ -28,11 +29,12 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Service)?;
     provide_tls();
+    raise_open_files();
     let mut own: chronos::Flags = flags.typed();
     if invocation.legacy == Some(Legacy::Chronos) && !own.service().names_store() {
         own.zk.set(scheduler::default_store(own.master.text(), "chronos"));
     }
     let (client, principal) = login::client(&flags)?;
     let config = Config::from_flags(&own, client, principal)?;
-    scheduler::run(chronos::start(config))
+    process::run(|| Ok(process::Config { chronos: Some(config), ..process::Config::default() }))
 }

@@ -1,18 +1,16 @@
 //! `tepui dns`: starts a name server that resolves the names of tasks.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
 use command_line::connection;
 use command_line::flags::FlagSet;
-use command_line::invocation::{CommandResult, Invocation, block_on, failed, provide_tls};
+use command_line::invocation::{CommandResult, Invocation, provide_tls};
 use command_line::logging::Level;
-use command_line::process::ShutdownSignal;
-use dns::{Config, NameServer};
+use dns::Config;
 use security::tls::flags as tls;
 
 use super::scheduler::login;
 use super::service::{LOGGING, raise_open_files};
+use crate::process::{self, DnsPart};
 
 model::flags! {
     pub struct DnsFlags {
@@ -41,14 +39,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     dns::read_config_file(&mut flags.values)?;
     let (client, _) = login::client(&flags)?;
     let config = Config::from_flags(&flags.typed(), client)?;
-    block_on(async {
-        let mut stop = ShutdownSignal::listen().map_err(failed)?;
-        let mut server = NameServer::start(config).map_err(failed)?;
-        tokio::select! {
-            why = server.ended() => return Err(failed(why)),
-            () = stop.received() => tracing::info!("shutting down"),
-        }
-        server.stop().await;
-        Ok(ExitCode::SUCCESS)
+    process::run(|| {
+        Ok(process::Config { dns: Some(DnsPart { config, master: None }), ..process::Config::default() })
     })
 }

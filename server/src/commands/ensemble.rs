@@ -11,11 +11,11 @@ use command_line::group::{self, Member};
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
 use command_line::print::{self, TextTable};
-use command_line::process::ShutdownSignal;
-use ensemble::{BackupSummary, Config, Ensemble, ReplaceError, ServerStatus};
+use ensemble::{BackupSummary, Config, ReplaceError, ServerStatus};
 use serde_json::json;
 
 use super::service::{LOGGING, raise_open_files};
+use crate::process;
 
 model::flags! {
     pub struct StatusFlags {
@@ -110,16 +110,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Service)?;
     raise_open_files();
     let config = Config::from_flags(&flags.typed())?;
-    block_on(async {
-        let mut stop = ShutdownSignal::listen().map_err(failed)?;
-        let mut member = Ensemble::start(config).map_err(failed)?;
-        tokio::select! {
-            why = member.ended() => return Err(failed(why)),
-            () = stop.received() => tracing::info!("shutting down"),
-        }
-        member.stop().await;
-        Ok(ExitCode::SUCCESS)
-    })
+    process::run(|| Ok(process::Config { ensemble: Some(config), ..process::Config::default() }))
 }
 
 fn status(flags: &Flags, _: &ArgMatches) -> CommandResult {

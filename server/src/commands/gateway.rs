@@ -1,18 +1,16 @@
 //! `tepui gateway`: starts the authenticating reverse proxy with the web console, and ingress for apps.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
 use command_line::connection::Connection;
 use command_line::flags::FlagSet;
-use command_line::invocation::{CommandResult, Invocation, block_on, failed, provide_tls};
+use command_line::invocation::{CommandResult, Invocation, provide_tls};
 use command_line::logging::Level;
-use command_line::process::ShutdownSignal;
-use gateway::{Config, Gateway};
+use gateway::Config;
 use security::tls::flags as tls;
 
 use super::service::{LOGGING, raise_open_files};
 use crate::console;
+use crate::process;
 
 const TABLE: FlagSet = FlagSet::of::<gateway::Flags>().ignoring(&[LOGGING, tls::IGNORED]);
 
@@ -33,19 +31,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     command_line::process::forbid_core_files();
     let own: gateway::Flags = flags.typed();
     let config = Config::from_flags(&own, Connection::new(&flags).http()?)?;
-    block_on(async {
-        let mut stop = ShutdownSignal::listen().map_err(failed)?;
-        let config = console::with_gateway_console(config, &own)?;
-        let mut gateway = Gateway::start(config).map_err(failed)?;
-        tokio::select! {
-            why = gateway.ended() => return Err(failed(why)),
-            () = stop.received() => tracing::info!("shutting down"),
-        }
-        tokio::select! {
-            () = gateway.stop() => {}
-            () = stop.received() => tracing::warn!("second signal; closing the remaining connections"),
-        }
-        Ok(ExitCode::SUCCESS)
+    process::run(|| {
+        Ok(process::Config {
+            gateway: Some(console::with_gateway_console(config, &own)?),
+            ..process::Config::default()
+        })
     })
 }
 

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use cluster::{ClusterError, ClusterView, DNS_PORT, JoinToken, Membership};
+use cluster::{ClusterError, ClusterView, JoinToken, Membership};
 use command_line::flags::Flags;
 use command_line::invocation::{CommandError, failed, usage};
 use coordination::{Leader, LeaderDetector};
@@ -120,7 +120,7 @@ fn dns_servers(view: &ClusterView, master: Option<&Leader>) -> Vec<SocketAddr> {
     let leader: Option<IpAddr> = master.and_then(|master| master.address.host.parse().ok());
     let mut servers = view.addresses();
     servers.sort_by_key(|server| Some(*server) != leader);
-    servers.into_iter().map(|server| SocketAddr::new(server, DNS_PORT)).collect()
+    servers.into_iter().map(|server| SocketAddr::new(server, view.settings.ports.dns)).collect()
 }
 
 #[cfg(test)]

@@ -1,19 +1,15 @@
 //! `tepui master`: starts a master.
 
-use std::process::ExitCode;
-use std::sync::Arc;
-
 use clap::{ArgMatches, Command};
 use command_line::flags::FlagSet;
-use command_line::invocation::{CommandResult, Invocation, block_on, failed, provide_tls};
+use command_line::invocation::{CommandResult, Invocation, failed, provide_tls};
 use command_line::logging::Level;
-use command_line::process::ShutdownSignal;
-use coordination::{Standalone, ZooKeeper};
-use master::{Config, Coordination, Master};
+use master::Config;
 use security::tls::flags as tls;
 
 use super::service::{LOGGING, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments};
 use crate::console;
+use crate::process::{self, MasterPart};
 
 model::flags! {
     pub struct MasterFlags {
@@ -47,24 +43,14 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let single_sign_on = single_sign_on.map(sso::routes).transpose()?.unwrap_or_default();
     raise_open_files();
     command_line::process::forbid_core_files();
-    block_on(async {
-        let mut stop = ShutdownSignal::listen().map_err(failed)?;
-        let backend: Arc<dyn Coordination> = match config.zk.clone() {
-            None => Arc::new(Standalone::new()),
-            Some(url) => Arc::new(ZooKeeper::start(url, config.zk_session_timeout)),
-        };
-        if let Some(client) = console::client(config.tls.as_ref()) {
-            let named = |flag| console::scheduler(flag, &client, config.tls.as_ref());
+    process::run(|| {
+        let mut part = MasterPart::new(config);
+        if let Some(client) = console::client(part.config.tls.as_ref()) {
+            let named = |flag| console::scheduler(flag, &client, part.config.tls.as_ref());
             let schedulers = [named(&server.marathon)?, named(&server.chronos)?];
-            let pages = console::of_master(&config, backend.leader(), client, schedulers);
-            config.console = Some(pages.merge(single_sign_on));
+            let pages = console::of_master(&part.config, part.election.leader(), client, schedulers);
+            part.config.console = Some(pages.merge(single_sign_on));
         }
-        let mut master = Master::start_with(config, backend).await.map_err(failed)?;
-        tokio::select! {
-            ended = master.wait_until_ended() => return ended.map(|()| ExitCode::SUCCESS).map_err(failed),
-            () = stop.received() => tracing::info!("shutting down"),
-        }
-        master.stop().await.map_err(failed)?;
-        Ok(ExitCode::SUCCESS)
+        Ok(process::Config { master: Some(part), ..process::Config::default() })
     })
 }

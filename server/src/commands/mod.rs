@@ -4,7 +4,6 @@ pub mod agent;
 pub mod backup;
 pub mod ca;
 pub mod chronos;
-mod composition;
 pub mod dev;
 pub mod dns;
 pub mod ensemble;

@@ -3,6 +3,7 @@
 //!
 //! Each command has a [`FlagSet`]. Names are Mesos', with underscores; `--work-dir` is the same as `--work_dir`.
 
+mod components;
 mod directory;
 mod spelling;
 
@@ -19,6 +20,7 @@ use security::tls::flags::TlsFlags;
 
 use crate::context::ContextFlag;
 
+pub use components::{ComponentFlag, ComponentFlags};
 pub use spelling::normalise;
 
 model::flags! {
@@ -64,6 +66,7 @@ pub struct FlagSet {
     table: fn() -> &'static [Flag],
     /// Mesos flags that are accepted without effect.
     ignored: &'static [&'static [&'static str]],
+    components: Option<fn() -> &'static ComponentFlags>,
 }
 
 /// Unusable arguments, which stop a command before it starts. Displays as the whole message.
@@ -131,7 +134,7 @@ impl Flags {
 impl FlagSet {
     /// The flags of the group `G`.
     pub const fn of<G: FlagGroup>() -> FlagSet {
-        FlagSet { table: G::table, ignored: &[] }
+        FlagSet { table: G::table, ignored: &[], components: None }
     }
 
     /// Also accepts these flags of Mesos, which have no effect.
@@ -140,8 +143,11 @@ impl FlagSet {
     }
 
     /// All flags of the command, including those of all commands.
-    fn rows(&self) -> impl Iterator<Item = &Flag> + '_ {
-        CommonFlags::table().iter().chain((self.table)())
+    pub fn rows(&self) -> impl Iterator<Item = &Flag> + '_ {
+        CommonFlags::table()
+            .iter()
+            .chain((self.table)())
+            .chain(self.component_flags().iter().map(|own| &own.flag))
     }
 
     /// The flag with this name or former name.
@@ -178,17 +184,19 @@ impl FlagSet {
         for flag in self.rows() {
             command = command.arg(arg(flag)).args(flag.aliases.iter().map(|older| older_arg(flag, older)));
             if flag.form == FlagType::Bool {
-                command = command.arg(negation(flag.name));
+                let prefixed = flag.aliases.iter().filter(|name| name.contains('.'));
+                command = command.arg(negation(flag.name).aliases(prefixed.map(|name| negated(name))));
             }
         }
         for name in self.ignored() {
             command = command.arg(ignored_arg(name)).arg(negation(name));
         }
-        command
+        self.add_components(command)
     }
 
     /// Reads all sources in the order of their precedence.
     pub fn resolve(&self, matches: &ArgMatches, sources: &FlagSources<'_>) -> Result<Flags, BadUsage> {
+        self.check_refused(matches)?;
         let mut found = FoundValues::default();
         self.command_line(matches, &mut found);
         self.environment(sources, &mut found)?;
@@ -241,10 +249,10 @@ impl FlagSet {
         let prefixes = [("TEPUI_", ""), ("MESOS_", ""), (security::tls::flags::PREFIX, "ssl_")];
         for (prefix, of) in prefixes.into_iter().chain(of_old) {
             let read = |name: &str| {
-                if !name.starts_with(of) {
+                if !name.starts_with(of) || prefix == "MESOS_" && !self.reads_mesos_variable(name) {
                     return None;
                 }
-                text_of(sources, &format!("{prefix}{}", name.to_uppercase()))
+                text_of(sources, &format!("{prefix}{}", name.to_uppercase().replace('.', "_")))
             };
             for flag in self.rows() {
                 for name in names(flag) {
@@ -300,6 +308,9 @@ impl FlagSet {
     }
 
     fn unknown(&self, name: &str, path: &Path) -> BadUsage {
+        if let Some(why) = self.refusal(name) {
+            return BadUsage::Other(format!("{}: --{name} {why}", path.display()));
+        }
         let near = nearest(name, self.names());
         let near = near.map_or_else(String::new, |near| format!("; did you mean '{near}'?"));
         BadUsage::Other(format!("{}: there is no flag '{name}'{near}", path.display()))
@@ -452,8 +463,10 @@ fn arg(flag: &Flag) -> Arg {
     if let Some(default) = flag.default.filter(|default| !default.is_empty()) {
         help.push_str(&format!(" [default: {default}]"));
     }
-    if !flag.aliases.is_empty() {
-        help.push_str(&format!(" [aliases: --{}]", flag.aliases.join(", --")));
+    // Every flag of a component has a prefixed name, so the help doesn't repeat those.
+    let aliases: Vec<_> = flag.aliases.iter().copied().filter(|name| !name.contains('.')).collect();
+    if !aliases.is_empty() {
+        help.push_str(&format!(" [aliases: --{}]", aliases.join(", --")));
     }
     let arg = Arg::new(flag.name).long(flag.name).help_heading(heading(flag.name)).help(help);
     let arg = arg.value_name(match flag.form {

@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::{Extension, Router};
-use cluster::{Backup, CLUSTER_PORT, Handle};
+use cluster::{Backup, Handle};
 use coordination::HostPort;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -53,7 +53,7 @@ pub(super) async fn fetch_snapshot(handle: &Handle, stores: &Stores) -> anyhow::
         || format!("the server {holder}, which has the cluster's state, doesn't answer; start it");
     // Otherwise a lost host would be noticed only after the long timeout of a snapshot.
     ensure!(handle.is_reachable(holder).await, unreachable());
-    let to = HostPort { host: holder.to_string(), port: CLUSTER_PORT };
+    let to = HostPort { host: holder.to_string(), port: handle.ports().cluster };
     let response = handle.client().send_request(&to, &snapshot_request()).await.with_context(unreachable)?;
     if !response.status.is_success() {
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();

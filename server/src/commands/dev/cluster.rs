@@ -1,38 +1,32 @@
 //! Starts and stops the servers of `tepui dev`.
 
-use std::future::poll_fn;
 use std::io::{ErrorKind, IsTerminal as _};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::pin::pin;
 use std::sync::{Arc, OnceLock};
-use std::task::Poll;
 use std::time::Duration;
 
-use agent::{Agent, AgentError};
+use agent::AgentError;
 use command_line::invocation::{CommandError, failed};
 use command_line::print;
 use command_line::process::ShutdownSignal;
-use coordination::{HostPort, Leader, LeaderDetector as _, Standalone};
+use coordination::{HostPort, Leader, Standalone};
 use ensemble::Ensemble;
-use master::{Master, MasterError, RunningMaster};
 use model::Resources;
-use model::flags::{FlagGroup as _, FlagValues, Setting};
+use model::flags::{FlagGroup as _, FlagValues};
 use network::HostAddresses;
-use scheduling::{SchedulerError, SchedulerProcess};
 use sdk::http::HttpClient;
 use serde_json::{Value, json};
-use serving::ServerError;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use web_console::Server;
 
 use super::agents::{AgentPlan, PUBLIC_ATTRIBUTE, PUBLIC_ROLE, RANDOM_PORTS};
 use super::edge::{Servers, start_dns, start_ensemble, start_gateway};
-use super::ports::Port;
+use super::ports::{Port, start_on_free};
 use super::{DevFlags, dcos_network};
-use crate::commands::composition::{CHRONOS_PORT, ControlPlane, Edge, MARATHON_PORT, or_pending};
 use crate::console;
+use crate::process::{AgentPart, Config, MarathonPart, MasterPart, Running, StartError};
 
 /// Time limit for tasks and agents to exit after Ctrl-C.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,14 +36,14 @@ const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Default ports, at which commands find the cluster without flags.
 const MASTER_PORT: u16 = 5050;
 const AGENT_PORT: u16 = 5051;
+const MARATHON_PORT: u16 = 8080;
+const CHRONOS_PORT: u16 = 4400;
 
 /// A running cluster. Dropping it leaves its tasks running.
 pub struct Cluster {
-    control: ControlPlane,
-    edge: Edge,
-    /// None if ZooKeeper isn't installed, or its server has failed.
-    ensemble: Option<Ensemble>,
-    agents: Vec<agent::Running>,
+    running: Running,
+    /// Apart from the others, since the cluster keeps running if it fails.
+    zookeeper: Running,
     addresses: Addresses,
     /// Addresses of tasks that work on the host and in containers.
     _host_addresses: Option<HostAddresses>,
@@ -135,14 +129,14 @@ impl Cluster {
         started: &mut Vec<agent::Config>,
     ) -> Result<Cluster, CommandError> {
         let [marathon_address, chronos_address] = [(); 2].map(|()| watch::Sender::new(None));
-        let master = start_master(flags, work, [&marathon_address, &chronos_address]).await?;
-        let leader = master.advertised().clone();
-        let (names, dns) = start_dns(flags, work, &leader)?;
+        let mut running = Running::default();
+        let leader = start_master(&mut running, flags, work, [&marathon_address, &chronos_address]).await?;
+        let dns = start_dns(&mut running, flags, work, &leader).await?;
         // Schedulers start before the agents, so that they have requested or suppressed offers before there are any.
         let has_public_agents = plans.iter().any(|plan| plan.is_public);
         let ingress = Arc::new(OnceLock::new());
         let host_addresses = add_addresses(plans);
-        let marathon = start_scheduler(work, &flags.marathon_port, MARATHON_PORT, |port| {
+        start_on_free(&mut running, work, [Port::new(&flags.marathon_port, MARATHON_PORT)], |[port]| {
             let mut own = marathon_flags(work, &leader, port, has_public_agents);
             if host_addresses.is_some() {
                 own.default_network_name.set(dcos_network::NAME);
@@ -150,19 +144,22 @@ impl Cluster {
             let mut config = marathon::Config::from_flags(&own, HttpClient::new(), None)?;
             config.settings.random_ports = Some(RANDOM_PORTS);
             config.gateway = ingress.clone();
-            Ok(marathon::start(console::with_console(config, marathon_address.subscribe())))
+            Ok(Config { marathon: Some(MarathonPart { config, has_console: true }), ..Config::default() })
         })
         .await?;
-        marathon_address.send_replace(console::own_address(marathon.address()));
-        let chronos = start_scheduler(work, &flags.chronos_port, CHRONOS_PORT, |port| {
+        let marathon = running.marathon.as_ref().expect("it has just started").address();
+        marathon_address.send_replace(console::own_address(marathon));
+        start_on_free(&mut running, work, [Port::new(&flags.chronos_port, CHRONOS_PORT)], |[port]| {
             let mut own = chronos::Flags::default();
             own.master.set(&leader);
             own.http_port.set(port);
             own.work_dir.set(work.join("chronos").display());
-            Ok(chronos::start(chronos::Config::from_flags(&own, HttpClient::new(), None)?))
+            let chronos = Some(chronos::Config::from_flags(&own, HttpClient::new(), None)?);
+            Ok(Config { chronos, ..Config::default() })
         })
         .await?;
-        chronos_address.send_replace(console::own_address(chronos.address()));
+        let chronos = running.chronos.as_ref().expect("it has just started").address();
+        chronos_address.send_replace(console::own_address(chronos));
         let setup = AgentSetup {
             flags,
             work,
@@ -170,50 +167,43 @@ impl Cluster {
             dns: dns.queries,
             host: agent::detect_resources(work),
         };
-        let mut agents = Vec::new();
         for plan in plans {
             let ip = host_addresses.as_ref().map(|_| HostAddresses::address(plan.ip_number()).into());
-            agents.push(start_agent(&setup, plan, ip, started).await?);
+            start_agent(&mut running, &setup, plan, ip, started).await?;
         }
         // Without the right to change the host's network, containers can't have networks either.
         if host_addresses.is_some() {
             dcos_network::create(&leader).await;
         }
-        let ensemble = start_ensemble(flags, work)?;
+        let zookeeper = start_ensemble(flags, work).await?;
         let servers = Servers {
             master: &leader,
-            marathon: marathon.address(),
-            chronos: chronos.address(),
+            marathon,
+            chronos,
             dns: dns.http,
-            ensemble: ensemble.as_ref().and_then(Ensemble::http_address),
+            ensemble: zookeeper.ensemble.as_ref().and_then(Ensemble::http_address),
             host: host_addresses
                 .as_ref()
                 .and(plans.first())
                 .map(|plan| HostAddresses::address(plan.ip_number())),
         };
-        let gateway = start_gateway(flags, work, &servers)?;
+        start_gateway(&mut running, flags, work, &servers).await?;
+        let gateway = running.gateway.as_ref().expect("it has just started");
         let ingress_address =
             *ingress.get_or_init(|| gateway.ingress_addresses()[0].unwrap_or(gateway.address()));
-        let agent_addresses = std::iter::zip(plans, &agents)
+        let agent_addresses = std::iter::zip(plans, &running.agents)
             .map(|(plan, agent)| AgentAddress { address: agent.address(), is_public: plan.is_public });
         let addresses = Addresses {
             gateway: gateway.address(),
             ingress: ingress_address,
-            ensemble: ensemble.as_ref().map(Ensemble::address),
+            ensemble: zookeeper.ensemble.as_ref().map(Ensemble::address),
             master: leader,
             agents: agent_addresses.collect(),
-            marathon: marathon.address(),
-            chronos: chronos.address(),
+            marathon,
+            chronos,
             dns: dns.queries,
         };
-        Ok(Cluster {
-            control: ControlPlane { master, marathon, chronos },
-            edge: Edge { dns: names, gateway },
-            ensemble,
-            agents,
-            addresses,
-            _host_addresses: host_addresses,
-        })
+        Ok(Cluster { running, zookeeper, addresses, _host_addresses: host_addresses })
     }
 
     pub fn addresses(&self) -> &Addresses {
@@ -222,17 +212,12 @@ impl Cluster {
 
     /// Waits until a server exits by itself, which is always a failure.
     pub async fn ended(&mut self) -> Result<(), CommandError> {
-        loop {
-            tokio::select! {
-                ended = self.control.ended() => return ended,
-                ended = first_end(&mut self.agents) => return ended.map_err(failed),
-                why = self.edge.ended() => return Err(why),
-                why = or_pending(self.ensemble.as_mut().map(Ensemble::ended)) => {
-                    tracing::warn!("the ZooKeeper server has exited: {}", model::error_chain(&why));
-                    self.ensemble = None;
-                }
-            }
+        tokio::select! {
+            ended = self.running.ended() => return ended,
+            Err(CommandError::Failed(why)) = self.zookeeper.ended() => tracing::warn!("the ZooKeeper server has exited: {why:#}"),
         }
+        self.zookeeper = Running::default();
+        self.running.ended().await
     }
 
     /// Stops all tasks, and then all servers. A second signal kills the tasks at once, a third one leaves them running.
@@ -242,15 +227,16 @@ impl Cluster {
             print::note("tepui: stopping all tasks; press Ctrl-C again to kill them at once");
         }
         // Schedulers still receive the final status updates, for which the agents wait, but launch no replacements.
-        self.control.marathon.cluster_ends().await;
-        self.control.chronos.cluster_ends().await;
-        self.agents.iter().for_each(agent::Running::shut_down);
+        for scheduler in self.running.marathon.iter().chain(&self.running.chronos) {
+            scheduler.cluster_ends().await;
+        }
+        self.running.agents.iter().for_each(agent::Running::shut_down);
         let deadline = Instant::now() + STOP_TIMEOUT;
         let mut first_error = None;
         let mut is_urgent = false;
         loop {
             tokio::select! {
-                () = all_ended(&mut self.agents, &mut first_error) => break,
+                () = all_ended(&mut self.running.agents, &mut first_error) => break,
                 () = sleep_until(deadline) => {
                     tracing::warn!("tasks did not stop within {} s", STOP_TIMEOUT.as_secs());
                     break;
@@ -259,30 +245,16 @@ impl Cluster {
                     if std::mem::replace(&mut is_urgent, true) {
                         return Ok(());
                     }
-                    self.agents.iter().for_each(agent::Running::shut_down);
+                    self.running.agents.iter().for_each(agent::Running::shut_down);
                 }
             }
         }
-        self.edge.stop().await;
-        if let Some(ensemble) = self.ensemble {
-            ensemble.stop().await;
-        }
-        self.control.stop().await?;
+        // Agents that have missed the deadline must not delay the exit.
+        self.running.agents.clear();
+        self.zookeeper.stop().await?;
+        self.running.stop().await?;
         first_error.map_or(Ok(()), |error: AgentError| Err(failed(error)))
     }
-}
-
-/// Waits for the first agent that exits.
-async fn first_end(agents: &mut [agent::Running]) -> Result<(), AgentError> {
-    poll_fn(|context| {
-        for agent in agents.iter_mut() {
-            if let Poll::Ready(ended) = pin!(agent.ended()).poll(context) {
-                return Poll::Ready(ended);
-            }
-        }
-        Poll::Pending
-    })
-    .await
 }
 
 /// Waits until all agents have ended, and removes each that has. Safe to cancel and call again.
@@ -298,51 +270,21 @@ async fn all_ended(agents: &mut Vec<agent::Running>, first_error: &mut Option<Ag
 
 /// Starts the master with the web console. The addresses of Marathon and Chronos arrive later through `schedulers`.
 async fn start_master(
+    running: &mut Running,
     flags: &DevFlags,
     work: &Path,
     schedulers: [&watch::Sender<Option<Leader>>; 2],
-) -> Result<RunningMaster, CommandError> {
-    let port = Port { flag: &flags.port, file: "port", default: MASTER_PORT, is_fixed: false };
-    let candidates = port.candidates(work)?;
-    for candidate in &candidates {
-        let mut config = master::Config::from_flags(&master_values(flags, work, *candidate))?;
-        let alone = Arc::new(Standalone::new());
+) -> Result<HostPort, CommandError> {
+    start_on_free(running, work, [Port::new(&flags.port, MASTER_PORT)], |[port]| {
+        let mut part = MasterPart::new(master::Config::from_flags(&master_values(flags, work, port))?);
         let client = HttpClient::new();
         let schedulers = schedulers.map(|one| Some(Server::new(one.subscribe(), client.clone())));
-        config.console = Some(console::of_master(&config, alone.leader(), client, schedulers));
-        match Master::start_with(config, alone).await {
-            Err(MasterError::Listen { source, .. }) if source.kind() == ErrorKind::AddrInUse => {}
-            started => {
-                let started = started.map_err(failed)?;
-                port.save(work, *candidate);
-                return Ok(started);
-            }
-        }
-    }
-    Err(port.in_use(Ipv4Addr::LOCALHOST.into(), candidates[candidates.len() - 1]))
-}
-
-/// Starts a scheduler on the first free port.
-async fn start_scheduler<S: Future<Output = Result<SchedulerProcess, SchedulerError>>>(
-    work: &Path,
-    flag: &Setting<Option<u16>>,
-    default: u16,
-    start: impl Fn(u16) -> Result<S, CommandError>,
-) -> Result<SchedulerProcess, CommandError> {
-    let port = Port { flag, file: flag.name(), default, is_fixed: false };
-    let candidates = port.candidates(work)?;
-    for candidate in &candidates {
-        match start(*candidate)?.await {
-            Err(SchedulerError::Server(ServerError::Listen { source, .. }))
-                if source.kind() == ErrorKind::AddrInUse => {}
-            started => {
-                let started = started.map_err(failed)?;
-                port.save(work, *candidate);
-                return Ok(started);
-            }
-        }
-    }
-    Err(port.in_use(Ipv4Addr::LOCALHOST.into(), candidates[candidates.len() - 1]))
+        part.config.console =
+            Some(console::of_master(&part.config, part.election.leader(), client, schedulers));
+        Ok(Config { master: Some(part), ..Config::default() })
+    })
+    .await?;
+    Ok(running.master.as_ref().expect("it has just started").advertised().clone())
 }
 
 /// Adds addresses to this host at which both the host and its containers reach the tasks of these agents. Without the
@@ -357,11 +299,12 @@ fn add_addresses(plans: &[AgentPlan]) -> Option<HostAddresses> {
 
 /// Starts an agent and adds its configuration to `configs`.
 async fn start_agent(
+    running: &mut Running,
     setup: &AgentSetup<'_>,
     plan: &AgentPlan,
     host_ip: Option<IpAddr>,
     configs: &mut Vec<agent::Config>,
-) -> Result<agent::Running, CommandError> {
+) -> Result<(), CommandError> {
     let &AgentSetup { flags, work, master: leader, dns, ref host } = setup;
     let name = plan.name();
     // An agent that was killed keeps its id, and can't reregister with another port.
@@ -387,20 +330,26 @@ async fn start_agent(
         config.master = Some(coordination::MasterLocator::At(leader.clone()));
         config.last_acknowledgements = ACKNOWLEDGEMENT_TIMEOUT;
         config.host_ip = host_ip;
-        match Agent::start(config.clone(), Arc::new(Standalone::at(leader.clone()))).await {
-            Err(AgentError::Listen { source, .. }) if source.kind() == ErrorKind::AddrInUse => {}
+        let agent =
+            Some(AgentPart { config: config.clone(), master: Arc::new(Standalone::at(leader.clone())) });
+        match Box::pin(running.start(Box::new(Config { agent, ..Config::default() }))).await {
+            Err(StartError::Agent(AgentError::Listen { source, .. }))
+                if source.kind() == ErrorKind::AddrInUse => {}
             // The default runtime directory has the port in its name. An agent with this port uses it, or did until it
             // was killed.
-            Err(AgentError::InUse { flag: "runtime_dir", .. }) if default_runtime_dir => {}
-            Err(AgentError::ForeignContainers { .. }) if default_runtime_dir && candidates.len() > 1 => {}
-            Err(error @ (AgentError::InUse { .. } | AgentError::ForeignContainers { .. })) => {
+            Err(StartError::Agent(AgentError::InUse { flag: "runtime_dir", .. })) if default_runtime_dir => {}
+            Err(StartError::Agent(AgentError::ForeignContainers { .. }))
+                if default_runtime_dir && candidates.len() > 1 => {}
+            Err(
+                error @ StartError::Agent(AgentError::InUse { .. } | AgentError::ForeignContainers { .. }),
+            ) => {
                 return Err(failed(error));
             }
             started => {
                 configs.push(config);
-                let started = started.map_err(failed)?;
+                started.map_err(failed)?;
                 port.save(work, *candidate);
-                return Ok(started);
+                return Ok(());
             }
         }
     }
@@ -439,7 +388,7 @@ fn marathon_flags(work: &Path, leader: &HostPort, port: u16, has_public_agents: 
 }
 
 fn agent_flags(flags: &DevFlags, work: &Path, port: u16, plan: &AgentPlan, host: &Resources) -> agent::Flags {
-    let mut own = flags.tasks.for_agent();
+    let mut own = agent::Flags::from(&flags.tasks.values());
     own.resources.set(plan.resources(flags.tasks.resources.text().unwrap_or_default(), host));
     if plan.is_public {
         own.default_role.set(PUBLIC_ROLE);

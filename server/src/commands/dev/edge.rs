@@ -7,16 +7,15 @@ use anyhow::Context as _;
 use command_line::invocation::CommandError;
 use coordination::HostPort;
 use dns::NameServer;
-use ensemble::Ensemble;
-use gateway::Gateway;
 use sdk::http::HttpClient;
 
 use super::DevFlags;
-use super::ports::{Port, StartError, start_on_pair};
-use crate::commands::composition::DNS_HTTP_PORT;
+use super::ports::{Port, start_on_free};
 use crate::console;
+use crate::process::{Config, DnsPart, Running};
 
 const DNS_PORT: u16 = 8053;
+const DNS_HTTP_PORT: u16 = 8123;
 const GATEWAY_PORT: u16 = 8000;
 const INGRESS_PORT: u16 = 8081;
 const ZOOKEEPER_PORT: u16 = 2181;
@@ -32,26 +31,25 @@ pub struct DnsAddresses {
 }
 
 /// Starts the name server.
-pub fn start_dns(
+pub async fn start_dns(
+    running: &mut Running,
     flags: &DevFlags,
     work: &Path,
     leader: &HostPort,
-) -> Result<(NameServer, DnsAddresses), CommandError> {
-    let ports = [(&flags.dns_port, DNS_PORT), (&flags.dns_http_port, DNS_HTTP_PORT)];
-    start_on_pair(work, ports, |[port, http]| {
+) -> Result<DnsAddresses, CommandError> {
+    let ports = [Port::new(&flags.dns_port, DNS_PORT), Port::new(&flags.dns_http_port, DNS_HTTP_PORT)];
+    let [port, http] = start_on_free(running, work, ports, |[port, http]| {
         let mut own = dns::Flags::default();
         own.master.set(leader);
         own.port.set(port);
         own.http_port.set(http);
-        let server = NameServer::start(dns::Config::from_flags(&own, HttpClient::new())?);
-        let server = server.map_err(|error| {
-            let index = usize::from(!matches!(error, dns::DnsError::Listen { .. }));
-            StartError::new(error, index)
-        })?;
-        let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let queries = server.address().unwrap_or(local(port));
-        Ok((server, DnsAddresses { queries, http: local(http) }))
+        let config = dns::Config::from_flags(&own, HttpClient::new())?;
+        Ok(Config { dns: Some(DnsPart { config, master: None }), ..Config::default() })
     })
+    .await?;
+    let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let queries = running.dns.as_ref().and_then(NameServer::address).unwrap_or(local(port));
+    Ok(DnsAddresses { queries, http: local(http) })
 }
 
 /// Addresses of the servers behind the gateway.
@@ -68,9 +66,16 @@ pub struct Servers<'a> {
 }
 
 /// Starts the gateway with an ingress port.
-pub fn start_gateway(flags: &DevFlags, work: &Path, servers: &Servers<'_>) -> Result<Gateway, CommandError> {
-    let ports = [(&flags.gateway_port, GATEWAY_PORT), (&flags.ingress_port, INGRESS_PORT)];
-    start_on_pair(work, ports, |[port, ingress]| {
+pub async fn start_gateway(
+    running: &mut Running,
+    flags: &DevFlags,
+    work: &Path,
+    servers: &Servers<'_>,
+) -> Result<(), CommandError> {
+    // The file keeps the flag's former name, so that existing work directories keep their port.
+    let ingress = Port { file: "visitors_port", ..Port::new(&flags.ingress_port, INGRESS_PORT) };
+    let ports = [Port::new(&flags.gateway_port, GATEWAY_PORT), ingress];
+    start_on_free(running, work, ports, |[port, ingress]| {
         let mut own = gateway::Flags::default();
         own.master.set(servers.master);
         own.marathon.set(servers.marathon);
@@ -91,35 +96,39 @@ pub fn start_gateway(flags: &DevFlags, work: &Path, servers: &Servers<'_>) -> Re
         if let Some(host) = servers.host {
             config.serve_containers_at(host.into());
         }
-        let started = Gateway::start(console::with_gateway_console(config, &own)?);
-        started.map_err(|error| {
-            let index = usize::from(matches!(error, gateway::GatewayError::Ingress(_)));
-            StartError::new(error, index)
-        })
+        Ok(Config { gateway: Some(console::with_gateway_console(config, &own)?), ..Config::default() })
     })
+    .await
+    .map(drop)
 }
 
 /// Starts an ensemble of one ZooKeeper server, if ZooKeeper is installed. The server needs some seconds, for which nothing
 /// waits. The cluster itself doesn't use it, so a failure is only a warning.
-pub fn start_ensemble(flags: &DevFlags, work: &Path) -> Result<Option<Ensemble>, CommandError> {
+pub async fn start_ensemble(flags: &DevFlags, work: &Path) -> Result<Running, CommandError> {
+    let mut running = Running::default();
     if !flags.ensemble.get()? || !ensemble::is_installed() {
-        return Ok(None);
+        return Ok(running);
     }
     let port =
         Port { flag: &flags.ensemble_port, file: "ensemble_port", default: ZOOKEEPER_PORT, is_fixed: false };
     let candidates = port.candidates(work)?;
     // ZooKeeper can't choose one itself.
     let is_free = |port: &&u16| TcpListener::bind((Ipv4Addr::LOCALHOST, **port)).is_ok();
-    let started = candidates.iter().find(is_free).context("its port is in use").and_then(|free| {
+    let start = async {
+        let free = candidates.iter().find(is_free).context("its port is in use")?;
         let mut own = ensemble::Flags::default();
         own.client_port.set(free);
         own.http_port.set("0");
         own.data_dir.set(work.join("ensemble").to_string_lossy());
         own.heap_size.set(HEAP_SIZE);
         own.zookeeper_log_level.set("warn");
-        let started = Ensemble::start(ensemble::Config::from_flags(&own)?)?;
+        let ensemble = Some(ensemble::Config::from_flags(&own)?);
+        running.start(Box::new(Config { ensemble, ..Config::default() })).await?;
         port.save(work, *free);
-        Ok(started)
-    });
-    Ok(started.inspect_err(|error| tracing::warn!("there is no ZooKeeper server: {error:#}")).ok())
+        anyhow::Ok(())
+    };
+    if let Err(error) = Box::pin(start).await {
+        tracing::warn!("there is no ZooKeeper server: {error:#}");
+    }
+    Ok(running)
 }

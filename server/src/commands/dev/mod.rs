@@ -6,6 +6,7 @@ mod cluster;
 mod dcos_network;
 mod edge;
 mod ports;
+mod task_flags;
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ use command_line::process::ShutdownSignal;
 use model::flags::{BadFlag, Setting};
 use model::shared_flags as shared;
 
-use super::composition::TaskFlags;
+use self::task_flags::TaskFlags;
 use super::service::raise_open_files;
 use agents::AgentPlan;
 use cluster::Cluster;

@@ -6,7 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use command_line::invocation::{CommandError, failed};
-use model::flags::{BadFlag, Setting};
+use model::flags::Setting;
+
+use crate::process::{Config, Running, StartError};
 
 /// How many ports are tried.
 const MAX_TRIES: u16 = 100;
@@ -23,7 +25,11 @@ pub struct Port<'a> {
     pub is_fixed: bool,
 }
 
-impl Port<'_> {
+impl<'a> Port<'a> {
+    pub fn new(flag: &'a Setting<Option<u16>>, default: u16) -> Port<'a> {
+        Port { flag, file: flag.name(), default, is_fixed: false }
+    }
+
     /// The ports to try: the one in the flag, or else that of the last start, the default and every second one after
     /// it, so that masters have even ports and agents odd ones.
     ///
@@ -62,32 +68,6 @@ impl Port<'_> {
     }
 }
 
-/// Why a server with two ports didn't start.
-pub enum StartError {
-    /// Another process has the port with this index.
-    InUse(usize),
-    Other(CommandError),
-}
-
-impl StartError {
-    /// The error of a server; `index` is that of the port to which it belongs.
-    pub fn new(error: impl Error + Send + Sync + 'static, index: usize) -> StartError {
-        if is_in_use(&error) { StartError::InUse(index) } else { StartError::Other(failed(error)) }
-    }
-}
-
-impl From<CommandError> for StartError {
-    fn from(error: CommandError) -> StartError {
-        StartError::Other(error)
-    }
-}
-
-impl From<BadFlag> for StartError {
-    fn from(error: BadFlag) -> StartError {
-        StartError::Other(error.into())
-    }
-}
-
 /// Whether an error or one of its causes says that another process has the address.
 fn is_in_use(error: &(dyn Error + 'static)) -> bool {
     let mut next = Some(error);
@@ -100,31 +80,34 @@ fn is_in_use(error: &(dyn Error + 'static)) -> bool {
     false
 }
 
-/// Starts a server on the first free pair of ports.
-pub fn start_on_pair<T>(
+/// Starts a component on the first free ones of its one or two ports, and returns them.
+pub async fn start_on_free<const N: usize>(
+    running: &mut Running,
     work: &Path,
-    flags: [(&Setting<Option<u16>>, u16); 2],
-    start: impl Fn([u16; 2]) -> Result<T, StartError>,
-) -> Result<T, CommandError> {
-    // The file of the ingress port keeps the flag's former name, so that existing work directories keep their port.
-    let file = |flag| if flag == "ingress_port" { "visitors_port" } else { flag };
-    let ports = flags.map(|(flag, default)| Port { flag, file: file(flag.name()), default, is_fixed: false });
-    let candidates = [ports[0].candidates(work)?, ports[1].candidates(work)?];
-    let mut tried = [0; 2];
-    while let (Some(first), Some(second)) = (candidates[0].get(tried[0]), candidates[1].get(tried[1])) {
-        match start([*first, *second]) {
-            Ok(started) => {
-                ports[0].save(work, *first);
-                ports[1].save(work, *second);
-                return Ok(started);
+    ports: [Port<'_>; N],
+    configure: impl Fn([u16; N]) -> Result<Config, CommandError>,
+) -> Result<[u16; N], CommandError> {
+    let candidates = ports.iter().map(|port| port.candidates(work)).collect::<Result<Vec<_>, _>>()?;
+    let mut tried = [0; N];
+    loop {
+        let chosen: [u16; N] = std::array::from_fn(|index| candidates[index][tried[index]]);
+        let config = Box::new(configure(chosen)?);
+        let taken = match Box::pin(running.start(config)).await {
+            Ok(()) => {
+                ports.iter().zip(chosen).for_each(|(port, number)| port.save(work, number));
+                return Ok(chosen);
             }
-            Err(StartError::InUse(index)) => tried[index] += 1,
-            Err(StartError::Other(error)) => return Err(error),
+            Err(error) if !is_in_use(&error) => return Err(failed(error)),
+            Err(StartError::Dns(error)) => usize::from(!matches!(error, dns::DnsError::Listen { .. })),
+            Err(error) => {
+                usize::from(matches!(error, StartError::Gateway(gateway::GatewayError::Ingress(_))))
+            }
+        };
+        tried[taken] += 1;
+        if tried[taken] == candidates[taken].len() {
+            return Err(ports[taken].in_use(Ipv4Addr::LOCALHOST.into(), chosen[taken]));
         }
     }
-    let which = usize::from(tried[0] < candidates[0].len());
-    let last = candidates[which][candidates[which].len() - 1];
-    Err(ports[which].in_use(Ipv4Addr::LOCALHOST.into(), last))
 }
 
 #[cfg(test)]
@@ -155,26 +138,21 @@ mod tests {
         assert_eq!(begin(&flags, false), None);
     }
 
-    #[test]
-    fn pairs_are_tried_until_both_ports_are_free() {
+    #[tokio::test]
+    async fn a_taken_port_is_skipped_unless_it_was_given() {
         let dir = tempfile::tempdir().unwrap();
-        let taken =
-            |port: u16| StartError::new(io::Error::from(ErrorKind::AddrInUse), usize::from(port != 8000));
-        let start = |[first, second]: [u16; 2]| match (first, second) {
-            (8000, _) => Err(taken(first)),
-            (_, 8081 | 8083) => Err(taken(second)),
-            ports => Ok(ports),
-        };
-        let start = |flags: &DevFlags| {
-            start_on_pair(dir.path(), [(&flags.gateway_port, 8000), (&flags.ingress_port, 8081)], start)
-        };
+        let other = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let taken = other.local_addr().unwrap().port();
         let mut flags = DevFlags::default();
-        assert_eq!(start(&flags).ok(), Some((8002, 8085)));
-        flags.ingress_port.set("8083");
-        let refused = start(&flags);
-        assert!(
-            matches!(&refused, Err(CommandError::Failed(why)) if why.to_string().contains("--ingress_port=8083")),
-            "{refused:?}"
-        );
+        flags.dns_port.set(0);
+        Port::new(&flags.dns_http_port, 0).save(dir.path(), taken);
+        let master = other.local_addr().unwrap().to_string().parse().unwrap();
+        let start = async |flags: &DevFlags| {
+            crate::commands::dev::edge::start_dns(&mut Running::default(), flags, dir.path(), &master).await
+        };
+        assert_ne!(start(&flags).await.unwrap().http.port(), taken);
+        flags.dns_http_port.set(taken);
+        let refused = format!("{:?}", start(&flags).await.unwrap_err());
+        assert!(refused.contains(&format!("--dns_http_port={taken}")), "{refused}");
     }
 }

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::ArgMatches;
-use command_line::flags::{CommonFlags, Flags};
+use command_line::flags::{CommonFlags, FlagSet, Flags};
 use command_line::invocation::{CommandError, failed};
 use command_line::print;
-use model::flags::{Flag, FlagGroup, FlagType};
+use model::flags::FlagType;
 use tokio::net::TcpStream;
 
 use super::join::JoinFlag;
@@ -39,10 +39,10 @@ pub(super) struct Installer {
 }
 
 impl Installer {
-    /// Checks that the host can run the service, without changing it. None without `--install`. `G` is the flags of
-    /// the command.
-    pub(super) fn from_flags<G: FlagGroup>(
+    /// Checks that the host can run the service, without changing it. None without `--install`.
+    pub(super) fn from_flags(
         unit: Unit,
+        table: &FlagSet,
         flags: &Flags,
         matches: &ArgMatches,
         work_dir: &Path,
@@ -59,7 +59,7 @@ impl Installer {
             return Err(install.invalid(why).into());
         }
         let plan = || {
-            let mut settings = settings(G::table(), flags, matches)?;
+            let mut settings = settings(table, flags, matches)?;
             settings.insert(files::WORK_DIR, absolute(work_dir)?);
             let binary = std::env::current_exe().context("failed to find the path of this program")?;
             Installation::plan(Path::new("/"), unit, &binary, &settings)
@@ -95,16 +95,17 @@ impl Installer {
 }
 
 /// The flags that were given, in a form that doesn't depend on the current directory.
-fn settings(table: &[Flag], flags: &Flags, matches: &ArgMatches) -> anyhow::Result<Settings> {
+fn settings(table: &FlagSet, flags: &Flags, matches: &ArgMatches) -> anyhow::Result<Settings> {
     let omitted = [
         InstallFlag::default().install.name(),
         JoinFlag::default().join.name(),
         CommonFlags::default().config_dir.name(),
     ];
     let mut settings = Settings::new();
-    for flag in table.iter().chain(CommonFlags::table()).filter(|flag| !omitted.contains(&flag.name)) {
+    for flag in table.rows().filter(|flag| !omitted.contains(&flag.name)) {
         let Some(value) = flags.values.given(flag.name) else { continue };
-        let typed = matches.try_get_one::<String>(flag.name).ok().flatten();
+        let mut names = flag.aliases.iter().chain([&flag.name]);
+        let typed = names.find_map(|name| matches.try_get_one::<String>(name).ok().flatten());
         // A value that was read from a file remains a reference, so that changes to the file take effect.
         let value = match typed.filter(|text| text.starts_with("file:///") || text.starts_with('/')) {
             Some(reference) => reference.clone(),
@@ -132,10 +133,23 @@ fn systemctl(arguments: &[&str]) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use command_line::flags::{FlagSet, FlagSources};
+    use command_line::flags::FlagSources;
 
     use super::*;
     use crate::commands::agent::AgentFlags;
+
+    #[test]
+    fn prefixed_flags_are_stored_under_one_name() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let reference = format!("file://{}", file.path().display());
+        let table = crate::commands::server::TABLE;
+        let line = format!("x --chronos.slack_url={reference} --chronos.user=jobs");
+        let matches = table.add_to(clap::Command::new("x")).get_matches_from(line.split(' '));
+        let sources = FlagSources { variable: &|_| None, directories: &[], files: &[] };
+        let flags = table.resolve(&matches, &sources).unwrap();
+        let expected = Settings::from([("slack_url", reference), ("chronos.mesos_user", "jobs".to_owned())]);
+        assert_eq!(settings(&table, &flags, &matches).unwrap(), expected);
+    }
 
     #[test]
     fn given_flags_are_stored_without_the_token() {
@@ -153,6 +167,6 @@ mod tests {
             ("runtime_dir", std::env::current_dir().unwrap().join("run").display().to_string()),
             ("strict", "false".to_owned()),
         ]);
-        assert_eq!(settings(AgentFlags::table(), &flags, &matches).unwrap(), expected);
+        assert_eq!(settings(&table, &flags, &matches).unwrap(), expected);
     }
 }

@@ -10,11 +10,10 @@ use command_line::invocation::{CommandResult, Invocation, Legacy, provide_tls};
 use command_line::logging::Level;
 use marathon::Config;
 use security::tls::flags as tls;
-use tokio::sync::watch;
 
 use super::scheduler::{self, login};
-use super::service::LOGGING;
-use crate::console;
+use super::service::{LOGGING, raise_open_files};
+use crate::process::{self, MarathonPart};
 
 model::flags! {
     pub struct MarathonFlags {
@@ -41,16 +40,17 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }
     let flags = invocation.flags(&TABLE, matches, Level::Service)?;
     provide_tls();
+    raise_open_files();
     let mut own: marathon::Flags = flags.typed();
     if invocation.legacy == Some(Legacy::Marathon) && !own.service().names_store() {
         own.zk.set(scheduler::default_store(own.master.text(), "marathon"));
     }
     let (client, principal) = login::client(&flags)?;
     let config = Config::from_flags(&own, client, principal)?;
-    scheduler::run(async {
-        let (sender, own_address) = watch::channel(None);
-        let started = marathon::start(console::with_console(config, own_address)).await?;
-        sender.send_replace(console::own_address(started.address()));
-        Ok(started)
+    process::run(|| {
+        Ok(process::Config {
+            marathon: Some(MarathonPart { config, has_console: true }),
+            ..process::Config::default()
+        })
     })
 }

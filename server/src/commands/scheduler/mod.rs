@@ -1,30 +1,6 @@
-//! Starts Marathon and Chronos.
+//! What `tepui marathon` and `tepui chronos` share.
 
 pub mod login;
-
-use std::future::Future;
-use std::process::ExitCode;
-
-use command_line::invocation::{CommandResult, block_on, failed};
-use command_line::process::ShutdownSignal;
-use scheduling::{SchedulerError, SchedulerProcess};
-
-use super::service::raise_open_files;
-
-/// Runs a scheduler until a signal arrives. Its tasks keep running.
-pub fn run(start: impl Future<Output = Result<SchedulerProcess, SchedulerError>>) -> CommandResult {
-    raise_open_files();
-    block_on(async {
-        let mut stop = ShutdownSignal::listen().map_err(failed)?;
-        let mut scheduler = start.await.map_err(failed)?;
-        tokio::select! {
-            ended = scheduler.ended() => return ended.map(|()| ExitCode::SUCCESS).map_err(failed),
-            () = stop.received() => tracing::info!("shutting down; tasks keep running"),
-        }
-        scheduler.stop().await.map_err(failed)?;
-        Ok(ExitCode::SUCCESS)
-    })
-}
 
 /// The default place of the records for a scheduler that was called as `marathon` or `chronos`, as in those programs: in
 /// ZooKeeper, beside the masters' node or else on this host.

@@ -1,15 +1,14 @@
-//! Configures and starts the components of a server: with mTLS, required authentication and the cluster's keys.
+//! Completes the operator's flags with the derived ones: mTLS, required authentication and the cluster's keys.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use cluster::{CLUSTER_PORT, DNS_PORT, GATEWAY_PORT, Handle, KeyFile, MASTER_PORT};
-use command_line::invocation::{CommandError, failed};
-use coordination::{HostPort, Leader, Standalone, ZooKeeper};
-use dns::NameServer;
-use gateway::{ClusterServer, Gateway};
-use master::{Coordination, Master, RunningMaster};
-use model::flags::FlagGroup as _;
+use cluster::{Defaults, Handle, KeyFile, Membership};
+use command_line::invocation::CommandError;
+use coordination::{HostPort, Leader};
+use gateway::ClusterServer;
+use model::flags::{BadFlag, FlagGroup, FlagValues};
+use sdk::http::HttpClient;
 use security::access::SERVER_PRINCIPAL;
 use serving::{HttpFlags, Pages};
 use tokio::sync::watch;
@@ -17,8 +16,10 @@ use web_console::{ConsoleSettings, Server};
 
 use super::ensemble::Access;
 use super::flags::ServerFlags;
-use super::stores::{Component, Files, SESSION_TIMEOUT};
-use crate::commands::composition::{CHRONOS_PORT, ControlPlane, DNS_HTTP_PORT, Edge, MARATHON_PORT};
+use super::stores::{Component, Files};
+use crate::commands::join;
+use crate::process::{AgentPart, Config, DnsPart, MarathonPart, MasterPart};
+use crate::settings::catalog::{AGENT, CHRONOS, DNS, GATEWAY, MARATHON, MASTER, Part};
 
 /// The storage on which the control plane runs.
 #[derive(Clone, Copy)]
@@ -43,60 +44,81 @@ impl Records<'_> {
     }
 }
 
+/// Checks the operator's values before the host creates or joins a cluster. A server that waits for ZooKeeper starts
+/// most components much later.
+pub fn validate(flags: &ServerFlags, server: &FlagValues) -> Result<(), BadFlag> {
+    // The components repeat their warnings when they start.
+    let _quiet = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::default());
+    let check = |part: &Part, parse: fn(&FlagValues) -> Option<BadFlag>| {
+        let mut values = part.values(server, Defaults::Legacy);
+        values.set(flags.work_dir.name(), flags.work_dir.non_empty());
+        parse(&values).map_or(Ok(()), |error| Err(part.rename(server, error)))
+    };
+    check(&MASTER, |values| master::Config::from_flags(values).err())?;
+    check(&MARATHON, |values| marathon::Config::from_flags(&values.into(), HttpClient::new(), None).err())?;
+    check(&CHRONOS, |values| chronos::Config::from_flags(&values.into(), HttpClient::new(), None).err())?;
+    check(&DNS, |values| dns::Config::from_flags(&values.into(), HttpClient::new()).err())?;
+    check(&GATEWAY, |values| gateway::Config::from_flags(&values.into(), HttpClient::new()).err())?;
+    if flags.agent.get()? {
+        check(&AGENT, |values| agent::Config::from_flags(values).err())?;
+    }
+    Ok(())
+}
+
 /// Everything from which the components' settings are derived.
 pub struct Components<'a> {
-    flags: &'a ServerFlags,
+    flags: ServerFlags,
+    values: &'a FlagValues,
+    defaults: Defaults,
     pub handle: Handle,
     sso: Pages,
 }
 
 impl<'a> Components<'a> {
     /// Checks the SSO settings at once, since a server that waits for ZooKeeper starts its master much later.
-    pub fn new(flags: &'a ServerFlags, handle: Handle) -> Result<Components<'a>, CommandError> {
+    pub fn new(
+        values: &'a FlagValues,
+        defaults: Defaults,
+        handle: Handle,
+    ) -> Result<Components<'a>, CommandError> {
+        let flags = ServerFlags::from(values);
         let key = handle.layout().key(KeyFile::Jwt);
         let sso = sso::Settings::from_flags(&flags.sso, key.to_str())?.map(sso::routes).transpose()?;
-        Ok(Components { flags, handle, sso: sso.unwrap_or_default() })
+        Ok(Components { flags, values, defaults, handle, sso: sso.unwrap_or_default() })
     }
 
-    pub async fn start_control_plane(&self, records: Records<'_>) -> Result<ControlPlane, CommandError> {
-        let layout = self.handle.layout();
-        let master = Box::pin(self.start_master(records)).await?;
-        if let Records::Files(_) = records {
-            // Schedulers refuse requests until they have the master's grants. If it fails, `ended` has the cause.
-            master.wait_until_leading().await;
-        }
-        let masters = records.url(Component::Master).unwrap_or_else(|| master.advertised().to_string());
-        let client = self.handle.client();
-        let principal = Some(SERVER_PRINCIPAL.to_owned());
-
-        let mut own = marathon::Flags { http: self.scheduler_api(), ..marathon::Flags::default() };
-        own.master.set(&masters);
-        own.zk.set(records.url(Component::Marathon).unwrap_or_default());
-        own.work_dir.set(layout.store(Component::Marathon.name()).display());
-        own.gpu_scheduling_behavior.set(self.flags.gpu_scheduling_behavior.non_empty());
-        let mut config = marathon::Config::from_flags(&own, client.clone(), principal.clone())?;
-        config.service.open_store = records.file(Component::Marathon);
-        let marathon = Box::pin(marathon::start(config)).await.map_err(failed)?;
-
-        let mut own = chronos::Flags { http: self.scheduler_api(), ..chronos::Flags::default() };
-        own.master.set(&masters);
-        own.zk.set(records.url(Component::Chronos).unwrap_or_default());
-        own.work_dir.set(layout.store(Component::Chronos.name()).display());
-        let mut config = chronos::Config::from_flags(&own, client.clone(), principal)?;
-        config.service.open_store = records.file(Component::Chronos);
-        let chronos = Box::pin(chronos::start(config)).await.map_err(failed)?;
-        Ok(ControlPlane { master, marathon, chronos })
+    fn flags_of<G: FlagGroup>(&self, part: &Part) -> G {
+        G::from(&part.values(self.values, self.defaults))
     }
 
-    async fn start_master(&self, records: Records<'_>) -> Result<RunningMaster, CommandError> {
+    /// The components that keep records and have a leader.
+    pub fn control_plane(&self, records: Records<'_>) -> Result<Box<Config>, BadFlag> {
+        Ok(Box::new(Config {
+            master: Some(self.master(records)?),
+            marathon: Some(self.marathon(records)?),
+            chronos: Some(self.chronos(records)?),
+            ..Config::default()
+        }))
+    }
+
+    /// The components that run tasks and route traffic to them. They keep serving while there is no leader.
+    pub fn data_plane(&self, membership: &Membership) -> Result<Box<Config>, CommandError> {
+        Ok(Box::new(Config {
+            dns: Some(self.dns()?),
+            gateway: Some(self.gateway()?),
+            agent: self.flags.agent.get()?.then(|| self.agent(membership)).transpose()?,
+            ..Config::default()
+        }))
+    }
+
+    fn master(&self, records: Records<'_>) -> Result<MasterPart, BadFlag> {
         let layout = self.handle.layout();
-        let mut own = master::Flags::default();
-        own.filter_gpu_resources
-            .set(self.flags.gpu_scheduling_behavior.non_empty().trim().eq_ignore_ascii_case("restricted"));
+        let gpus = self.flags_of::<marathon::Flags>(&MARATHON).gpu_scheduling_behavior;
+        let mut own: master::Flags = self.flags_of(&MASTER);
+        own.filter_gpu_resources.set(gpus.text().trim().eq_ignore_ascii_case("restricted"));
         own.ip.set(self.handle.address());
+        own.port.set(self.handle.ports().master);
         own.hostname.set(self.handle.address());
-        own.cluster.set_from(&self.flags.gateway.cluster);
-        own.image_sharing.set_from(&self.flags.image_sharing);
         own.work_dir.set(layout.store(Component::Master.name()).display());
         own.zk.set(records.url(Component::Master).unwrap_or_default());
         own.tls.server.client.ssl_dir.set(layout.tls().display());
@@ -109,64 +131,105 @@ impl<'a> Components<'a> {
         config.starts_closed = true;
         config.open_registry = records.file(Component::Master);
         config.raise_loop_priority = Some(runtime::set_realtime_priority);
-        config.console = Some(self.console(MASTER_PORT).merge(self.sso.clone()));
-        let election: Arc<dyn Coordination> = match config.zk.clone() {
-            None => Arc::new(Standalone::new()),
-            Some(url) => Arc::new(ZooKeeper::start(url, SESSION_TIMEOUT)),
-        };
-        Master::start_with(config, election).await.map_err(failed)
+        config.console = Some(self.console(config.port, own.cluster.text()).merge(self.sso.clone()));
+        Ok(MasterPart::new(config))
     }
 
-    fn scheduler_api(&self) -> HttpFlags {
+    fn marathon(&self, records: Records<'_>) -> Result<MarathonPart, BadFlag> {
+        let mut own: marathon::Flags = self.flags_of(&MARATHON);
+        self.secure(&mut own.http);
+        own.http_port.set(self.handle.ports().marathon);
+        own.master.set(self.masters(records));
+        own.zk.set(records.url(Component::Marathon).unwrap_or_default());
+        own.work_dir.set(self.handle.layout().store(Component::Marathon.name()).display());
+        let mut config = marathon::Config::from_flags(
+            &own,
+            self.handle.client().clone(),
+            Some(SERVER_PRINCIPAL.to_owned()),
+        )?;
+        config.service.open_store = records.file(Component::Marathon);
+        Ok(MarathonPart { config, has_console: false })
+    }
+
+    fn chronos(&self, records: Records<'_>) -> Result<chronos::Config, BadFlag> {
+        let mut own: chronos::Flags = self.flags_of(&CHRONOS);
+        self.secure(&mut own.http);
+        own.http_port.set(self.handle.ports().chronos);
+        own.master.set(self.masters(records));
+        own.zk.set(records.url(Component::Chronos).unwrap_or_default());
+        own.work_dir.set(self.handle.layout().store(Component::Chronos.name()).display());
+        let mut config = chronos::Config::from_flags(
+            &own,
+            self.handle.client().clone(),
+            Some(SERVER_PRINCIPAL.to_owned()),
+        )?;
+        config.service.open_store = records.file(Component::Chronos);
+        Ok(config)
+    }
+
+    /// The schedulers' `--master`.
+    fn masters(&self, records: Records<'_>) -> String {
+        let own = SocketAddr::new(self.handle.address(), self.handle.ports().master);
+        records.url(Component::Master).unwrap_or_else(|| own.to_string())
+    }
+
+    fn secure(&self, api: &mut HttpFlags) {
         let layout = self.handle.layout();
-        let mut flags = HttpFlags::default();
-        flags.address.http_address.set(self.handle.address());
-        flags.host.jwt_secret_key.set(layout.key(KeyFile::Jwt).display());
-        flags.tls.client.ssl_dir.set(layout.tls().display());
-        flags
+        api.address.http_address.set(self.handle.address());
+        api.host.jwt_secret_key.set(layout.key(KeyFile::Jwt).display());
+        api.tls.client.ssl_dir.set(layout.tls().display());
     }
 
-    pub fn start_edge(&self) -> Result<Edge, CommandError> {
-        Ok(Edge { dns: self.start_dns()?, gateway: self.start_gateway()? })
-    }
-
-    fn start_dns(&self) -> Result<NameServer, CommandError> {
-        let mut own = dns::Flags::default();
+    fn dns(&self) -> Result<DnsPart, BadFlag> {
+        let mut own: dns::Flags = self.flags_of(&DNS);
         own.listener.set(self.handle.address());
-        own.port.set(DNS_PORT);
+        own.port.set(self.handle.ports().dns);
+        own.http_port.set(self.flags.ports.dns_http_port.get()?);
         own.state_file.set(self.handle.layout().gateway().join("dns.state").display());
         let mut config = dns::Config::from_flags(&own, self.handle.client().clone())?;
         config.is_internal = true;
-        NameServer::start_with(config, self.handle.detector()).map_err(failed)
+        Ok(DnsPart { config, master: Some(self.handle.detector()) })
     }
 
-    fn start_gateway(&self) -> Result<Gateway, CommandError> {
+    fn gateway(&self) -> Result<gateway::Config, BadFlag> {
         let layout = self.handle.layout();
-        let mut own = self.flags.for_gateway();
+        let ports = self.handle.ports();
+        let mut own: gateway::Flags = self.flags_of(&GATEWAY);
         own.ip.set(self.handle.address());
-        own.dns.set(SocketAddr::from((Ipv4Addr::LOCALHOST, DNS_HTTP_PORT)));
+        own.dns.set(SocketAddr::from((Ipv4Addr::LOCALHOST, self.flags.ports.dns_http_port.get()?)));
         own.tls.client.ssl_dir.set(layout.tls().display());
         own.jwt_secret_key.set(layout.key(KeyFile::Jwt).display());
-        own.token_key.set(layout.key(KeyFile::Gateway).display());
-        own.state_file.set(layout.gateway().join("routes.state").display());
-        own.audit_log.set(layout.gateway().join("audit.log").display());
-        if self.flags.gateway.acme_dir.non_empty().is_none() {
+        if !own.audit.audit_log.is_given() {
+            own.audit.audit_log.set(layout.gateway().join("audit.log").display());
+        }
+        if own.ingress.acme_dir.given().is_none_or(str::is_empty) {
             own.ingress.acme_dir.set(layout.gateway().join("acme").display());
         }
         let mut config = gateway::Config::from_flags(&own, self.handle.client().clone())?;
+        config.port = ports.gateway;
+        config.token_key = Some(layout.key(KeyFile::Gateway));
+        config.state_file = Some(layout.gateway().join("routes.state"));
         config.certify_apps_with(layout.key(KeyFile::CaKey));
         let server = ClusterServer {
             masters: self.handle.detector(),
-            service: SocketAddr::new(self.handle.address(), CLUSTER_PORT),
-            marathon_port: MARATHON_PORT,
-            chronos_port: CHRONOS_PORT,
+            service: SocketAddr::new(self.handle.address(), ports.cluster),
+            marathon_port: ports.marathon,
+            chronos_port: ports.chronos,
         };
-        Gateway::start(config.with_cluster_server(server).with_console(self.console(GATEWAY_PORT)))
-            .map_err(failed)
+        Ok(config.with_cluster_server(server).with_console(self.console(ports.gateway, own.cluster.text())))
+    }
+
+    fn agent(&self, membership: &Membership) -> Result<AgentPart, CommandError> {
+        let mut own: agent::Flags = self.flags_of(&AGENT);
+        own.work_dir.set(membership.layout.agent().display());
+        own.port.set(self.flags.ports.agent_port.get()?);
+        let master = self.handle.detector();
+        let config = join::agent_config(&mut own.values(), membership, self.handle.view(), &*master)?;
+        Ok(AgentPart { config, master })
     }
 
     /// The web console. Its requests carry the credentials of its user, never those of this server.
-    fn console(&self, port: u16) -> Pages {
+    fn console(&self, port: u16, cluster: Option<&str>) -> Pages {
         let master = self.handle.detector().leader();
         let client = self.handle.client().without_login();
         let scheduler = |port| Some(Server::new(on_same_host(master.clone(), port), client.clone()));
@@ -174,9 +237,9 @@ impl<'a> Components<'a> {
             port,
             is_encrypted: true,
             begins_with_apps: false,
-            cluster: self.flags.gateway.cluster.non_empty().unwrap_or_default().to_owned(),
-            marathon: scheduler(MARATHON_PORT),
-            chronos: scheduler(CHRONOS_PORT),
+            cluster: cluster.unwrap_or_default().to_owned(),
+            marathon: scheduler(self.handle.ports().marathon),
+            chronos: scheduler(self.handle.ports().chronos),
             master: Server::new(master, client),
         })
     }

@@ -21,7 +21,7 @@ use coordination::ZooKeeper;
 use super::components::{Components, Records};
 use super::ensemble::Access;
 use super::stores::{Component, Files, SESSION_TIMEOUT, Source, Stores};
-use crate::commands::composition::{ControlPlane, or_pending};
+use crate::process::Running;
 
 pub struct Control<'a> {
     components: &'a Components<'a>,
@@ -30,7 +30,7 @@ pub struct Control<'a> {
     stores: Stores,
     /// The embedded stores, while this server has the current records in them.
     files: Option<Files>,
-    plane: Option<ControlPlane>,
+    plane: Running,
 }
 
 impl<'a> Control<'a> {
@@ -42,7 +42,8 @@ impl<'a> Control<'a> {
         stores: Stores,
     ) -> Result<Control<'a>, CommandError> {
         let handle = &components.handle;
-        let mut control = Control { components, service, access, stores, files: None, plane: None };
+        let mut control =
+            Control { components, service, access, stores, files: None, plane: Running::default() };
         let holder = handle.view().borrow().storage.embedded_server();
         if holder == Some(handle.address()) {
             let files = Files::open(handle.layout()).map_err(failed)?;
@@ -66,29 +67,24 @@ impl<'a> Control<'a> {
             self.join_election().await?;
         }
         self.stores.set(Source::ZooKeeper(self.access.clone()));
-        self.plane =
-            Some(Box::pin(self.components.start_control_plane(Records::ZooKeeper(&self.access))).await?);
+        self.start_plane(Records::ZooKeeper(&self.access.clone())).await?;
         self.supervise(std::future::pending()).await
     }
 
     /// Stops all components, which lets other servers lead at once. Tasks keep running.
     pub async fn stop(mut self) -> Result<(), CommandError> {
-        let stopped = self.stop_plane().await;
+        let stopped = self.plane.stop().await;
         self.service.stop().await;
         stopped
     }
 
     async fn start_embedded(&mut self, files: &Files) -> Result<(), CommandError> {
         self.service.set_backend(Backend::Embedded(files.share(Component::Cluster))).await;
-        self.plane = Some(Box::pin(self.components.start_control_plane(Records::Files(files))).await?);
-        Ok(())
+        self.start_plane(Records::Files(files)).await
     }
 
-    async fn stop_plane(&mut self) -> Result<(), CommandError> {
-        match self.plane.take() {
-            Some(plane) => plane.stop().await,
-            None => Ok(()),
-        }
+    async fn start_plane(&mut self, records: Records<'_>) -> Result<(), CommandError> {
+        Box::pin(self.plane.start(self.components.control_plane(records)?)).await.map_err(failed)
     }
 
     /// Keeps running on the embedded stores until their records are in ZooKeeper.
@@ -97,7 +93,7 @@ impl<'a> Control<'a> {
         loop {
             self.supervise(access.move_is_due()).await?;
             tracing::info!("moving the cluster's state into ZooKeeper; tasks and ingress keep running");
-            self.stop_plane().await?;
+            self.plane.stop().await?;
             self.service.set_backend(Backend::Forward).await;
             let Err(error) = access.copy_stores(files).await else { return Ok(()) };
             let why = model::error_chain(&error);
@@ -134,7 +130,7 @@ impl<'a> Control<'a> {
         tokio::select! {
             value = event => Ok(value),
             why = self.service.ended() => Err(failed(why)),
-            ended = or_pending(self.plane.as_mut().map(ControlPlane::ended)) => {
+            ended = self.plane.ended() => {
                 Err(ended.err().unwrap_or_else(|| failed(anyhow!("a component stopped unexpectedly; restart this server"))))
             }
         }

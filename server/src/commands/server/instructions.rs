@@ -1,8 +1,8 @@
 //! The commands that a new cluster's first server prints.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
-use cluster::{GATEWAY_PORT, NewToken, User};
+use cluster::{NewToken, User};
 
 /// For a server that has printed no tokens.
 pub const TOKEN_HINT: &str =
@@ -26,9 +26,8 @@ impl Tokens {
     }
 
     /// `host_flags` are appended to the commands for hosts.
-    pub fn instructions(&self, address: IpAddr, host_flags: &str) -> String {
+    pub fn instructions(&self, gateway: SocketAddr, host_flags: &str) -> String {
         let Tokens { agent, user, server } = self;
-        let gateway = SocketAddr::new(address, GATEWAY_PORT);
         format!(
             "The cluster is running. Its console is at https://{gateway}/\n\n\
              Run this on each host that should run tasks:\n  tepui agent --join={agent}{host_flags}\n\n\

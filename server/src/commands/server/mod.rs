@@ -9,30 +9,34 @@ pub mod ports;
 mod stores;
 
 use std::fs::{self, Permissions};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use agent::Agent;
 use anyhow::{Context as _, anyhow};
 use axum::{Extension, Router};
 use clap::{ArgMatches, Command};
-use cluster::{CreatedToken, GATEWAY_PORT, Handle, Layout, Membership, Service, ServiceConfig};
+use cluster::{CreatedToken, Defaults, Handle, Layout, Membership, Service, ServiceConfig, Settings};
 use command_line::cluster_api::ClusterApi;
 use command_line::flags::FlagSet;
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
 use command_line::logging::Level;
 use command_line::print;
 use command_line::process::ShutdownSignal;
-use model::flags::FlagGroup as _;
-use serving::audit::{AuditFlags, AuditSettings};
+use model::flags::FlagValues;
+use serving::audit::AuditSettings;
+use serving::client_limits::RateLimits;
 use tokio::task::JoinSet;
 
 use self::ensemble::{Access, Manager};
 use super::backup::{self, Schedule};
-use super::composition::or_pending;
 use super::install::{Installer, Unit};
 use super::service::{LOGGING, raise_open_files};
 use super::{join, status};
+use crate::process::Running;
+use crate::settings::catalog::{AGENT, CLUSTER, ENSEMBLE, GATEWAY, ServiceFlags};
+use crate::settings::component_flags;
 use components::Components;
 use control::Control;
 use flags::ServerFlags;
@@ -40,7 +44,10 @@ use instructions::{TOKEN_HINT, Tokens};
 
 pub use stores::{Component, Stores};
 
-const TABLE: FlagSet = FlagSet::of::<ServerFlags>().ignoring(&[LOGGING]);
+pub(crate) const TABLE: FlagSet =
+    FlagSet::of::<ServerFlags>().ignoring(&[LOGGING]).with_components(component_flags);
+/// Pause between attempts to store `--defaults`.
+const RETRY_PAUSE: Duration = Duration::from_secs(20);
 
 pub fn describe(command: Command) -> Command {
     let about =
@@ -49,27 +56,39 @@ pub fn describe(command: Command) -> Command {
         "The first server creates the cluster, and prints the commands with which agents, users and more servers \
          join. With three servers, the state moves into ZooKeeper (apt-get install zookeeper), and any one of them may \
          fail.\n\n\
+         --help_all lists all flags of the components. Each also works with a prefix, such as --chronos.slack_url or \
+         TEPUI_CHRONOS_SLACK_URL.\n\n\
          Examples:\n  tepui server --agent\n  tepui server --join=TOKEN",
     )
 }
 
 /// The optional parts of a server. They are validated before the host creates or joins a cluster.
 struct Options {
-    agent: Option<agent::Flags>,
     ensemble: ensemble::Options,
     backups: Option<Schedule>,
 }
 
 impl Options {
-    fn from_flags(flags: &ServerFlags) -> Result<Options, CommandError> {
-        gateway::Config::from_flags(&flags.for_gateway(), sdk::http::HttpClient::new())?;
-        let agent = flags.for_agent()?;
-        if agent.is_some() {
+    fn from_flags(flags: &ServerFlags, values: &FlagValues) -> Result<Options, CommandError> {
+        flags.given_defaults()?;
+        flags.ports.apply(cluster::Ports::default(), true)?;
+        components::validate(flags, values)?;
+        if flags.agent.get()? {
             runtime::Runtime::check_host().map_err(|why| failed(agent::AgentError::Host(why)))?;
+        } else {
+            // Not an error: they may come from variables that are meant for other commands.
+            let port = flags.ports.agent_port.given().map(|_| flags.ports.agent_port.name().to_owned());
+            for name in AGENT.given_names(values).into_iter().chain(port) {
+                tracing::warn!(
+                    "--{name} has no effect without --agent; for other hosts, give it to `tepui agent` there"
+                );
+            }
         }
         Ok(Options {
-            agent,
-            ensemble: ensemble::Options::from_flags(&flags.ensemble)?,
+            ensemble: ensemble::Options::from_flags(
+                &flags.ensemble,
+                ENSEMBLE.values(values, Defaults::Legacy),
+            )?,
             backups: Schedule::from_flags(&flags.backup)?,
         })
     }
@@ -83,28 +102,40 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     provide_tls();
     raise_open_files();
     command_line::process::forbid_core_files();
-    let options = Options::from_flags(&flags)?;
+    let options = Options::from_flags(&flags, &values.values)?;
     let host = flags.host()?;
     let layout = Layout::new(std::path::absolute(flags.work_dir.non_empty()).map_err(failed)?);
-    let installer = Installer::from_flags::<ServerFlags>(Unit::Server, &values, matches, layout.root())?;
+    let installer = Installer::from_flags(Unit::Server, &TABLE, &values, matches, layout.root())?;
     block_on(Box::pin(async {
-        let membership =
+        let mut membership =
             cluster::open_server(&layout, &host, token.as_deref()).await.map_err(join::not_opened)?;
         options.ensemble.check(&membership).map_err(failed)?;
+        let settings = flags.settings(&membership.view)?;
         if !installer.as_ref().is_some_and(Installer::is_running) {
-            ports::check(membership.address, &flags)?;
+            let gateway = gateway::Flags::from(&GATEWAY.values(&values.values, settings.defaults));
+            ports::check(&membership, settings.ports, &flags, &gateway.ingress)?;
         }
-        match &installer {
-            Some(installer) => install(installer, &membership).await,
-            None => Box::pin(serve(&flags, options, &membership)).await,
+        if let Some(installer) = &installer {
+            return install(installer, &mut membership, settings).await;
         }
+        if settings != membership.view.settings && membership.view.is_standalone() {
+            change_settings(&mut membership, settings).await?;
+        }
+        Box::pin(serve(&values.values, settings.defaults, options, &membership)).await
     }))?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Starts the service, which prints no tokens itself.
-async fn install(installer: &Installer, membership: &Membership) -> Result<(), CommandError> {
-    installer.start((membership.address, GATEWAY_PORT).into()).await.map_err(failed)?;
+async fn install(
+    installer: &Installer,
+    membership: &mut Membership,
+    settings: Settings,
+) -> Result<(), CommandError> {
+    let gateway = SocketAddr::new(membership.address, settings.ports.gateway);
+    installer.start(gateway).await.map_err(failed)?;
+    // The service has stored them by now.
+    membership.view.settings = settings;
     if !should_print_tokens(membership) {
         print::note(TOKEN_HINT);
         return Ok(());
@@ -112,55 +143,57 @@ async fn install(installer: &Installer, membership: &Membership) -> Result<(), C
     let api = ClusterApi::of_server(membership)?;
     let create = async |new| Ok(api.post::<CreatedToken>("/cluster/tokens", &new).await?.token);
     let tokens = Tokens::create(create).await.map_err(failed)?;
-    print::line(&tokens.instructions(membership.address, " --install")).map_err(failed)
+    print::line(&tokens.instructions(gateway, " --install")).map_err(failed)
 }
 
-async fn serve(flags: &ServerFlags, options: Options, membership: &Membership) -> Result<(), CommandError> {
+async fn serve(
+    values: &FlagValues,
+    defaults: Defaults,
+    options: Options,
+    membership: &Membership,
+) -> Result<(), CommandError> {
     create_directories(&membership.layout).map_err(failed)?;
     let mut stop = ShutdownSignal::listen().map_err(failed)?;
     let stores = Stores::default();
     let access = Access::default();
-    let service = start_service(flags, membership, routes(&stores, &access))?;
+    let service = start_service(values, defaults, membership, routes(&stores, &access))?;
     let handle = service.handle();
     let manager = Manager::start_with(&access, handle.clone(), options.ensemble).map_err(failed)?;
-    let components = Components::new(flags, handle.clone())?;
-    let mut edge = components.start_edge()?;
-    let mut agent = match options.agent {
-        Some(own) => Some(Box::pin(start_agent(own, membership, &handle)).await?),
-        None => None,
-    };
+    let components = Components::new(values, defaults, handle.clone())?;
+    let mut data_plane = Running::default();
+    Box::pin(data_plane.start(components.data_plane(membership)?)).await.map_err(failed)?;
     // This comes last, since it completes the first start: after a failure above, the next one prints the tokens.
     let mut control = Control::start(&components, service, access, stores.clone()).await?;
-    let mut backups = JoinSet::new();
+    let mut background = JoinSet::new();
+    if defaults != membership.view.settings.defaults {
+        background.spawn(store_defaults(handle.clone(), defaults));
+    }
     if let Some(schedule) = options.backups {
-        backups.spawn(schedule.run(handle.clone(), stores));
+        background.spawn(schedule.run(handle.clone(), stores));
     }
     if should_print_tokens(membership) {
         let tokens =
             Tokens::create(async |new| Ok(handle.create_token(new).await?.reveal())).await.map_err(failed)?;
-        print::line(&tokens.instructions(handle.address(), "")).map_err(failed)?;
+        print::line(&tokens.instructions(SocketAddr::new(handle.address(), handle.ports().gateway), ""))
+            .map_err(failed)?;
     } else {
         tracing::info!(address = %handle.address(), "the server is running; {TOKEN_HINT}");
     }
     tokio::select! {
         Err(error) = control.run() => return Err(error),
-        error = edge.ended() => return Err(error),
-        ended = or_pending(agent.as_mut().map(agent::Running::ended)) => {
-            ended.map_err(failed)?;
+        ended = data_plane.ended() => {
+            ended?;
             return Err(failed(anyhow!("the master has removed the agent of this server; the log above has the reason")));
         }
         () = stop.received() => tracing::info!("shutting down; tasks keep running"),
     }
-    backups.shutdown().await;
+    background.shutdown().await;
     let shutdown = async {
-        let agent = match agent {
-            Some(agent) => agent.stop().await.map_err(failed),
-            None => Ok(()),
-        };
+        let agent = data_plane.stop_agents().await;
         // Another server takes over while the ingress drains. ZooKeeper is needed until the leaders have withdrawn.
-        let (control, ()) = tokio::join!(control.stop(), edge.stop());
+        let (control, edge) = tokio::join!(control.stop(), data_plane.stop());
         manager.stop().await;
-        agent.and(control)
+        agent.and(control).and(edge)
     };
     tokio::select! {
         stopped = shutdown => stopped,
@@ -193,28 +226,48 @@ fn routes(stores: &Stores, access: &Access) -> Router {
 }
 
 fn start_service(
-    flags: &ServerFlags,
+    values: &FlagValues,
+    defaults: Defaults,
     membership: &Membership,
     routes: Router,
 ) -> Result<Service, CommandError> {
     let dir = membership.layout.store(Component::Cluster.name());
-    let audit = AuditSettings::from_flags(&AuditFlags::default(), Some(&dir), "cluster")?;
+    let own = ServiceFlags::from(&CLUSTER.values(values, defaults));
+    let audit = AuditSettings::from_flags(&own.audit, Some(&dir), "cluster")?;
     let config = ServiceConfig {
         membership: membership.clone(),
-        names: flags.host()?.names,
+        names: ServerFlags::from(values).host()?.names,
         routes,
         audit,
-        rate_limits: serving::client_limits::RateLimits::default(),
+        rate_limits: RateLimits::from_flags(&own.rate_limit)?,
     };
     Service::start(config).map_err(failed)
 }
 
-async fn start_agent(
-    mut own: agent::Flags,
-    membership: &Membership,
-    handle: &Handle,
-) -> Result<agent::Running, CommandError> {
-    own.work_dir.set(membership.layout.agent().display());
-    let config = join::agent_config(&mut own.values(), membership, handle.view(), &*handle.detector())?;
-    Agent::start(config, handle.detector()).await.map_err(failed)
+async fn change_settings(membership: &mut Membership, settings: Settings) -> Result<(), CommandError> {
+    let former = membership.view.settings.ports;
+    cluster::change_settings(membership, settings).await.map_err(failed)?;
+    let has_run = membership.view.servers.iter().any(|server| server.has_started);
+    if has_run && former.cluster != settings.ports.cluster {
+        tracing::warn!(
+            "--cluster_port has changed; restart each agent with a new token from `tepui token create agent`"
+        );
+    }
+    if has_run && former.gateway != settings.ports.gateway {
+        tracing::warn!(
+            "--gateway_port has changed; users must run `tepui context use NAME --server=HOST:PORT`"
+        );
+    }
+    Ok(())
+}
+
+/// Retries, since the cluster may have no leader yet, or one that is not upgraded.
+async fn store_defaults(handle: Handle, defaults: Defaults) {
+    while let Err(error) = handle.set_defaults(defaults).await {
+        tracing::warn!(
+            "failed to store --defaults, will retry; all servers must be upgraded: {}",
+            model::error_chain(&error)
+        );
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
 }

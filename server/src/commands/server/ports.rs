@@ -1,78 +1,171 @@
-//! Checks a server's ports before any component starts. The components' own errors would name flags that
-//! `tepui server` doesn't have.
+//! The flags that move a server's ports, and their check before any component starts. The components' own errors would
+//! name flags that `tepui server` doesn't have.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
 use anyhow::anyhow;
-use cluster::{CLUSTER_PORT, DNS_PORT, GATEWAY_PORT, MASTER_PORT};
-use command_line::invocation::{CommandError, failed};
+use cluster::{Membership, Ports, Storage};
+use command_line::invocation::{CommandError, failed, usage};
+use model::flags::{BadFlag, Setting};
 
 use super::flags::ServerFlags;
-use crate::commands::composition::{CHRONOS_PORT, DNS_HTTP_PORT, MARATHON_PORT};
+
+const FIXED: &str = "all servers use the same ports, which can change only on a cluster's single server, before the \
+                     move to ZooKeeper (see `tepui servers remove` and `tepui restore`)";
+
+model::flags! {
+    pub struct PortFlags {
+        /// Port of the gateway, for users and the console. Default: the cluster's, at first 8000.
+        gateway_port: Option<u16>,
+        /// Port of the cluster service, at which hosts join. Default: the cluster's, at first 5055.
+        cluster_port: Option<u16>,
+        /// Port of the master. Default: the cluster's, at first 5050.
+        master_port: Option<u16>,
+        /// Port of Marathon. Default: the cluster's, at first 8080.
+        marathon_port: Option<u16>,
+        /// Port of Chronos. Default: the cluster's, at first 4400.
+        chronos_port: Option<u16>,
+        /// Port of the DNS server. Default: the cluster's, at first 53.
+        dns_port: Option<u16>,
+        /// ZooKeeper's port for clients. Default: the cluster's, at first 2181.
+        zookeeper_port: Option<u16>,
+        /// ZooKeeper's port for followers. Default: the cluster's, at first 2888.
+        zookeeper_quorum_port: Option<u16>,
+        /// ZooKeeper's port for leader election. Default: the cluster's, at first 3888.
+        zookeeper_election_port: Option<u16>,
+        /// Loopback port of the DNS server's API on this host.
+        dns_http_port: u16 = "8123",
+        /// Port of the agent on this host.
+        agent_port: u16 = "5051",
+    }
+}
+
+fn parse_port(text: &str) -> Result<u16, &'static str> {
+    text.parse().ok().filter(|port| *port > 0).ok_or("expected a port from 1 to 65535")
+}
+
+impl PortFlags {
+    fn pair<'a>(&self, ports: &'a mut Ports) -> [(&Setting<Option<u16>>, &'a mut u16); 9] {
+        [
+            (&self.cluster_port, &mut ports.cluster),
+            (&self.master_port, &mut ports.master),
+            (&self.marathon_port, &mut ports.marathon),
+            (&self.chronos_port, &mut ports.chronos),
+            (&self.gateway_port, &mut ports.gateway),
+            (&self.dns_port, &mut ports.dns),
+            (&self.zookeeper_port, &mut ports.zookeeper),
+            (&self.zookeeper_quorum_port, &mut ports.zookeeper_quorum),
+            (&self.zookeeper_election_port, &mut ports.zookeeper_election),
+        ]
+    }
+
+    /// The cluster's ports with those that were given.
+    pub(super) fn apply(&self, mut ports: Ports, can_change: bool) -> Result<Ports, BadFlag> {
+        self.dns_http_port.parse(parse_port)?;
+        self.agent_port.parse(parse_port)?;
+        for (flag, port) in self.pair(&mut ports) {
+            let given = flag.parse(parse_port)?.unwrap_or(*port);
+            if given != *port && !can_change {
+                return Err(flag.invalid(format!("the cluster uses {port}, so leave the flag out; {FIXED}")));
+            }
+            *port = given;
+        }
+        Ok(ports)
+    }
+}
 
 #[derive(Debug, thiserror::Error)]
-#[error("failed to listen on {address} for {purpose}: {cause}; {}", remedy(.cause.kind()))]
+#[error("failed to listen on {address}: {cause}; {}", remedy(.cause.kind(), .flag))]
 pub struct PortError {
     address: SocketAddr,
-    purpose: &'static str,
+    flag: &'static str,
     cause: io::Error,
 }
 
-fn remedy(kind: ErrorKind) -> &'static str {
+fn remedy(kind: ErrorKind, flag: &str) -> String {
     match kind {
-        ErrorKind::PermissionDenied => "run `tepui server` as root",
-        ErrorKind::AddrNotAvailable => "a server can't change its address, so give this one back to the host",
-        _ => "stop the program that uses the port (`ss -lntup` shows it), which may be another tepui",
+        ErrorKind::PermissionDenied => format!("run this command as root, or give another --{flag}"),
+        ErrorKind::AddrNotAvailable => {
+            "a server can't change its address, so give this one back to the host".to_owned()
+        }
+        _ => format!(
+            "stop the program that uses the port (`ss -lntup` shows it), which may be another tepui, or give another --{flag}"
+        ),
     }
 }
 
-pub(super) fn check(ip: IpAddr, flags: &ServerFlags) -> Result<(), CommandError> {
-    check_fixed(ip).map_err(failed)?;
+/// The flags and addresses of the ports that concern only this host.
+fn host_ports(
+    ip: IpAddr,
+    flags: &ServerFlags,
+    ingress: &gateway::IngressFlags,
+) -> Result<Vec<(&'static str, SocketAddr)>, BadFlag> {
+    let PortFlags { dns_http_port, agent_port, .. } = &flags.ports;
+    let mut all = vec![(dns_http_port.name(), SocketAddr::from((Ipv4Addr::LOCALHOST, dns_http_port.get()?)))];
     if flags.agent.get()? {
-        check_tcp(SocketAddr::new(ip, agent::Flags::default().port.get()?), "the agent").map_err(failed)?;
+        all.push((agent_port.name(), SocketAddr::new(ip, agent_port.get()?)));
     }
-    let ingress = flags.for_gateway().ingress;
     let ingress_ip = ingress.ingress_address.get()?;
-    for flag in [ingress.ingress_http_port, ingress.ingress_https_port] {
-        let Some(port) = flag.get()? else { continue };
-        let advise = |error| failed(anyhow!("{error}; or give another --{}", flag.name()));
-        check_tcp(SocketAddr::new(ingress_ip, port), "ingress").map_err(advise)?;
+    for flag in [&ingress.ingress_http_port, &ingress.ingress_https_port] {
+        all.extend(
+            flag.get()?.filter(|port| *port > 0).map(|port| (flag.name(), SocketAddr::new(ingress_ip, port))),
+        );
+    }
+    Ok(all)
+}
+
+pub(super) fn check(
+    member: &Membership,
+    mut ports: Ports,
+    flags: &ServerFlags,
+    ingress: &gateway::IngressFlags,
+) -> Result<(), CommandError> {
+    let shared = flags
+        .ports
+        .pair(&mut ports)
+        .map(|(flag, port)| (flag.name(), SocketAddr::new(member.address, *port)));
+    let own = host_ports(member.address, flags, ingress)?;
+    check_distinct(&[&shared[..], &own].concat())?;
+    let [required @ .., client, quorum, election] = shared;
+    let explain =
+        |error| if member.view.is_standalone() { failed(error) } else { failed(anyhow!("{error}; {FIXED}")) };
+    for (flag, address) in required {
+        check_tcp(address, flag).map_err(explain)?;
+    }
+    let address = SocketAddr::new(member.address, ports.dns);
+    UdpSocket::bind(address)
+        .map_err(|cause| explain(PortError { address, flag: flags.ports.dns_port.name(), cause }))?;
+    for (flag, address) in own {
+        check_tcp(address, flag).map_err(failed)?;
+    }
+    // ZooKeeper starts with the third server, when it is too late to move its ports.
+    if matches!(member.view.storage, Storage::Embedded { .. }) && flags.ensemble.zk.trimmed().is_none() {
+        for (flag, address) in [client, quorum, election] {
+            if let Err(error) = check_tcp(address, flag) {
+                tracing::warn!("ZooKeeper won't start here when the cluster gets three servers: {error}");
+            }
+        }
     }
     Ok(())
 }
 
-fn check_fixed(ip: IpAddr) -> Result<(), PortError> {
-    let ports = [
-        (CLUSTER_PORT, "the cluster service"),
-        (MASTER_PORT, "the master"),
-        (MARATHON_PORT, "Marathon"),
-        (CHRONOS_PORT, "Chronos"),
-        (GATEWAY_PORT, "the gateway"),
-        (DNS_PORT, "DNS"),
-    ];
-    for (port, purpose) in ports {
-        check_tcp(SocketAddr::new(ip, port), purpose)?;
+fn check_distinct(all: &[(&str, SocketAddr)]) -> Result<(), CommandError> {
+    for (index, (flag, address)) in all.iter().enumerate() {
+        let port = address.port();
+        // Only the ingress ports, which are last, can have the unspecified address.
+        let overlaps =
+            |other: &SocketAddr| other == address || other.port() == port && address.ip().is_unspecified();
+        if let Some((other, _)) = all[..index].iter().find(|(_, other)| overlaps(other)) {
+            return Err(usage(format!(
+                "--{other} and --{flag} are both {port}; give one of them another port"
+            )));
+        }
     }
-    check_tcp((Ipv4Addr::LOCALHOST, DNS_HTTP_PORT).into(), "the API of the DNS server")?;
-    let address = SocketAddr::new(ip, DNS_PORT);
-    UdpSocket::bind(address).map(drop).map_err(|cause| PortError { address, purpose: "DNS", cause })
+    Ok(())
 }
 
-pub fn check_tcp(address: SocketAddr, purpose: &'static str) -> Result<(), PortError> {
-    TcpListener::bind(address).map(drop).map_err(|cause| PortError { address, purpose, cause })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_used_port_is_named_with_the_remedy() {
-        let other = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let address = other.local_addr().unwrap();
-        let error = check_tcp(address, "the master").unwrap_err().to_string();
-        assert!(error.starts_with(&format!("failed to listen on {address} for the master: ")), "{error}");
-        assert!(error.contains("stop the program"), "{error}");
-    }
+/// `flag` is the one that moves the port.
+pub fn check_tcp(address: SocketAddr, flag: &'static str) -> Result<(), PortError> {
+    TcpListener::bind(address).map(drop).map_err(|cause| PortError { address, flag, cause })
 }

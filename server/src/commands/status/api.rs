@@ -96,7 +96,7 @@ pub(super) fn server_targets(view: &ClusterView) -> Vec<Value> {
                 "component": component.name(),
                 "host": server.name,
             });
-            targets.push(json!({"targets": [component.address(server.address)], "labels": labels}));
+            targets.push(json!({"targets": [component.address(server.address, view.settings.ports)], "labels": labels}));
         }
     }
     targets

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use cluster::{CLUSTER_PORT, ClusterView, GATEWAY_PORT, MASTER_PORT, Server};
+use cluster::{ClusterView, Ports, Server};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Component {
@@ -29,14 +29,14 @@ impl Component {
         }
     }
 
-    pub(super) fn address(self, server: IpAddr) -> SocketAddr {
+    pub(super) fn address(self, server: IpAddr, ports: Ports) -> SocketAddr {
         let port = match self {
-            Component::Cluster => CLUSTER_PORT,
-            Component::Master => MASTER_PORT,
-            Component::Marathon => 8080,
-            Component::Chronos => 4400,
+            Component::Cluster => ports.cluster,
+            Component::Master => ports.master,
+            Component::Marathon => ports.marathon,
+            Component::Chronos => ports.chronos,
             // The API of the DNS server listens on loopback, behind the gateway.
-            Component::Dns | Component::Gateway => GATEWAY_PORT,
+            Component::Dns | Component::Gateway => ports.gateway,
         };
         SocketAddr::new(server, port)
     }

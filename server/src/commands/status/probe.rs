@@ -55,7 +55,7 @@ pub(super) async fn collect(handle: &Handle, zookeeper: &Access) -> Facts {
     for server in &view.servers {
         for component in Component::on(server, &view) {
             if let Some(path) = component.probe_path() {
-                probes.spawn(probe(handle.client().clone(), server.address, component, path));
+                probes.spawn(probe(handle.clone(), server.address, component, path));
             }
         }
     }
@@ -89,9 +89,9 @@ pub(super) async fn fetch_agents(http: &HttpClient, master: &HostPort) -> Option
     timeout(PROBE_TIMEOUT, pages).await.ok()?
 }
 
-async fn probe(http: HttpClient, server: IpAddr, component: Component, path: &'static str) -> Probe {
-    let to = HostPort { host: server.to_string(), port: component.address(server).port() };
-    let metrics = match get(&http, &to, path).await {
+async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'static str) -> Probe {
+    let to = HostPort { host: server.to_string(), port: component.address(server, handle.ports()).port() };
+    let metrics = match get(handle.client(), &to, path).await {
         Ok(response) => Ok(parse(&String::from_utf8_lossy(&response.body))),
         Err(error) => Err(format!("{error:#}")),
     };

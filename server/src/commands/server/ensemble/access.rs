@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ::ensemble::logic::Ports;
 use ::ensemble::{EnsembleStatus, EnsembleTls, Tunnel, status_of};
 use cluster::{ClusterView, Ensemble, EnsembleMember, Handle, KeyFile, Keys, Storage};
 use coordination::store::replace_contents;
@@ -43,9 +42,10 @@ impl Access {
         let tls = EnsembleTls::issue(&directory, keys.get(KeyFile::CaKey), handle.address())?;
         let open = |position: usize| {
             let view = handle.view();
+            let port = handle.ports().zookeeper;
             Tunnel::open(tls.clone(), move || {
                 let address = plan::members(&view.borrow().storage).get(position)?.address;
-                Some(HostPort { host: address.to_string(), port: Ports::default().client })
+                Some(HostPort { host: address.to_string(), port })
             })
         };
         let tunnels = (0..plan::SIZE).map(open).collect::<Result<_, _>>().map_err(EnsembleError::Tunnel)?;
@@ -69,7 +69,7 @@ impl Access {
     /// Probes all members; none unless the servers run the ensemble.
     pub async fn status(&self) -> Option<EnsembleStatus> {
         let shared = self.0.get()?;
-        let members = membership(plan::members(&shared.view().storage));
+        let members = membership(plan::members(&shared.view().storage), shared.handle.ports());
         if members.servers.is_empty() {
             return None;
         }
@@ -122,7 +122,7 @@ impl Shared {
 
     /// Whether each of these members is part of a quorum.
     pub(super) async fn are_serving(&self, members: &[EnsembleMember]) -> bool {
-        let status = status_of(&membership(members), &self.tls).await;
+        let status = status_of(&membership(members, self.handle.ports()), &self.tls).await;
         status.servers.iter().all(|server| matches!(server.state, "leader" | "follower"))
     }
 

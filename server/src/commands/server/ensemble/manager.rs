@@ -17,8 +17,6 @@ use super::{Access, EnsembleError, Options, RetryLog, membership, plan};
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// A member whose server has been unreachable for this long is replaced by a spare server.
 const DEAD_AFTER: Duration = Duration::from_secs(30);
-/// The load is light, so these trade peak throughput for a faster start and less memory.
-const JAVA_OPTIONS: &str = "-XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xms32m";
 
 /// Keeps this server's part of the ensemble in line with the view. Dropping it kills the member.
 pub struct Manager {
@@ -101,16 +99,14 @@ impl Runner {
     fn config(&self, id: u8, members: &[EnsembleMember]) -> Result<Config, EnsembleError> {
         let Shared { handle, options, tls, .. } = &*self.shared;
         let list: Vec<_> = members.iter().map(|member| format!("{}={}", member.id, member.address)).collect();
-        let mut flags = ::ensemble::Flags::default();
+        let mut flags = ::ensemble::Flags::from(&options.member);
         flags.servers.set(list.join(","));
         flags.id.set(id);
-        flags.java_options.set(JAVA_OPTIONS);
-        // The supervisor reports problems; ZooKeeper's warnings repeat them with stack traces.
-        flags.zookeeper_log_level.set("error");
+        flags.client_port.set(handle.ports().zookeeper);
+        flags.quorum_port.set(handle.ports().zookeeper_quorum);
+        flags.election_port.set(handle.ports().zookeeper_election);
         let mut config = Config::from_flags(&flags)?.into_managed(tls.clone());
         config.data_dir = handle.layout().ensemble().join(id.to_string());
-        config.java.clone_from(&options.java);
-        config.zookeeper.clone_from(&options.zookeeper);
         Ok(config)
     }
 
@@ -137,7 +133,7 @@ impl Runner {
             self.silent_since.clear();
             return Ok(None);
         };
-        let wanted = membership(plan::members(&view.storage));
+        let wanted = membership(plan::members(&view.storage), view.settings.ports);
         if committed.last_id() != wanted.last_id() {
             process.reconfigure(&wanted).await?;
             return Ok(None);

@@ -49,10 +49,14 @@ pub enum EnsembleError {
     Cluster(#[from] cluster::ClusterError),
 }
 
+fn zookeeper_ports(ports: cluster::Ports) -> Ports {
+    Ports { client: ports.zookeeper, quorum: ports.zookeeper_quorum, election: ports.zookeeper_election }
+}
+
 /// The members of the view, as ZooKeeper lists them.
-fn membership(members: &[EnsembleMember]) -> Membership {
+fn membership(members: &[EnsembleMember], ports: cluster::Ports) -> Membership {
     let server =
-        |member: &EnsembleMember| Server::new(member.id, &member.address.to_string(), Ports::default());
+        |member: &EnsembleMember| Server::new(member.id, &member.address.to_string(), zookeeper_ports(ports));
     Membership { servers: members.iter().map(server).collect(), version: 0 }
 }
 

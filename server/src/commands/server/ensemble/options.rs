@@ -1,39 +1,49 @@
 //! The flags of `tepui server` that concern ZooKeeper.
 
-use std::path::PathBuf;
-
 use ::ensemble::Installation;
 use cluster::{Ensemble, Membership};
 use coordination::ZooKeeperUrl;
-use model::flags::BadFlag;
+use model::flags::{BadFlag, FlagValues};
 
 use super::EnsembleError;
+
+/// Parts of the names of ZooKeeper's settings that could open the cluster's state to other clients.
+const PROTECTED: [&str; 8] =
+    ["admin.", "auth", "clientport", "cnxnfactory", "portunification", "skipacl", "ssl", "superuser"];
 
 model::flags! {
     pub struct EnsembleFlags {
         /// Store the cluster's state in an existing ZooKeeper ensemble instead of running one:
         /// zk://[user:password@]host1:2181,host2:2181/path. Needed only on the first server.
         zk: Option<String>,
-        /// Path of the java executable. [default: the installed one]
-        java: Option<PathBuf>,
-        /// Directory of an unpacked ZooKeeper release. [default: the installed one]
-        zookeeper: Option<PathBuf>,
     }
 }
 
 #[derive(Clone, Debug)]
 pub struct Options {
     pub(super) zk: Option<ZooKeeperUrl>,
-    pub(super) java: Option<PathBuf>,
-    pub(super) zookeeper: Option<PathBuf>,
+    /// The operator's flags for this server's member.
+    pub(super) member: FlagValues,
 }
 
 impl Options {
-    pub fn from_flags(flags: &EnsembleFlags) -> Result<Options, BadFlag> {
+    pub fn from_flags(flags: &EnsembleFlags, member: FlagValues) -> Result<Options, BadFlag> {
         let zk = flags.zk.trimmed().map(str::parse::<ZooKeeperUrl>).transpose();
         // The value may have a password.
         let zk = zk.map_err(|why| flags.zk.invalid_value("zk://…", why))?;
-        Ok(Options { zk, java: flags.java.path(), zookeeper: flags.zookeeper.path() })
+        let own = ::ensemble::Flags::from(&member);
+        for flag in [&own.zookeeper_settings, &own.java_options] {
+            let text = flag.text().unwrap_or_default().to_lowercase();
+            let mut names =
+                text.split([';', ' ', '\t', '\n']).filter_map(|setting| setting.split('=').next());
+            if let Some(name) = names.find(|name| PROTECTED.iter().any(|word| name.contains(word))) {
+                return Err(
+                    flag.invalid_value(name, "the server sets ZooKeeper's TLS, authentication and ports")
+                );
+            }
+        }
+        ::ensemble::Config::from_flags(&own)?;
+        Ok(Options { zk, member })
     }
 
     /// Checks that the flags fit the cluster, and that a joining server can run a member.
@@ -51,7 +61,10 @@ impl Options {
             (_, Some(_), None) => Err(EnsembleError::OtherEnsemble("its own ensemble".to_owned())),
             // A server that has run before is useful without its member, which reports the missing package.
             _ if own.view.server(own.address).is_some_and(|server| server.has_started) => Ok(()),
-            _ => Ok(Installation::find(self.java.as_deref(), self.zookeeper.as_deref()).map(drop)?),
+            _ => {
+                let ::ensemble::Flags { java, zookeeper, .. } = (&self.member).into();
+                Ok(Installation::find(java.path().as_deref(), zookeeper.path().as_deref()).map(drop)?)
+            }
         }
     }
 
@@ -76,7 +89,7 @@ mod tests {
     fn with_zk(url: &str) -> Result<Options, BadFlag> {
         let mut flags = EnsembleFlags::default();
         flags.zk.set(url);
-        Options::from_flags(&flags)
+        Options::from_flags(&flags, FlagValues::default())
     }
 
     #[test]

@@ -1,0 +1,84 @@
+//! The flags that a command passes on to its components, such as `--chronos.slack_url` of `tepui server`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use model::flags::Flag;
+
+use super::{BadUsage, FlagSet, negated};
+
+#[derive(Debug)]
+pub struct ComponentFlags {
+    pub accepted: Vec<ComponentFlag>,
+    /// For a name that the command doesn't have: the rest of the sentence that refuses it. Variables with these names
+    /// are ignored, since they may be meant for other commands.
+    pub refused: BTreeMap<String, String>,
+    /// The only flags of the command that `MESOS_*` variables set.
+    pub from_mesos_variables: BTreeSet<&'static str>,
+}
+
+#[derive(Debug)]
+pub struct ComponentFlag {
+    pub flag: Flag,
+    pub heading: &'static str,
+    /// Whether `--help` shows it, and not only `--help_all`.
+    pub is_important: bool,
+}
+
+impl FlagSet {
+    pub const fn with_components(self, components: fn() -> &'static ComponentFlags) -> FlagSet {
+        FlagSet { components: Some(components), ..self }
+    }
+
+    pub(super) fn component_flags(&self) -> &'static [ComponentFlag] {
+        self.components.map_or(&[], |components| &components().accepted)
+    }
+
+    fn refused(&self) -> impl Iterator<Item = (&'static String, &'static String)> {
+        let all = self.components.into_iter().flat_map(|components| &components().refused);
+        all.filter(|(name, _)| self.row(name).is_none())
+    }
+
+    pub(super) fn reads_mesos_variable(&self, name: &str) -> bool {
+        self.components.is_none_or(|components| {
+            !name.contains('.')
+                && self.row(name).is_some_and(|flag| components().from_mesos_variables.contains(flag.name))
+        })
+    }
+
+    /// Sorts the components' flags into the help, and adds the refused ones.
+    pub(super) fn add_components(&self, command: Command) -> Command {
+        if self.components.is_none() {
+            return command;
+        }
+        let place = |arg: Arg| match self.component_flags().iter().find(|own| arg.get_id() == own.flag.name) {
+            Some(own) => arg.help_heading(own.heading).hide_short_help(!own.is_important),
+            None => arg,
+        };
+        let refused = self
+            .refused()
+            .map(|(name, _)| Arg::new(name).long(name).alias(negated(name)).hide(true).num_args(0..=1));
+        let help = |name: &'static str| Arg::new(name).long(name);
+        command
+            .mut_args(place)
+            .args(refused)
+            .disable_help_flag(true)
+            .arg(help("help").short('h').action(ArgAction::HelpShort).help("Print help"))
+            .arg(
+                help("help_all")
+                    .action(ArgAction::HelpLong)
+                    .help("Print help with all flags of all components"),
+            )
+    }
+
+    pub(super) fn check_refused(&self, matches: &ArgMatches) -> Result<(), BadUsage> {
+        match self.refused().find(|(name, _)| matches.contains_id(name)) {
+            Some((name, why)) => Err(BadUsage::Other(format!("--{name} {why}"))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn refusal(&self, name: &str) -> Option<&'static String> {
+        self.components?().refused.get(name)
+    }
+}
