@@ -115,6 +115,9 @@ impl Connection<'_> {
         if let Some(context) = &self.flags.context {
             return Ok(MasterLocator::At(context.gateway()));
         }
+        if let Some(server) = &self.flags.local_server {
+            return Ok(MasterLocator::At(server.master.clone()));
+        }
         let MasterFlag { master, .. } = self.flags.typed();
         if let Some(warning) = self.local_default_warning(&master) {
             print::note(warning);
@@ -137,6 +140,9 @@ impl Connection<'_> {
 
     /// An HTTP client for the masters, with the TLS settings and credentials.
     pub fn http(self) -> Result<HttpClient, CommandError> {
+        if let Some(server) = &self.flags.local_server {
+            return Ok(server.client.clone());
+        }
         let header = self.given_credentials()?;
         match &self.flags.context {
             Some(context) => Ok(context.client(header).map_err(failed)?.with_prefix(MASTER_PREFIX)),

@@ -11,6 +11,7 @@ use security::tls::flags::TlsFlags;
 
 use crate::connection::Connection;
 use crate::flags::{BadUsage, CommonFlags, FlagSet, FlagSources, Flags, normalise};
+use crate::local_server::LocalServer;
 use crate::logging::{self, Level};
 use crate::{legacy_arguments, names};
 
@@ -182,6 +183,9 @@ impl Invocation {
                 block_on(async { context.refresh(credentials).await.map_err(failed) })?;
             }
             flags.context = context;
+        }
+        if command == "task" {
+            flags.local_server = LocalServer::find(&flags);
         }
         Ok(flags)
     }

@@ -12,6 +12,7 @@ pub mod group;
 pub mod input;
 pub mod invocation;
 mod legacy_arguments;
+pub mod local_server;
 pub mod logging;
 pub mod names;
 pub mod print;

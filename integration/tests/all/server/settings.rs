@@ -86,6 +86,9 @@ fn taken_ports_can_be_moved_and_joined_hosts_learn_them() {
     site.wait_for(&format!("curl -H Host:web.example {ip}:20080"), |output| output.stdout == "hello\n");
     assert_name_resolves(&site);
 
+    assert!(server.run("tepui ps").contains("web"), "root on a server needs no login");
+    server.run("tepui logs web");
+
     // The cluster has stored its ports, and a running agent follows a change.
     stop(&server);
     let own = &line[line.find("--dns_http_port").or_fail("the host's own ports")..];

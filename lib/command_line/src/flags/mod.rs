@@ -19,6 +19,7 @@ use model::text::nearest;
 use security::tls::flags::TlsFlags;
 
 use crate::context::ContextFlag;
+use crate::local_server::LocalServer;
 
 pub use components::{ComponentFlag, ComponentFlags};
 pub use spelling::normalise;
@@ -94,6 +95,7 @@ pub struct Flags {
     pub notes: Vec<Note>,
     /// The cluster that the command reaches through its gateways.
     pub context: Option<ClusterContext>,
+    pub local_server: Option<LocalServer>,
 }
 
 /// A note about the flags for the log.

@@ -1,0 +1,41 @@
+//! Lets root on a server inspect tasks without logging in. Commands that create workloads still need a user, who owns
+//! them.
+
+use std::net::TcpStream;
+
+use cluster::{HostKind, Layout, Membership, SERVER_DIR};
+use coordination::HostPort;
+use sdk::http::HttpClient;
+
+use crate::connection::{ConnectionFlags, MasterFlag};
+use crate::context::bypassing_address;
+use crate::flags::Flags;
+
+/// A master of this host's cluster, and a client that authenticates as the server on this host.
+#[derive(Debug)]
+pub struct LocalServer {
+    pub(crate) master: HostPort,
+    pub(crate) client: HttpClient,
+}
+
+impl LocalServer {
+    /// None if the flags select a cluster or credentials, or if this user can't read a server's keys.
+    pub(crate) fn find(flags: &Flags) -> Option<LocalServer> {
+        let MasterFlag { master, context } = flags.typed();
+        let ConnectionFlags { credential, token_file, .. } = flags.typed();
+        let has_cluster =
+            flags.context.is_some() || context.context.is_given() || bypassing_address(flags).is_some();
+        if has_cluster || credential.is_given() || token_file.is_given() {
+            return None;
+        }
+        let member = Membership::read(&Layout::new(SERVER_DIR)).ok()??;
+        // A master at the default address, such as that of `tepui dev`, takes precedence.
+        if member.kind != HostKind::Server || TcpStream::connect(master.text()).is_ok() {
+            return None;
+        }
+        // With ZooKeeper each server has a master, which redirects to the leader.
+        let host = member.view.storage.embedded_server().unwrap_or(member.address).to_string();
+        let master = HostPort { host, port: member.view.settings.ports.master };
+        Some(LocalServer { master, client: member.client().ok()? })
+    }
+}
