@@ -31,6 +31,9 @@ model::flags! {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// Apps whose progress is read per poll interval, on average. Each takes up to three requests, so a deployment of any
+/// size stays well below the default `--restricted_rate_limit`.
+const APPS_PER_POLL: usize = 5;
 /// Wait before the result is read for apps without health checks, whose instances count as soon as they run. A broken
 /// program usually fails within this time.
 const UNCHECKED_APP_DELAY: Duration = Duration::from_millis(500);
@@ -176,10 +179,19 @@ impl Change {
         loop {
             if let Some(progress) = outage.tolerate(self.print_progress(marathon, &pulls, notes).await)? {
                 let Some(apps) = progress else { return Ok(()) };
+                let idle_polls = apps.len() / APPS_PER_POLL;
                 for (id, app) in apps {
                     let since = first_seen.entry(id.clone()).or_insert_with(Instant::now);
                     if since.elapsed() > STARTUP_GRACE || !self.early.contains(&id) {
                         stuck.check(marathon, &id, &app, &self.version).await?;
+                    }
+                }
+                for _ in 0..idle_polls {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    // The next round handles both errors and the end.
+                    let all: Vec<Deployment> = marathon.get("/v2/deployments").await.unwrap_or_default();
+                    if all.iter().all(|deployment| deployment.id != self.deployment) {
+                        break;
                     }
                 }
             }

@@ -14,6 +14,10 @@ use super::{Diff, Masters, Outage, Registration, Response, WithJson, escape, nee
 use crate::text::visible;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// Minimum time between two polls of this process, however many jobs it follows. It keeps a large stack below the default
+/// `--restricted_rate_limit`.
+const POLL_SPACING: Duration = Duration::from_millis(20);
+static POLL_TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 #[derive(Debug)]
 pub struct Chronos(pub SchedulerClient);
@@ -68,6 +72,8 @@ impl Chronos {
                 return Ok(found);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
+            let _turn = POLL_TURN.lock().await;
+            tokio::time::sleep(POLL_SPACING).await;
         }
     }
 
