@@ -36,3 +36,6 @@ jobs:
             target
           key: check-${{ hashFiles('rust-toolchain.toml', 'Cargo.toml', 'Cargo.lock') }}
       - run: make check
+
+  client:
+    uses: ./.github/workflows/client.yml

@@ -1,80 +1,18 @@
-//! The table of all commands, and the call of the one that the arguments name.
+//! Parses the command line, and calls the command that it names.
 
 use std::ffi::OsString;
 
-use ::server::commands::{
-    agent, backup, ca, chronos, dev, dns, ensemble, gateway, hold_tasks, image, join, marathon, master,
-    registry, server, status, supervise,
-};
 use clap::{ArgMatches, Command};
-use command_line::invocation::{CommandResult, Invocation};
+use cluster::JoinToken;
+use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
 use command_line::names;
-use commands::{
-    access, agents, app, claim, compose, contexts, explain, frameworks, job, login, network, policy,
-    port_forward, quota, reservation, role, run, schema, secret, servers, stack, task, team, token, volume,
-};
 
-use crate::{completion, docker_syntax, tips};
-
-/// A command's name, arguments and function.
-struct Entry {
-    name: &'static str,
-    describe: fn(Command) -> Command,
-    run: fn(&Invocation, &ArgMatches) -> CommandResult,
-}
-
-const COMMANDS: &[Entry] = &[
-    Entry { name: "server", describe: server::describe, run: server::run },
-    Entry { name: "master", describe: master::describe, run: master::run },
-    Entry { name: "agent", describe: agent::describe, run: agent::run },
-    Entry { name: "marathon", describe: marathon::describe, run: marathon::run },
-    Entry { name: "dns", describe: dns::describe, run: dns::run },
-    Entry { name: "gateway", describe: gateway::describe, run: gateway::run },
-    Entry { name: "ensemble", describe: ensemble::describe, run: ensemble::run },
-    Entry { name: "ca", describe: ca::describe, run: ca::run },
-    Entry { name: "chronos", describe: chronos::describe, run: chronos::run },
-    Entry { name: "dev", describe: dev::describe, run: dev::run },
-    Entry { name: "run", describe: run::describe, run: run::run },
-    Entry { name: "apply", describe: stack::apply::describe, run: stack::apply::run },
-    Entry { name: "diff", describe: stack::diff::describe, run: stack::diff::run },
-    Entry { name: "delete", describe: stack::delete::describe, run: stack::delete::run },
-    Entry { name: "app", describe: app::describe, run: app::run },
-    Entry { name: "job", describe: job::describe, run: job::run },
-    Entry { name: "task", describe: task::describe, run: task::run },
-    Entry { name: "port-forward", describe: port_forward::describe, run: port_forward::run },
-    Entry { name: "compose", describe: compose::describe, run: compose::run },
-    Entry { name: "status", describe: status::describe, run: status::run },
-    Entry { name: "agents", describe: agents::describe, run: agents::run },
-    Entry { name: "servers", describe: servers::describe, run: servers::run },
-    Entry { name: "token", describe: token::describe, run: token::run },
-    Entry { name: "backup", describe: backup::describe, run: backup::run },
-    Entry { name: "restore", describe: backup::restore::describe, run: backup::restore::run },
-    Entry { name: "secret", describe: secret::describe, run: secret::run },
-    Entry { name: "network", describe: network::describe, run: network::run },
-    Entry { name: "access", describe: access::describe, run: access::run },
-    Entry { name: "claim", describe: claim::describe, run: claim::run },
-    Entry { name: "team", describe: team::describe, run: team::run },
-    Entry { name: "policy", describe: policy::describe, run: policy::run },
-    Entry { name: "reservation", describe: reservation::describe, run: reservation::run },
-    Entry { name: "volume", describe: volume::describe, run: volume::run },
-    Entry { name: "frameworks", describe: frameworks::describe, run: frameworks::run },
-    Entry { name: "role", describe: role::describe, run: role::run },
-    Entry { name: "quota", describe: quota::describe, run: quota::run },
-    Entry { name: "explain", describe: explain::describe, run: explain::run },
-    Entry { name: "image", describe: image::describe, run: image::run },
-    Entry { name: "registry", describe: registry::describe, run: registry::run },
-    Entry { name: "login", describe: login::describe, run: login::run },
-    Entry { name: "context", describe: contexts::describe, run: contexts::run },
-    Entry { name: "schema", describe: schema::describe, run: schema::run },
-    Entry { name: "completion", describe: completion::describe, run: completion::run },
-    Entry { name: "complete", describe: completion::describe_complete, run: completion::run_complete },
-    Entry { name: "hold-tasks", describe: hold_tasks::describe, run: hold_tasks::run },
-    Entry { name: "supervise", describe: supervise::describe, run: supervise::run },
-];
+use crate::table::{Entry, GROUPS, entries};
+use crate::{docker_syntax, tips};
 
 /// Parses the command line and runs the command.
 pub fn run(invocation: &Invocation) -> CommandResult {
-    join::refuse_stray_token(&invocation.arguments)?;
+    refuse_stray_token(&invocation.arguments)?;
     let mut invocation = invocation.clone();
     docker_syntax::rewrite(&mut invocation.arguments);
     let mut matches = read(&invocation)?;
@@ -83,8 +21,23 @@ pub fn run(invocation: &Invocation) -> CommandResult {
         invocation = restored;
     }
     let (name, matches) = matches.subcommand().expect("clap asks for a subcommand");
-    let entry = COMMANDS.iter().find(|entry| entry.name == name).expect("clap knows only these");
+    let entry = entries().find(|entry| entry.name == name).expect("clap knows only these");
     (entry.run)(&invocation, matches)
+}
+
+/// Refuses a token that is not the value of `--join`, before a message about a bad argument can repeat it.
+fn refuse_stray_token(arguments: &[OsString]) -> Result<(), CommandError> {
+    let words: Vec<_> = arguments.iter().map(|word| word.to_string_lossy()).collect();
+    if !words.get(1).is_some_and(|command| ["agent", "server", "login"].contains(&command.as_ref())) {
+        return Ok(());
+    }
+    for pair in words.windows(2) {
+        let (flag, value) = pair[1].split_once('=').unwrap_or((&pair[0], &pair[1]));
+        if flag != "--join" && value.parse::<JoinToken>().is_ok() {
+            return Err(usage("a join token must be given as --join=TOKEN"));
+        }
+    }
+    Ok(())
 }
 
 fn read(invocation: &Invocation) -> Result<ArgMatches, clap::Error> {
@@ -104,28 +57,49 @@ fn count_argv(matches: &ArgMatches) -> usize {
 
 /// The program with all of its commands.
 pub fn tepui() -> Command {
-    tepui_with(COMMANDS)
+    let program = tepui_with(entries());
+    let groups = list_groups(&program);
+    program.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{groups}Options:\n{{options}}{{after-help}}"
+    ))
+}
+
+/// Lists the commands by group; clap has only one heading for all.
+fn list_groups(program: &Command) -> String {
+    let width = entries().map(|entry| entry.name.len()).max().unwrap_or_default();
+    let row = |entry: &Entry| {
+        let command = program.find_subcommand(entry.name).filter(|command| !command.is_hide_set())?;
+        Some(format!("  {:width$}  {}\n", entry.name, command.get_about()?))
+    };
+    let sections = GROUPS.iter().filter_map(|group| {
+        let rows: String = group.entries.iter().filter_map(row).collect();
+        (!rows.is_empty()).then(|| format!("{}:\n{rows}\n", group.heading))
+    });
+    sections.collect()
 }
 
 /// The program with only the command that the arguments name, or else with all. Building the flags of all commands
 /// would double the start-up time.
 pub fn tepui_for(arguments: &[OsString]) -> Command {
-    let named = COMMANDS.iter().find(|entry| arguments.get(1).is_some_and(|word| word == entry.name));
-    tepui_with(named.map_or(COMMANDS, std::slice::from_ref))
+    let named = entries().find(|entry| arguments.get(1).is_some_and(|word| word == entry.name));
+    named.map_or_else(tepui, |entry| tepui_with(std::iter::once(entry)))
 }
 
-fn tepui_with(entries: &[Entry]) -> Command {
-    let version = serving::version::with_commit();
-    let commands =
-        entries.iter().map(|entry| (entry.describe)(names::command(entry.name).version(version.clone())));
+fn tepui_with(entries: impl Iterator<Item = &'static Entry>) -> Command {
+    let version = match env!("TEPUI_COMMIT") {
+        "" => env!("CARGO_PKG_VERSION").to_owned(),
+        commit => format!("{} ({commit:.12})", env!("CARGO_PKG_VERSION")),
+    };
+    let commands = entries.map(|entry| (entry.describe)(names::command(entry.name).version(version.clone())));
+    let first_step = if cfg!(feature = "server") { "dev" } else { "login --join=TOKEN" };
     Command::new("tepui")
         .version(version.clone())
         .about("A cluster manager compatible with Apache Mesos: master, agent, containers and commands in one binary")
-        .after_help(
+        .after_help(format!(
             "Flags can also be set by environment variables (TEPUI_WORK_DIR, MESOS_WORK_DIR) or by files in a \
              directory (--config_dir). A value file:///path is read from that file. Dashes and underscores in flag \
              names are the same.\n\nShort for `tepui task …`: tepui ps, logs, exec, attach, cp, top, stop, kill.\n\n\
-             To start: `tepui dev`, then `tepui run alpine echo hello`.",
+             To start: `tepui {first_step}`, then `tepui run alpine echo hello`.")
         )
         .subcommand_required(true)
         .arg_required_else_help(true)
@@ -134,6 +108,7 @@ fn tepui_with(entries: &[Entry]) -> Command {
 }
 
 #[cfg(test)]
+#[cfg(feature = "server")]
 mod tests {
     use super::*;
 
@@ -158,7 +133,7 @@ mod tests {
     #[test]
     fn every_command_is_well_formed_and_explains_itself() {
         tepui().debug_assert();
-        for entry in COMMANDS {
+        for entry in entries() {
             for flag in ["--help", "--version"] {
                 let error = tepui().try_get_matches_from(["tepui", entry.name, flag]).unwrap_err();
                 assert_eq!(error.exit_code(), 0, "{} {flag}", entry.name);
@@ -166,6 +141,75 @@ mod tests {
                 let alone = tepui_for(&arguments).try_get_matches_from(&arguments).unwrap_err();
                 assert_eq!(alone.to_string(), error.to_string(), "without the other commands");
             }
+        }
+    }
+
+    /// All commands and subcommands, with their full names.
+    fn all_commands(command: &Command, parent: &str) -> Vec<(String, Command)> {
+        let name = format!("{parent} {}", command.get_name()).trim().to_owned();
+        let mut all: Vec<_> =
+            command.get_subcommands().flat_map(|child| all_commands(child, &name)).collect();
+        all.push((name, command.clone()));
+        all
+    }
+
+    #[test]
+    fn help_lists_each_visible_command_once_in_a_group() {
+        let help = tepui().render_help().to_string();
+        let lines = help.lines().filter(|line| line.ends_with(':'));
+        let headings: Vec<_> = lines.filter_map(|line| line.split([':', ',']).next()).collect();
+        assert_eq!(headings, ["Workloads", "Cluster", "Access", "Tools", "Separate daemons", "Options"]);
+        for command in tepui().get_subcommands() {
+            let rows = help.matches(&format!("\n  {} ", command.get_name())).count();
+            assert_eq!(rows, usize::from(!command.is_hide_set()), "{command}");
+        }
+    }
+
+    #[test]
+    fn every_value_has_a_specific_name() {
+        let mut unnamed = std::collections::BTreeSet::new();
+        for (_, command) in all_commands(&tepui(), "") {
+            let is_unnamed = |arg: &&clap::Arg| arg.get_value_names().is_some_and(|names| names[0] == "TEXT");
+            unnamed.extend(command.get_arguments().filter(is_unnamed).map(|arg| arg.get_id().to_string()));
+        }
+        assert!(unnamed.is_empty(), "add these to lib/command_line/src/flags/value_names.rs: {unnamed:?}");
+    }
+
+    /// Objects are shown and deleted. Only hosts are removed, since they continue to exist.
+    #[test]
+    fn each_action_has_one_verb() {
+        let synonyms = ["remove", "rm", "destroy", "inspect", "describe", "get", "ls", "add"];
+        let mut found = all_commands(&tepui(), "");
+        found.retain(|(_, command)| synonyms.contains(&command.get_name()));
+        let names: Vec<_> = found.into_iter().map(|(name, _)| name).collect();
+        assert_eq!(names, ["tepui agents remove", "tepui servers remove", "tepui ca remove"]);
+    }
+
+    #[test]
+    fn former_verbs_are_hidden_aliases() {
+        let program = tepui();
+        let deleted =
+            ["network", "image", "quota", "policy", "context"].map(|noun| (noun, "remove", "delete"));
+        let shown = ["network", "image"].map(|noun| (noun, "inspect", "show"));
+        for (noun, former, verb) in deleted.into_iter().chain(shown) {
+            let command = program.find_subcommand(noun).unwrap().find_subcommand(former).unwrap();
+            assert_eq!(command.get_name(), verb);
+            assert_eq!(command.get_visible_aliases().count(), 0);
+        }
+    }
+
+    #[test]
+    fn a_token_is_accepted_only_as_the_value_of_join() {
+        let token = format!("tepui-agent@10.0.0.1/{0}.{0}", "s".repeat(43));
+        let is_accepted = |line: &str| {
+            let words: Vec<_> = line.replace('T', &token).split(' ').map(OsString::from).collect();
+            refuse_stray_token(&words).is_ok()
+        };
+        for line in ["tepui", "tepui agent --join=T", "tepui login --join T", "tepui token revoke T"] {
+            assert!(is_accepted(line), "{line}");
+        }
+        for line in ["tepui agent T", "tepui agent --master=T", "tepui server --join= T", "tepui login T"] {
+            assert!(!is_accepted(line), "{line}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The binary `tepui`: master, agent, one-off tasks and operator commands, one file per command.
+//! The binary `tepui`: it dispatches to the crates `commands` and, unless built without that feature, `server`.
 //!
 //! `supervise`, the keeper of one container, starts before any thread exists, because it forks and changes namespaces.
 //! Every other command starts its own tokio runtime.
@@ -10,6 +10,7 @@
 mod completion;
 mod dispatch;
 mod docker_syntax;
+mod table;
 mod tips;
 
 use std::ffi::OsString;
@@ -20,16 +21,19 @@ use command_line::{flags, print};
 
 /// The C library's allocator locks across threads: the master's main loop frees what connection threads allocated, and
 /// would wait for milliseconds while such a thread is preempted. mimalloc has no such locks.
+#[cfg(feature = "server")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
+    #[cfg(feature = "server")]
     if arguments.get(1).is_some_and(|word| word == "supervise") {
         command_line::process::forbid_core_files();
         network::supervise_main();
     }
-    serving::version::set_commit(env!("TEPUI_COMMIT"));
+    #[cfg(feature = "server")]
+    server::initialize(env!("TEPUI_COMMIT"));
     match dispatch::run(&Invocation::read(arguments)) {
         Ok(code) => code,
         Err(error) => report(&error),
@@ -46,7 +50,7 @@ fn report(error: &CommandError) -> ExitCode {
             ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
         }
         CommandError::Usage(bad) => {
-            print::note(format_args!("tepui: {}", sdk::scheduler::error_chain(bad)));
+            print::note(format_args!("tepui: {}", model::error_chain(bad)));
             ExitCode::from(2)
         }
         CommandError::Failed(error) if print::is_closed_pipe(error) => ExitCode::SUCCESS,

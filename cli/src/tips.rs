@@ -23,7 +23,7 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("info", "`tepui agents list` shows the machines, `tepui ps` the tasks"),
     (
         "inspect",
-        "`tepui app show APP`, `tepui job show JOB`, `tepui image inspect IMAGE`, or `tepui ps -o json`",
+        "`tepui app show APP`, `tepui job show JOB`, `tepui image show IMAGE`, or `tepui ps -o json`",
     ),
     ("list", "`tepui ps`, `tepui app list`, `tepui job list` and `tepui agents list` show what there is"),
     ("nodes", "`tepui agents list`"),
@@ -44,7 +44,6 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("app edit", "`tepui app update APP`"),
     ("app expose", "`tepui app update APP --expose=HOST` gives the app a host name at the gateway"),
     ("app exec", "`tepui exec APP COMMAND`"),
-    ("app inspect", "`tepui app show APP`"),
     (
         "app kill",
         "`tepui kill APP` kills an instance, which is replaced; `tepui app delete APP` stops the app",
@@ -59,7 +58,6 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("job describe", "`tepui job show JOB`"),
     ("job edit", "`tepui job create FILE` changes a job that is there"),
     ("job explain", "`tepui job history JOB` says what a job waits for, and what became of its runs"),
-    ("job inspect", "`tepui job show JOB`"),
     ("job kill", "`tepui kill JOB` kills a run"),
     ("job start", "`tepui job run JOB`"),
     ("job status", "`tepui job show JOB`"),
@@ -75,11 +73,8 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("task status", "`tepui ps`"),
     ("network add", "`tepui network create NAME --subnet=10.0.0.0/24`"),
     ("network connect", "a task joins networks when it starts: `tepui run --network=NAME`"),
-    ("network delete", "`tepui network remove NAME`"),
-    ("network prune", "`tepui network remove NAME` removes a network that no task uses"),
-    ("network show", "`tepui network inspect NAME`"),
+    ("network prune", "`tepui network delete NAME` removes a network that no task uses"),
     ("image build", "build images with another tool and push them to a registry"),
-    ("image show", "`tepui image inspect IMAGE`"),
     ("agents show", "`tepui agents list --json`"),
     ("compose down", "`tepui delete`"),
     ("compose logs", "`tepui app logs APP`"),
@@ -144,6 +139,7 @@ fn command_of<'a>(program: &'a Command, words: &[String]) -> (&'a Command, Strin
 }
 
 #[cfg(test)]
+#[cfg(feature = "server")]
 mod tests {
     use super::*;
     use crate::dispatch::tepui;
@@ -166,7 +162,6 @@ mod tests {
             ("aps", "`tepui app`"),
             ("app lsit", "`tepui app list`"),
             ("jobs start x", "`tepui job run JOB`"),
-            ("network show x", "`tepui network inspect NAME`"),
             (
                 "app stop web",
                 "`tepui app scale APP 0` stops all instances, `tepui app delete APP` also removes the app",

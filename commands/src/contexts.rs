@@ -33,7 +33,7 @@ const COMMANDS: &[Member] = &[
         run: select,
     },
     Member {
-        name: "remove",
+        name: "delete",
         flags: FlagSet::of::<JsonFlag>(),
         describe: |command| {
             command
@@ -51,7 +51,7 @@ const COMMANDS: &[Member] = &[
 ];
 
 pub fn describe(command: Command) -> Command {
-    group::describe(command, "List, select and remove the clusters that you have logged in to", COMMANDS)
+    group::describe(command, "List, select and delete the clusters that you have logged in to", COMMANDS)
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
@@ -202,7 +202,7 @@ fn create(
     if let Some(ClusterContext { name, .. }) =
         known.iter().find(|context| Some(&context.name) == wanted.as_ref() && is_other_cluster(context))
     {
-        let remedy = format!("give another --context, or run `tepui context remove {name}`");
+        let remedy = format!("give another --context, or run `tepui context delete {name}`");
         return Err(failed(anyhow!("the context '{name}' belongs to another cluster; {remedy}")));
     }
     let taken = store.names().map_err(failed)?;

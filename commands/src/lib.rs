@@ -7,6 +7,7 @@
 pub mod access;
 pub mod agents;
 pub mod app;
+pub mod backup;
 pub mod claim;
 pub mod compose;
 mod container_io;
@@ -28,6 +29,7 @@ pub mod schema;
 pub mod secret;
 pub mod servers;
 pub mod stack;
+pub mod status;
 pub mod task;
 pub mod team;
 pub mod token;

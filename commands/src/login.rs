@@ -13,6 +13,8 @@ use anyhow::{Context as _, bail};
 use clap::{ArgMatches, Command};
 use client::MASTER_PREFIX;
 use client::context::ContextName;
+use client::sso::messages::SignedIn;
+use client::sso::{DevicePoll, SignInClient};
 use cluster::{GATEWAY_PORT, Login};
 use command_line::connection::{self, Connection};
 use command_line::flags::{FlagSet, Flags};
@@ -24,7 +26,6 @@ use http::header::AUTHORIZATION;
 use model::text::shell_word;
 use sdk::http::{HttpClient, HttpRequest};
 use security::{ClientTls, TlsSettings};
-use sso::{DevicePoll, SignInClient, SignedIn};
 
 use super::contexts::{self, NewContext};
 

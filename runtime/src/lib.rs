@@ -51,7 +51,6 @@
 pub mod cgroups;
 mod checks;
 mod config;
-pub mod copy;
 mod descriptors;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -81,6 +80,7 @@ pub use cgroups::{DeviceIo, IoCounts, Pressure, PressureLine, Statistics};
 pub use checks::{Check, CheckResults, Finding, Health, HealthCheck, Probe};
 pub use config::RuntimeConfig;
 pub use descriptors::receive as receive_with_descriptors;
+pub use file_copy as copy;
 pub use host::{Host, Missing, ProbeError};
 pub use host_user::HostUser;
 pub use keeper::output_times::OUTPUT_TIMES;

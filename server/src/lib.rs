@@ -8,3 +8,11 @@ pub mod commands;
 mod console;
 mod process;
 mod settings;
+
+/// Sets what the components report and control for the whole process: the commit of the build, and the log level.
+pub fn initialize(commit: &'static str) {
+    serving::version::set_commit(commit);
+    serving::logging::install(|level| {
+        command_line::logging::set_level(level).map_err(|error| error.to_string())
+    });
+}

@@ -100,6 +100,7 @@ fn flags(command: &Command, has_dashes: bool) -> Vec<String> {
 }
 
 #[cfg(test)]
+#[cfg(feature = "server")]
 mod tests {
     use super::*;
     use crate::dispatch::tepui;

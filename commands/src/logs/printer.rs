@@ -25,7 +25,7 @@ pub struct LogPrinter {
     writer: Writer,
 }
 
-/// Reads [`runtime::OUTPUT_TIMES`] as it grows.
+/// Reads [`model::sandbox::OUTPUT_TIMES`] as it grows.
 #[derive(Default)]
 struct TimesReader {
     offset: u64,
@@ -53,7 +53,7 @@ impl LogPrinter {
         }
         let (has_output, needs_times) = (sizes != [None; 2], options.since.is_some() || options.has_times);
         let times_size = match needs_times || options.shown == [true; 2] {
-            true => sandbox.size(runtime::OUTPUT_TIMES).await?,
+            true => sandbox.size(model::sandbox::OUTPUT_TIMES).await?,
             false => None,
         };
         if needs_times && has_output && times_size.is_none() && sizes.iter().flatten().any(|size| *size > 0) {
@@ -128,7 +128,7 @@ impl LogPrinter {
             begin = end.saturating_sub(step);
             // All of the text is parsed again in each round, so there must be few rounds.
             step *= 2;
-            let mut part = read_range(&self.sandbox, runtime::OUTPUT_TIMES, begin..end).await?;
+            let mut part = read_range(&self.sandbox, model::sandbox::OUTPUT_TIMES, begin..end).await?;
             part.extend(text);
             text = part;
             // The text before the first line end may be a partial line.
@@ -147,7 +147,7 @@ impl LogPrinter {
     async fn read_times(&mut self) -> anyhow::Result<()> {
         let Some(times) = &mut self.times else { return Ok(()) };
         loop {
-            let chunk = self.sandbox.read(runtime::OUTPUT_TIMES, times.offset).await?;
+            let chunk = self.sandbox.read(model::sandbox::OUTPUT_TIMES, times.offset).await?;
             if chunk.removed > 0 {
                 *times = TimesReader { offset: times.offset + chunk.removed, rest: Vec::new() };
                 continue;

@@ -1,16 +1,16 @@
 //! `tepui network …`: manages overlay networks across agents, one file for each command.
 
 mod create;
+mod delete;
 mod explain;
-mod inspect;
 mod list;
-mod remove;
+mod show;
 
 use clap::{Arg, ArgMatches, Command};
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandResult, Invocation};
 
-const COMMANDS: &[Member] = members![list, create, inspect, remove, explain];
+const COMMANDS: &[Member] = members![list, create, show, delete, explain];
 
 pub fn describe(command: Command) -> Command {
     group::describe(command, "Create and inspect overlay networks, which span all agents", COMMANDS)

@@ -1,7 +1,7 @@
 //! `tepui policy …`: manages workload policies, one file for each command.
 
+mod delete;
 mod list;
-mod remove;
 pub(super) mod rules;
 mod set;
 pub(super) mod workloads;
@@ -15,7 +15,7 @@ use sdk::http::HttpRequest;
 use security::access::{AccessChange, AccessRecord};
 use serde_json::json;
 
-const COMMANDS: &[Member] = members![list, set, remove];
+const COMMANDS: &[Member] = members![list, set, delete];
 
 pub fn describe(command: Command) -> Command {
     group::describe(command, "Restrict what the containers at a path may do", COMMANDS)

@@ -1,7 +1,7 @@
 //! `tepui quota …`: manages guarantees, limits and weights of roles, one file for each command.
 
+mod delete;
 mod list;
-mod remove;
 mod set;
 
 use anyhow::bail;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 pub(super) use set::LimitChanges;
 
-const COMMANDS: &[Member] = members![list, set, remove];
+const COMMANDS: &[Member] = members![list, set, delete];
 
 pub fn describe(command: Command) -> Command {
     group::describe(command, "Set and list the guarantees, limits and weights of roles", COMMANDS)

@@ -1,12 +1,12 @@
 //! `tepui run`: runs one task to completion, prints its output and exits with its exit code.
 
 mod container;
-pub mod detached;
-pub mod docker;
+pub(crate) mod detached;
+pub(crate) mod docker;
 mod offers;
-pub mod options;
+pub(crate) mod options;
 mod outcome;
-pub mod output;
+pub(crate) mod output;
 mod positionals;
 mod publish;
 mod session;

@@ -1,7 +1,7 @@
 //! Plans the networks of a stack. A network can't be changed, so it is either created or used as it is. No I/O.
 
+use api::networks::NewNetwork;
 use compose::stack::{Kind, Object, Stack};
-use master::logic::NewNetwork;
 use model::networks::Subnet;
 use model::overview::NamedNetwork;
 use serde_json::json;
@@ -51,7 +51,9 @@ pub(super) fn complete(
             network.definition["subnet"] = json!(subnet.to_string());
         }
         let parsed = serde_json::from_value::<NamedNetwork>(network.definition.clone());
-        let checked = parsed.map_err(|error| error.to_string()).and_then(|parsed| NewNetwork::parse(&parsed));
+        let checked = parsed
+            .map_err(|error| error.to_string())
+            .and_then(|parsed| NewNetwork::parse(&parsed).map_err(|error| error.to_string()));
         findings.errors.extend(checked.err().as_deref().map(problem));
     }
 }
@@ -67,7 +69,7 @@ fn difference(network: &Object, deployed: &Deployed) -> Option<String> {
     }
     let wanted = match NewNetwork::parse(&wanted) {
         Ok(wanted) => wanted,
-        Err(why) => return Some(why),
+        Err(why) => return Some(why.to_string()),
     };
     let settings = [
         ("subnet", json!(wanted.subnet.to_string())),

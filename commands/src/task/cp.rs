@@ -14,8 +14,8 @@ use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, usage};
 use command_line::print;
+use file_copy::CopyScope;
 use hyper::body::{Buf as _, Bytes};
-use runtime::copy::{self, CopyScope};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use wire::v1::{CommandInfo, ContainerId};
@@ -117,8 +117,8 @@ impl CopyProcess {
         let (client, id) = (task.containers(), task.nested_id()?);
         let command = CommandInfo {
             shell: Some(false),
-            value: Some(copy::PROGRAM.to_owned()),
-            arguments: vec![copy::PROGRAM.to_owned(), verb.to_owned(), path],
+            value: Some(file_copy::PROGRAM.to_owned()),
+            arguments: vec![file_copy::PROGRAM.to_owned(), verb.to_owned(), path],
             ..CommandInfo::default()
         };
         let output = client.launch(&id, command, None, None).await?;
@@ -158,17 +158,17 @@ fn note(text: &str) {
 
 async fn download(master: &Master, wanted: &str, from: String, to: PathBuf) -> anyhow::Result<()> {
     let task = find_running(master, wanted).await?;
-    let is_content = copy::is_content(Path::new(&from));
+    let is_content = file_copy::is_content(Path::new(&from));
     let requested = Path::new(&from).file_name().map(OsStr::to_owned);
-    let mut other = CopyProcess::start(&task, copy::GET, from).await?;
+    let mut other = CopyProcess::start(&task, file_copy::GET, from).await?;
     let (sender, parts) = mpsc::channel(4);
     let receiving = spawn_blocking(move || {
         let mut parts = PartReader { parts, part: Bytes::new() };
         if to.as_os_str() == "-" {
-            return copy::receive_content(&mut parts, &mut print::Stdout);
+            return file_copy::receive_content(&mut parts, &mut print::Stdout);
         }
         let what = if is_content { CopyScope::Content } else { CopyScope::Whole(requested.as_deref()) };
-        copy::receive(&mut parts, &to, what, &mut note)
+        file_copy::receive(&mut parts, &to, what, &mut note)
     });
     let mut is_over = true;
     while let Some(part) = other.next().await? {
@@ -189,7 +189,7 @@ async fn download(master: &Master, wanted: &str, from: String, to: PathBuf) -> a
 
 async fn upload(master: &Master, wanted: &str, from: PathBuf, to: String) -> anyhow::Result<()> {
     let task = find_running(master, wanted).await?;
-    let verb = if copy::is_content(&from) { copy::FILL } else { copy::PUT };
+    let verb = if file_copy::is_content(&from) { file_copy::FILL } else { file_copy::PUT };
     let mut other = CopyProcess::start(&task, verb, to).await?;
     let (sender, mut parts) = mpsc::channel(4);
     let (done, mut sent) = oneshot::channel();
@@ -197,9 +197,9 @@ async fn upload(master: &Master, wanted: &str, from: PathBuf, to: String) -> any
     std::thread::spawn(move || {
         let mut writer = BufWriter::with_capacity(16 << 10, PartWriter(sender));
         let copied = if from.as_os_str() == "-" {
-            copy::send_content(&mut io::stdin(), "stdin", &mut writer)
+            file_copy::send_content(&mut io::stdin(), "stdin", &mut writer)
         } else {
-            copy::send(&from, &mut writer, &mut note)
+            file_copy::send(&from, &mut writer, &mut note)
         };
         // Sent before the writer is dropped, so that the result is there when the receiver of the parts sees their end.
         let _ = done.send(copied.and_then(|()| writer.flush()));

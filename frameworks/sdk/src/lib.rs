@@ -13,23 +13,18 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-pub mod client;
-mod connect;
-mod event_stream;
-pub mod explanation;
 pub mod fit;
-mod gateways;
 pub mod grants;
-pub mod http;
 pub mod launch;
 pub mod operations;
-pub mod operator;
 pub mod scheduler;
 pub mod session;
-mod streamed_body;
-pub mod streaming;
 
+#[doc(inline)]
+pub use api::explanation;
 pub use client::Client;
+#[doc(inline)]
+pub use http_client::{client, http, operator, streaming};
 pub use operator::{OperatorClient, OperatorEvents};
 pub use scheduler::Scheduler;
 /// Former names of [`Notification`] and [`SessionOptions`].

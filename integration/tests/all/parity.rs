@@ -158,7 +158,9 @@ fn directory(of: &str) -> PathBuf {
     match of {
         "sdk" => root().join("frameworks/sdk"),
         "simulation" => root().join("tests"),
-        "coordination" | "model" | "security" | "serving" | "wire" => root().join("lib").join(of),
+        "command_line" | "coordination" | "model" | "security" | "serving" | "wire" => {
+            root().join("lib").join(of)
+        }
         _ => root().join(of),
     }
 }

@@ -4,10 +4,12 @@
 
 mod body;
 mod count;
+pub mod explanation;
 pub mod fields;
 mod ids;
 mod job_name;
 pub mod labels;
+pub mod networks;
 pub mod reasons;
 
 pub use body::{SyntaxError, read_body, read_values};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use api::explanation::Explanation;
 use model::image_pull::PullSummary;
 use model::overview::{AppRow, EndedInstance, ExpectedPorts, FieldChange, VolumeRow};
-use sdk::explanation::Explanation;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use api::JobName;
 use http::{Method, StatusCode};
-use sdk::http::HttpResponse;
+use http_client::HttpResponse;
 use serde_json::Value;
 
 use super::jobs::History;

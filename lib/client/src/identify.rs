@@ -2,7 +2,7 @@
 
 use coordination::HostPort;
 use http::StatusCode;
-use sdk::http::{HttpClient, HttpRequest};
+use http_client::{HttpClient, HttpRequest};
 
 /// A kind of server.
 struct Kind {

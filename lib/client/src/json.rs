@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use sdk::http::HttpRequest;
+use http_client::HttpRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;

@@ -17,6 +17,8 @@ mod mesos;
 mod pulls;
 mod sandbox;
 mod scheduler;
+pub mod sso;
+pub mod status;
 pub mod text;
 
 use std::time::Duration;

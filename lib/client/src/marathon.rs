@@ -3,8 +3,8 @@
 use anyhow::{Context as _, ensure};
 use api::PathId;
 use http::{Method, StatusCode};
+use http_client::HttpResponse;
 use model::overview::VolumeRow;
-use sdk::http::HttpResponse;
 use serde_json::Value;
 
 use super::apps::{Accepted, AddressList, App, Details, Diff, SingleApp, StackDiff, Versions, Volumes};

@@ -3,9 +3,9 @@
 use anyhow::{Context as _, anyhow, bail};
 use coordination::{HostPort, MasterLocator};
 use http::{Method, StatusCode};
+use http_client::operator::OperatorClient;
+use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use model::overview::NamedNetwork;
-use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
-use sdk::operator::OperatorClient;
 use serde_json::Value;
 use wire::v1::master::call::Type;
 use wire::v1::master::response::GetState;
@@ -54,7 +54,7 @@ impl Master {
             HttpError::Connect { source, .. } => anyhow!(
                 "no master at {master}: {source}; log in with `tepui login --join`, start one with `tepui master` or `tepui dev`, or name it with --master"
             ),
-            other => anyhow!("the master at {master} does not answer: {}", sdk::scheduler::error_chain(&other)),
+            other => anyhow!("the master at {master} does not answer: {}", model::error_chain(&other)),
         })?;
         if reply.status == StatusCode::NOT_FOUND
             && let Some(why) = wrong_server(&self.http, master, "master").await

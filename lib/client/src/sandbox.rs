@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use http::StatusCode;
+use http_client::HttpRequest;
 use model::sandbox::sandbox_path;
-use sdk::http::HttpRequest;
 use wire::media::{self, ContentType};
 use wire::v1::agent::response::ReadFile;
 use wire::v1::agent::{Call, Response, call};

@@ -6,8 +6,8 @@ use anyhow::{Context as _, anyhow};
 use coordination::{HostPort, MasterLocator};
 use http::header::WARNING;
 use http::{HeaderName, Method, StatusCode};
+use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use model::overview::PODS_AS_APPS;
-use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
@@ -131,7 +131,7 @@ impl SchedulerClient {
                 // The request was not sent, so the next address can get it.
                 Err(HttpError::Connect { source, .. }) => refusals.push(format!("{address}: {source}")),
                 Err(error) => {
-                    let why = sdk::scheduler::error_chain(&error);
+                    let why = model::error_chain(&error);
                     return Err(anyhow!("{} at {address} does not answer: {why}", self.name));
                 }
             }

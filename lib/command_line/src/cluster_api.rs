@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, bail};
 use cluster::{CLUSTER_PORT, HostKind, Layout, Membership, SERVER_DIR};
 use coordination::HostPort;
 use http::Method;
-use sdk::http::{HttpClient, HttpRequest, HttpResponse};
+use http_client::{HttpClient, HttpRequest, HttpResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

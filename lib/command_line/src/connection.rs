@@ -2,8 +2,8 @@
 
 use client::{Chronos, MASTER_PREFIX, Marathon, Master, Masters, SchedulerClient, SchedulerLocator};
 use coordination::{MasterLocator, MasterLocatorError};
+use http_client::HttpClient;
 use model::flags::Setting;
-use sdk::http::HttpClient;
 use security::credentials::{Credential, read_one};
 pub use security::flags::ConnectionFlags;
 use security::{AuthHeader, ClientTls};

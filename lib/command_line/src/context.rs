@@ -1,10 +1,9 @@
 //! Selects the context of a command from its flags and the environment.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 
 use client::context::{ClusterContext, ContextStore, LOCAL};
 use coordination::HostPort;
-use serving::address::is_own;
 
 use crate::flags::Flags;
 use crate::invocation::{CommandError, failed, usage};
@@ -82,7 +81,10 @@ fn names_this_host(addresses: &str) -> bool {
         addresses.split(['/', '@', ',']).filter_map(|part| part.trim().parse::<HostPort>().ok());
     servers.any(|server| {
         server.host == "localhost"
-            || server.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || is_own(ip))
+            || server
+                .host
+                .parse()
+                .is_ok_and(|ip: IpAddr| ip.is_loopback() || UdpSocket::bind((ip, 0)).is_ok())
     })
 }
 

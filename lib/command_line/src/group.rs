@@ -19,7 +19,7 @@ pub struct Member {
 impl Member {
     /// The subcommand with its description, flags and arguments.
     pub fn command(&self) -> Command {
-        (self.describe)(self.flags.add_to(names::command(self.name)))
+        (self.describe)(self.flags.add_to(names::verb(self.name)))
     }
 }
 

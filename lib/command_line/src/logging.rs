@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 use std::io::{self, Write};
+use std::sync::OnceLock;
 
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::reload::Handle;
+use tracing_subscriber::{EnvFilter, reload};
 
 /// The default log level if `RUST_LOG` is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,18 +102,25 @@ fn colour(text: &[u8]) -> Option<usize> {
     (inner[length] == b'm').then_some(length + 3)
 }
 
-/// Changes the log level at run time when an operator requests it.
+type LevelSwitch = Box<dyn Fn(u32) -> Result<(), reload::Error> + Send + Sync>;
+
+static LEVEL_SWITCH: OnceLock<LevelSwitch> = OnceLock::new();
+
 fn install_level_switch<S: 'static>(initial: String, log: Handle<EnvFilter, S>) {
-    serving::logging::install(move |level| {
-        let filter = directives(level).map_or_else(|| initial.clone(), str::to_owned);
-        log.reload(EnvFilter::new(filter)).map_err(|error| error.to_string())
+    LEVEL_SWITCH.get_or_init(|| {
+        Box::new(move |level| log.reload(EnvFilter::new(directives(level).unwrap_or(&initial))))
     });
+}
+
+/// Changes the running log to a level of Mesos.
+pub fn set_level(level: u32) -> Result<(), reload::Error> {
+    LEVEL_SWITCH.get().map_or(Ok(()), |switch| switch(level))
 }
 
 /// The filter for a log level of Mesos; none for the level at the start.
 fn directives(level: u32) -> Option<&'static str> {
     match level {
-        serving::logging::START => None,
+        0 => None,
         1 => Some("debug,h2=info,hyper=info,hyper_util=info,tonic=info,tower=info,rustls=info,reqwest=info"),
         _ => Some("trace,h2=debug,hyper=debug,hyper_util=debug,tonic=debug,tower=debug"),
     }

@@ -56,6 +56,15 @@ pub fn command(name: &'static str) -> Command {
     Command::new(name).alias(alias)
 }
 
+/// A subcommand of a group, which also accepts the synonym of its verb.
+pub fn verb(name: &'static str) -> Command {
+    match name {
+        "delete" => command(name).alias("remove"),
+        "show" => command(name).alias("inspect"),
+        _ => command(name),
+    }
+}
+
 /// Replaces alternative names by those of the commands. The first argument is the program's name.
 pub fn resolve(arguments: &mut Vec<OsString>) {
     let word = |at: usize| arguments.get(at).and_then(|word| word.to_str()).unwrap_or_default();

@@ -6,9 +6,18 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Keeps a crash from writing this process' memory, which may have secrets, to a core file. Programs that it starts are
 /// not affected.
+#[cfg(target_os = "linux")]
 pub fn forbid_core_files() {
     // The call fails only for an invalid value.
     let _ = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
+}
+
+/// Keeps a crash from writing this process' memory, which may have secrets, to a core file.
+#[cfg(not(target_os = "linux"))]
+pub fn forbid_core_files() {
+    use rustix::process::{Resource, Rlimit, setrlimit};
+    // Lowering a limit is always allowed.
+    let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
 }
 
 /// Waits for SIGTERM or SIGINT, and in a command that exits with its terminal also for SIGHUP.

@@ -4,6 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
+
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::Boottime;
+/// Other systems run only clients, which hold no lease.
+#[cfg(not(target_os = "linux"))]
+const CLOCK: ClockId = ClockId::Monotonic;
+
 /// Time since boot, by a clock that can't be set and that includes suspended time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct BootInstant(Duration);
@@ -11,7 +19,7 @@ pub struct BootInstant(Duration);
 impl BootInstant {
     /// Now, by `CLOCK_BOOTTIME`.
     pub fn now() -> BootInstant {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        let time = clock_gettime(CLOCK);
         let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
         BootInstant(Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0)))
     }

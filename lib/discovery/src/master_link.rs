@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use coordination::{HostPort, Leader, LeaderDetector, MasterLocator};
+use http_client::HttpClient;
+use http_client::client::ClientError;
+use http_client::{OperatorClient, OperatorEvents};
 use model::error_chain;
-use sdk::client::ClientError;
-use sdk::http::HttpClient;
-use sdk::{OperatorClient, OperatorEvents};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at, sleep, sleep_until, timeout};

@@ -3,13 +3,13 @@
 //!
 //! In between, a cookie holds the PKCE verifier and the page that the user asked for.
 
+use client::sso::messages::{Authorization, Proof, START_PATH, SignedIn, StartRequest, TOKEN_PATH};
+use client::sso::{SignInClient, SignInError, read};
 use http::header::HOST;
 use http::{HeaderMap, HeaderValue, Uri};
 use wire::query::{Query, decode, encode};
 
-use crate::client::{SignInClient, SignInError, read};
 use crate::identity::Derived;
-use crate::messages::{Authorization, Proof, START_PATH, SignedIn, StartRequest, TOKEN_PATH};
 
 /// The page that starts a sign-in, and to which the provider sends the browser back.
 pub const SIGN_IN_PATH: &str = "/ui/sign-in/oidc";

@@ -11,9 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod browser;
-mod client;
 mod identity;
-mod messages;
 mod provider;
 mod routes;
 mod settings;
@@ -21,7 +19,7 @@ mod settings;
 mod tests;
 
 pub use browser::{BrowserSignIn, Redirect, SIGN_IN_PATH};
-pub use client::{DevicePoll, SignInClient, SignInError};
-pub use messages::{DeviceCode, SignedIn};
+pub use client::sso::messages::{DeviceCode, SignedIn};
+pub use client::sso::{DevicePoll, SignInClient, SignInError};
 pub use routes::routes;
 pub use settings::{Flags, Settings};

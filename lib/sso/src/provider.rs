@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use client::sso::messages::{DeviceCode, Proof};
 use http::StatusCode;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use model::error_chain;
@@ -15,7 +16,6 @@ use tokio::sync::Mutex;
 use wire::query::encode;
 
 use crate::identity::{Claims, Derived, texts};
-use crate::messages::{DeviceCode, Proof};
 use crate::settings::{DISCOVERY_PATH, OAuthClient, Settings, protected_url};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);

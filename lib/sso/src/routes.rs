@@ -9,6 +9,10 @@ use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use client::sso::messages::{
+    Authorization, DEVICE_PATH, DeviceCode, PROVIDER_PATH, Pending, Proof, ProviderName, START_PATH,
+    SignedIn, StartRequest, TOKEN_PATH,
+};
 use http::StatusCode;
 use http::header::CACHE_CONTROL;
 use model::error_chain;
@@ -22,10 +26,6 @@ use serving::{ErrorResponse, Json, Pages};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::identity::{Derived, ExpectedClaims, Person};
-use crate::messages::{
-    Authorization, DEVICE_PATH, DeviceCode, PROVIDER_PATH, Pending, Proof, ProviderName, START_PATH,
-    SignedIn, StartRequest, TOKEN_PATH,
-};
 use crate::provider::{Provider, ProviderError, Refusal, Tokens};
 use crate::settings::{Settings, protected_url};
 

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use axum::{Extension, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use client::sso::messages::{Proof, TOKEN_PATH};
+use client::sso::read;
 use http::header::{AUTHORIZATION, HOST};
 use http::{HeaderMap, StatusCode, Uri};
-use sdk::http::HttpClient;
+use http_client::HttpClient;
 use security::access::{AccessRecord, Grant, Grants, Path, Role};
 use security::{GuardSettings, RequestGuard};
 use serde_json::{Value, json};
@@ -16,9 +18,7 @@ use serving::Json;
 use serving::server::{ConnectionHandle, ServerLimits, listen, serve};
 use wire::query::Query;
 
-use crate::client::read;
 use crate::identity::Derived;
-use crate::messages::{Proof, TOKEN_PATH};
 use crate::{DevicePoll, Flags, Settings, SignInClient, SignedIn, routes};
 
 fn start(router: Router) -> SocketAddr {

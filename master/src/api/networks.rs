@@ -40,7 +40,7 @@ async fn create(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     let body = api.bodies.read(request).await?;
     let wanted: NamedNetwork = serde_json::from_slice(&body)
         .map_err(|why| bad_request(format!("Expecting a network in JSON, such as {EXAMPLE}: {why}")))?;
-    let new = NewNetwork::parse(&wanted).map_err(bad_request)?;
+    let new = NewNetwork::parse(&wanted).map_err(|error| bad_request(error.to_string()))?;
     let name = new.name.clone();
     serving::audit::set_target([&name]);
     let action = OperatorAction::Network(NetworkAction::Create(new.into()));

@@ -227,8 +227,9 @@ fn virtual_addresses(flags: &Flags) -> Result<Option<Subnet>, BadFlag> {
     if text == "none" {
         return Ok(None);
     }
-    let subnet = text.parse::<Subnet>().and_then(|subnet| Ok(check_subnet(subnet).map(|()| subnet)?));
-    subnet.map(Some).map_err(|why| flags.virtual_addresses.invalid(why))
+    let subnet = text.parse::<Subnet>().map_err(|why| flags.virtual_addresses.invalid(why))?;
+    check_subnet(subnet).map_err(|why| flags.virtual_addresses.invalid(why.to_string()))?;
+    Ok(Some(subnet))
 }
 
 /// The flags for display: with the actual registry backend, and without the password of `--zk`.

@@ -1,12 +1,11 @@
 //! `--join` of `tepui agent`, `tepui server` and `tepui login`, and the settings of an agent that has joined a cluster.
 
-use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use cluster::{ClusterError, ClusterView, JoinToken, Membership};
+use cluster::{ClusterError, ClusterView, Membership};
 use command_line::flags::Flags;
-use command_line::invocation::{CommandError, failed, usage};
+use command_line::invocation::{CommandError, failed};
 use coordination::{Leader, LeaderDetector};
 use model::flags::FlagValues;
 use security::jwt;
@@ -31,21 +30,6 @@ pub fn token(flags: &mut Flags) -> Option<String> {
     let text = join.given()?.to_owned();
     flags.values.set(join.name(), "");
     Some(text)
-}
-
-/// Refuses a token that is not the value of `--join`, before a message about a bad argument can repeat it.
-pub fn refuse_stray_token(arguments: &[OsString]) -> Result<(), CommandError> {
-    let words: Vec<_> = arguments.iter().map(|word| word.to_string_lossy()).collect();
-    if !words.get(1).is_some_and(|command| ["agent", "server", "login"].contains(&command.as_ref())) {
-        return Ok(());
-    }
-    for pair in words.windows(2) {
-        let (flag, value) = pair[1].split_once('=').unwrap_or((&pair[0], &pair[1]));
-        if flag != "--join" && value.parse::<JoinToken>().is_ok() {
-            return Err(usage("a join token must be given as --join=TOKEN"));
-        }
-    }
-    Ok(())
 }
 
 /// The error of a host that failed to open its work directory or to join.
@@ -121,24 +105,4 @@ fn dns_servers(view: &ClusterView, master: Option<&Leader>) -> Vec<SocketAddr> {
     let mut servers = view.addresses();
     servers.sort_by_key(|server| Some(*server) != leader);
     servers.into_iter().map(|server| SocketAddr::new(server, view.settings.ports.dns)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_token_is_accepted_only_as_the_value_of_join() {
-        let token = format!("tepui-agent@10.0.0.1/{0}.{0}", "s".repeat(43));
-        let is_accepted = |line: &str| {
-            let words: Vec<_> = line.replace('T', &token).split(' ').map(OsString::from).collect();
-            refuse_stray_token(&words).is_ok()
-        };
-        for line in ["tepui", "tepui agent --join=T", "tepui login --join T", "tepui token revoke T"] {
-            assert!(is_accepted(line), "{line}");
-        }
-        for line in ["tepui agent T", "tepui agent --master=T", "tepui server --join= T", "tepui login T"] {
-            assert!(!is_accepted(line), "{line}");
-        }
-    }
 }

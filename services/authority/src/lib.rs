@@ -54,7 +54,7 @@ pub enum CaError {
     #[error("{0}")]
     Refused(String),
     #[error("the certificate authority is unreachable; check that `tepui ca` or `tepui server` is running")]
-    Unreachable(#[from] sdk::http::HttpError),
+    Unreachable(#[from] http_client::HttpError),
     #[error("failed to create a key or certificate")]
     Certificate(#[from] rcgen::Error),
     #[error("failed to get random bytes from the operating system")]

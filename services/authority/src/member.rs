@@ -6,8 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use coordination::HostPort;
+use http_client::{HttpClient, HttpRequest, HttpResponse};
 use model::error_chain;
-use sdk::http::{HttpClient, HttpRequest, HttpResponse};
 use security::tls::{CA_FILE, CERT_FILE, KEY_FILE, Validity};
 use security::{ClientTls, TlsSettings};
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use http_client::HttpRequest;
 use model::error_chain;
-use sdk::http::HttpRequest;
 use security::tls::REVOKED_FILE;
 
 use crate::messages::REVOKED_PATH;

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use cluster::{ClusterView, GATEWAY_PORT};
 use coordination::HostPort;
-use sdk::http::HttpClient;
+use http_client::HttpClient;
 use security::{AuthHeader, ClientTls, TlsSettings};
 use serde::{Deserialize, Serialize};
 

@@ -24,7 +24,7 @@ pub enum ContextError {
     File { action: &'static str, path: PathBuf, source: io::Error },
     #[error("there is no context '{0}'; see `tepui context list`, and select one with `tepui context use`")]
     Unknown(ContextName),
-    #[error("the context '{0}' is damaged; run `tepui context remove {0}`, and log in with a new token")]
+    #[error("the context '{0}' is damaged; run `tepui context delete {0}`, and log in with a new token")]
     Damaged(ContextName),
     #[error("{} is damaged; select a context with `tepui context use`", .0.display())]
     DamagedSelection(PathBuf),

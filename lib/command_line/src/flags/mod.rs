@@ -6,6 +6,7 @@
 mod components;
 mod directory;
 mod spelling;
+mod value_names;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -472,7 +473,7 @@ fn arg(flag: &Flag) -> Arg {
     }
     let arg = Arg::new(flag.name).long(flag.name).help_heading(heading(flag.name)).help(help);
     let arg = arg.value_name(match flag.form {
-        FlagType::Text => "TEXT",
+        FlagType::Text => value_names::of(flag.name),
         FlagType::Bool => "true|false",
         FlagType::Number => "NUMBER",
         FlagType::Duration => "DURATION",

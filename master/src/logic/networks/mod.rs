@@ -18,8 +18,9 @@ use model::{AgentId, CowMap};
 use wire::link;
 use wire::link::from_master::Body;
 
-pub use settings::NewNetwork;
-pub(crate) use settings::{MAX_NETWORKS, check_subnet};
+pub use api::networks::NewNetwork;
+pub(crate) use api::networks::check_subnet;
+pub(crate) use settings::MAX_NETWORKS;
 pub(crate) use table::remove_agents;
 pub use table::{Network, NetworkChange, NetworkMember, NetworkTable};
 
@@ -203,7 +204,7 @@ fn decide(state: &mut State) -> NetworkRound {
     let mut networks = state.networks.table.clone();
     for (call, action) in std::mem::take(&mut state.networks.queue.calls) {
         let change = match &action {
-            NetworkAction::Create(new) => new.create(&networks),
+            NetworkAction::Create(new) => settings::create(new, &networks),
             NetworkAction::Remove(name) => {
                 settings::remove(&networks, name, |agent| state.agents.display_name(agent)).map(Some)
             }

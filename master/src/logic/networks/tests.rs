@@ -369,7 +369,7 @@ fn settings_of_new_networks() {
         (NewNetwork::parse(&new_network("a", "127.1.0.0/16")), "loopback"),
         (NewNetwork::parse(&new_network("a", "239.0.0.0/8")), "multicast"),
     ] {
-        let why = refused.unwrap_err();
+        let why = refused.unwrap_err().to_string();
         assert!(why.contains(words), "{why}");
     }
 }

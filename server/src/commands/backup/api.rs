@@ -10,35 +10,23 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::{Extension, Router};
 use cluster::{Backup, Handle};
+use commands::backup::{RECORD_PATH, SNAPSHOT_PATH, snapshot_request};
 use coordination::HostPort;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use sdk::http::HttpRequest;
 use security::Caller;
 use security::access::Action;
 use serde_json::Value;
 use serving::{ErrorResponse, Json};
 use wire::media::JSON;
 
-use super::archive::MAX_CONTENT;
 use super::snapshot::Snapshot;
 use crate::commands::server::Stores;
 
-/// Takes POST, so that the audit log records who got the keys.
-const SNAPSHOT_PATH: &str = "/cluster/snapshot";
-/// Records that a backup was written.
-pub(super) const RECORD_PATH: &str = "/cluster/backups";
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time for reading and transferring a snapshot.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub fn routes(stores: Stores) -> Router {
     Router::new().route(SNAPSHOT_PATH, post(snapshot)).route(RECORD_PATH, post(record)).with_state(stores)
-}
-
-pub(super) fn snapshot_request() -> HttpRequest {
-    let request = HttpRequest::post(SNAPSHOT_PATH, JSON, Bytes::new());
-    HttpRequest { limit: MAX_CONTENT, timeout: SNAPSHOT_TIMEOUT, ..request }
 }
 
 /// Returns an encoded [`Snapshot`], from this server or from the one with the embedded stores.

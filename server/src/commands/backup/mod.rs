@@ -1,89 +1,11 @@
-//! `tepui backup`, `tepui restore`, and the scheduled backups of `tepui server`.
-//!
-//! A server reads its stores and keys into a [`Snapshot`](snapshot::Snapshot). Whoever writes the file encrypts it with
-//! a passphrase that the user has chosen, so a restore needs nothing that existed only on the lost servers.
+//! `tepui restore`, the snapshots that `tepui backup` saves, and the scheduled backups of `tepui server`.
 
 mod api;
-mod archive;
-mod passphrase;
 pub mod restore;
 mod schedule;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 
-use std::path::{Path, PathBuf};
-
-use anyhow::{Context as _, bail};
-use clap::{Arg, ArgMatches, Command, value_parser};
-use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
-use command_line::flags::FlagSet;
-use command_line::invocation::{CommandResult, Invocation, failed, run_async};
-use command_line::logging::Level;
-use command_line::print;
-
-use passphrase::{Passphrase, PassphraseFlag, Purpose};
-use snapshot::Snapshot;
-
 pub use api::routes;
 pub use schedule::{Schedule, ScheduleFlags};
-
-model::flags! {
-    pub struct BackupFlags {
-        passphrase: PassphraseFlag,
-        /// Replace the file if it exists.
-        force: bool,
-        api: ClusterApiFlags,
-    }
-}
-
-const FLAGS: FlagSet = FlagSet::of::<BackupFlags>();
-
-pub fn describe(command: Command) -> Command {
-    let about = "Save the state and the keys of a running cluster in one encrypted file";
-    FLAGS.add_to(command.about(about).arg(file_argument("The file to write")))
-}
-
-fn file_argument(help: &'static str) -> Arg {
-    Arg::new("file").required(true).value_name("FILE").value_parser(value_parser!(PathBuf)).help(help)
-}
-
-fn file_of(matches: &ArgMatches) -> &Path {
-    matches.get_one::<PathBuf>("file").expect("clap requires the file")
-}
-
-pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
-    let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    let own: BackupFlags = flags.typed();
-    let as_json = flags.json()?;
-    let path = file_of(matches);
-    check_target(path, own.force.get()?).map_err(failed)?;
-    let api = ClusterApi::connect(&flags)?;
-    command_line::process::forbid_core_files();
-    let passphrase = Passphrase::obtain(&own.passphrase, Purpose::Encrypt)?;
-    run_async(async {
-        let json = api.send(api::snapshot_request()).await?.body;
-        let summary = Snapshot::decode(&json)?.summary()?;
-        archive::write(path, &json, &passphrase)?;
-        let recorded: anyhow::Result<cluster::Backup> = api.post(api::RECORD_PATH, &()).await;
-        if let Err(error) = recorded {
-            print::note(format_args!("warning: `tepui status` will not show this backup: {error:#}"));
-        }
-        let text = format!("{}: saved {summary}", path.display());
-        Ok(print::result(as_json, &summary.to_json(), &text)?)
-    })
-}
-
-fn check_target(path: &Path, force: bool) -> anyhow::Result<()> {
-    let shown = path.display();
-    match path.symlink_metadata() {
-        Ok(found) if !found.is_file() => bail!("{shown} is not a regular file; give the name of a new file"),
-        Ok(_) if !force => {
-            bail!("{shown} already exists; choose another name, or give --force to replace it")
-        }
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("failed to access {shown}"))
-        }
-        _ => Ok(()),
-    }
-}

@@ -12,14 +12,14 @@ use command_line::flags::{FlagSet, JsonFlag};
 use command_line::invocation::{CommandResult, Invocation, failed, run_async};
 use command_line::logging::Level;
 use command_line::print;
+use commands::backup::archive::Archive;
+use commands::backup::passphrase::{Passphrase, PassphraseFlag, Purpose};
+use commands::backup::{file_argument, file_of};
 use coordination::{FencedStore as _, FileStore, RecordChange, StoreContents};
 use scheduling::RestorePoint;
 use serde_json::json;
 
-use super::archive::Archive;
-use super::passphrase::{Passphrase, PassphraseFlag, Purpose};
 use super::snapshot::Snapshot;
-use super::{file_argument, file_of};
 use crate::commands::server::Component;
 
 /// What a server keeps in its work directory. `agent`, which may have volumes, is not among them and stays as it is.

@@ -7,14 +7,14 @@ use std::{fs, io};
 
 use anyhow::Context as _;
 use cluster::{Backup, Handle};
+use commands::backup::archive;
+use commands::backup::passphrase::{Passphrase, Purpose};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use model::flags::BadFlag;
 
 use super::api::fetch_snapshot;
-use super::archive;
-use super::passphrase::{Passphrase, Purpose};
 use crate::commands::server::Stores;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(10);

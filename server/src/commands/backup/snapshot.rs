@@ -1,16 +1,14 @@
 //! The content of a backup, as JSON: the cluster's keys, and the records of its four stores.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use anyhow::{Context as _, anyhow};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use cluster::{Handle, Keys};
-use command_line::print;
+use commands::backup::Summary;
 use coordination::{FencedStore, StoreContents};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::commands::server::{Component, Stores};
 
@@ -109,27 +107,4 @@ async fn read_stable(store: &mut dyn FencedStore) -> anyhow::Result<StoreContent
         last = next;
     }
     last.context("the cluster is still starting; try again")
-}
-
-pub(super) struct Summary {
-    pub(super) cluster_id: String,
-    /// Seconds since 1970.
-    pub(super) time: u64,
-    apps: usize,
-    jobs: usize,
-}
-
-impl Summary {
-    pub(super) fn to_json(&self) -> Value {
-        json!({"cluster": self.cluster_id, "time": self.time, "apps": self.apps, "jobs": self.jobs})
-    }
-}
-
-impl fmt::Display for Summary {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let counted = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-        let apps = counted(self.apps, "app");
-        let jobs = counted(self.jobs, "job");
-        write!(f, "{apps}, {jobs}, the registry and the keys as of {}", print::utc(self.time))
-    }
 }

@@ -6,11 +6,11 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use cluster::{HostOptions, KeyFile, Keys, Layout, Storage};
+use commands::backup::archive::{self, Archive, ArchiveError};
+use commands::backup::passphrase::{Passphrase, Purpose};
 use coordination::{FencedStore as _, FileStore, StoreContents};
 use scheduling::RestorePoint;
 
-use super::archive::{self, Archive, ArchiveError};
-use super::passphrase::{Passphrase, Purpose};
 use super::restore::{restore, restored_epoch};
 use super::schedule::{Series, outdated, time_until_due};
 use super::snapshot::Snapshot;

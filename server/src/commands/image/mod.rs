@@ -73,7 +73,7 @@ pub fn describe(command: Command) -> Command {
         )
     };
     let verb = |table: &FlagSet, name: &'static str, about: &'static str| {
-        table.add_to(names::command(name).about(about))
+        table.add_to(names::verb(name).about(about))
     };
     command
         .about("Manage the image store of this machine's agent")
@@ -88,9 +88,9 @@ pub fn describe(command: Command) -> Command {
                 .args(push::arguments()),
             verb(&REMOTE, "tags", "List the tags of a repository in a registry").arg(tags::argument()),
             verb(&SHOW, "list", "List the images in the store"),
-            verb(&SHOW, "inspect", "Show the details of an image in the store").arg(name()),
+            verb(&SHOW, "show", "Show the details of an image in the store").arg(name()),
             verb(&SHOW, "history", "Show the build steps of an image").arg(name()),
-            verb(&SHOW, "remove", "Remove an image that no container uses").arg(name()),
+            verb(&SHOW, "delete", "Delete an image that no container uses").arg(name()),
             verb(&SHOW, "pin", "Protect an image from being pruned").arg(name()),
             verb(&SHOW, "unpin", "Allow an image to be pruned again").arg(name()),
             verb(
@@ -138,7 +138,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         match verb {
             "pull" => pull(&store, &name()?, &flags).await?,
             "list" => show::list(&store, as_json)?,
-            "inspect" => show::inspect(&store, &name()?, as_json)?,
+            "show" => show::inspect(&store, &name()?, as_json)?,
             "history" => show::history(&store, &name()?, as_json)?,
             "pin" | "unpin" => pin(&store, &name()?, verb == "pin", as_json)?,
             "prune" => prune::run(&store, &flags).await?,

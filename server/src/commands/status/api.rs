@@ -5,6 +5,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use client::status::{STATUS_PATH, Status, is_serving};
 use cluster::{ClusterView, Handle};
 use coordination::HostPort;
 use http::header::CONTENT_TYPE;
@@ -16,11 +17,8 @@ use serving::metrics::{Descriptions, PROMETHEUS, Snapshot, add_process};
 use serving::{ErrorResponse, Json};
 
 use super::components::Component;
-use super::probe;
-use super::report::{self, Status};
+use super::{probe, report};
 use crate::commands::server::ensemble::Access;
-
-pub(super) const STATUS_PATH: &str = "/cluster/status";
 
 const DESCRIPTIONS: &Descriptions = &[
     ("tepui/cluster/servers", "Servers of the cluster."),
@@ -71,7 +69,7 @@ async fn metrics(
     all.gauge("tepui/backup/last_secs", backup.map_or(0, |backup| backup.time) as f64);
     all.gauge("tepui/backup/max_age_secs", backup.map_or(0, report::max_backup_age) as f64);
     if let Some(ensemble) = ensemble {
-        let serving = ensemble.servers.iter().filter(|member| report::is_serving(member.state));
+        let serving = ensemble.servers.iter().filter(|member| is_serving(member.state));
         all.gauge_count("ensemble/servers", ensemble.servers.len());
         all.gauge_count("ensemble/servers_serving", serving.count());
     }

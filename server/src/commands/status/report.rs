@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use client::status::{AgentCounts, Certificate, DAY, ServerStatus, Status, is_serving, span};
 use cluster::{Backup, Ensemble, HostInfo, HostKind, Server, Storage};
 use model::overview::Agent;
-use serde::{Deserialize, Serialize};
 
 use super::components::Component;
 use super::probe::{Facts, Probe};
 
-pub(super) const DAY: u64 = 86_400;
 /// Certificates are renewed 60 days before they expire, so less than this means that renewal keeps failing.
 const MIN_CERTIFICATE_VALIDITY: u64 = 30 * DAY;
 /// Time for an agent to register after it has joined.
@@ -22,47 +21,6 @@ const MIN_FREE_SHARE: f64 = 0.05;
 const MAX_LINES: usize = 5;
 const BACKUP_REMEDY: &str = "run `tepui backup FILE`, or schedule backups with --backup_dir";
 const LOG: &str = "`journalctl -u tepui-server`";
-
-/// Response of `GET /cluster/status`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Status {
-    pub(super) cluster_id: String,
-    /// The time of the server that has answered.
-    pub(super) time: u64,
-    pub(super) servers: Vec<ServerStatus>,
-    /// The server with the leading master.
-    pub(super) leader: Option<IpAddr>,
-    pub(super) storage: Storage,
-    pub(super) agents: Option<AgentCounts>,
-    /// The certificate that expires first.
-    pub(super) next_certificate: Option<Certificate>,
-    pub(super) last_backup: Option<Backup>,
-    /// Problems with their remedies.
-    pub(super) attention: Vec<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct ServerStatus {
-    pub(super) address: IpAddr,
-    pub(super) name: String,
-    /// `leader`, `standby` or `unreachable`.
-    pub(super) state: String,
-    /// Its state as in `tepui ensemble status`; none if it is not a member of the ensemble.
-    pub(super) zookeeper: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct AgentCounts {
-    /// Agents that accept tasks.
-    pub(super) ready: usize,
-    pub(super) total: usize,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Certificate {
-    pub(super) address: IpAddr,
-    pub(super) until: u64,
-}
 
 pub(super) fn status(facts: &Facts, now: u64) -> Status {
     let view = &facts.view;
@@ -95,13 +53,6 @@ pub(super) fn status(facts: &Facts, now: u64) -> Status {
 /// The age at which a backup is overdue: two intervals of its schedule, or a week without one.
 pub(super) fn max_backup_age(backup: &Backup) -> u64 {
     backup.interval.map_or(7 * DAY, |interval| interval.saturating_mul(2))
-}
-
-/// Formats a number of seconds with one unit, rounded down.
-pub(super) fn span(seconds: u64) -> String {
-    let units = [(DAY, "days"), (3600, "hours"), (60, "minutes")];
-    let (size, unit) = units.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "seconds"));
-    format!("{} {}", seconds / size, if seconds == 1 { "second" } else { unit })
 }
 
 fn probes_of<'a>(facts: &'a Facts, server: &Server) -> impl Iterator<Item = &'a Probe> + use<'a> {
@@ -142,11 +93,6 @@ fn member_of<'a>(facts: &'a Facts, server: &Server) -> Option<&'a ensemble::Serv
     let Some(Ensemble::Own { members }) = facts.view.storage.ensemble() else { return None };
     let member = members.iter().find(|member| member.server == server.number)?;
     facts.ensemble.as_ref()?.servers.iter().find(|status| status.id == member.id)
-}
-
-/// Whether a ZooKeeper server in this state counts towards the quorum.
-pub(super) fn is_serving(state: &str) -> bool {
-    ["leader", "follower"].contains(&state)
 }
 
 fn server_problems(facts: &Facts, server: &Server) -> Vec<String> {

@@ -2,14 +2,16 @@
 
 use std::net::IpAddr;
 
+use client::status::DAY;
 use cluster::{Backup, ClusterView, Ensemble, EnsembleMember, HostInfo, HostKind, Server, Storage};
+use commands::status::screen;
 use ensemble::{EnsembleStatus, ServerStatus};
 use model::overview::Agent;
 
+use super::api;
 use super::components::Component;
 use super::probe::{Facts, Probe, parse};
-use super::report::{DAY, status};
-use super::{api, screen};
+use super::report::status;
 
 const NOW: u64 = 1000 * DAY;
 const LEADING: &str =

@@ -3,29 +3,29 @@
 use serde::{Deserialize, Serialize};
 
 /// `GET`: [`ProviderName`].
-pub(crate) const PROVIDER_PATH: &str = "/ui/oidc";
+pub const PROVIDER_PATH: &str = "/ui/oidc";
 /// `POST` of [`StartRequest`]: [`Authorization`].
-pub(crate) const START_PATH: &str = "/ui/oidc/start";
+pub const START_PATH: &str = "/ui/oidc/start";
 /// `POST`: [`DeviceCode`].
-pub(crate) const DEVICE_PATH: &str = "/ui/oidc/device";
+pub const DEVICE_PATH: &str = "/ui/oidc/device";
 /// `POST` of [`Proof`]: [`SignedIn`], or 202 with [`Pending`].
-pub(crate) const TOKEN_PATH: &str = "/ui/oidc/token";
+pub const TOKEN_PATH: &str = "/ui/oidc/token";
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ProviderName {
+pub struct ProviderName {
     /// Host name of the provider.
     pub provider: String,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct StartRequest {
+pub struct StartRequest {
     /// The page to which the provider sends the browser back.
     pub redirect_uri: String,
 }
 
 /// The start of a sign-in in a browser.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Authorization {
+pub struct Authorization {
     /// The provider's page.
     pub url: String,
     /// Secret that only this browser has (RFC 7636).
@@ -53,14 +53,14 @@ pub struct DeviceCode {
 /// Proof that a user has signed in at the provider.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Proof {
+pub enum Proof {
     Code { code: String, verifier: String, redirect_uri: String },
     Device { device_code: String },
 }
 
 /// The user hasn't confirmed the device code yet.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Pending {
+pub struct Pending {
     /// Whether the provider wants fewer polls.
     pub slow_down: bool,
 }

@@ -1,4 +1,4 @@
-//! `tepui policy remove`: removes the workload policy of a path.
+//! `tepui policy delete`: removes the workload policy of a path.
 
 use clap::{ArgMatches, Command};
 use command_line::connection::{self, with_master};
@@ -14,7 +14,7 @@ use crate::access::path_of;
 pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Remove the workload policy of a path").arg(path_argument())
+    command.about("Delete the workload policy of a path").arg(path_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

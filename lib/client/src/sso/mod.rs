@@ -1,15 +1,17 @@
 //! Client for a master's SSO endpoints.
 
+pub mod messages;
+
 use std::time::Duration;
 
 use coordination::HostPort;
 use http::StatusCode;
+use http_client::{HttpClient, HttpRequest, HttpResponse};
 use model::error_chain;
-use sdk::http::{HttpClient, HttpRequest, HttpResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::messages::{
+use self::messages::{
     DEVICE_PATH, DeviceCode, PROVIDER_PATH, Pending, Proof, ProviderName, SignedIn, TOKEN_PATH,
 };
 
@@ -77,7 +79,7 @@ impl SignInClient {
         }
     }
 
-    pub(crate) async fn post(
+    pub async fn post(
         &self,
         path: &str,
         body: &(impl Serialize + Sync),
@@ -89,7 +91,7 @@ impl SignInClient {
     }
 }
 
-pub(crate) fn read<T: DeserializeOwned>(answer: &HttpResponse) -> Result<T, SignInError> {
+pub fn read<T: DeserializeOwned>(answer: &HttpResponse) -> Result<T, SignInError> {
     let master = &answer.from;
     match answer.status {
         status if status.is_success() => {

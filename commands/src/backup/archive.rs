@@ -31,10 +31,10 @@ const HEADER_LEN: usize = MAGIC.len() + 1 + 8 + SALT_LEN;
 const OVERHEAD: usize = HEADER_LEN + MAX_TAG_LEN + SHA256_OUTPUT_LEN;
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).expect("it is not zero");
 /// Maximum size of the content in bytes.
-pub(super) const MAX_CONTENT: usize = 1 << 30;
+pub const MAX_CONTENT: usize = 1 << 30;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ArchiveError {
+pub enum ArchiveError {
     #[error("failed to read the file")]
     Read(#[from] io::Error),
     #[error("not a backup; give a file that `tepui backup` or --backup_dir has written")]
@@ -50,7 +50,7 @@ pub(super) enum ArchiveError {
 }
 
 /// Encrypts the content and writes it atomically, readable only by the owner. Blocks.
-pub(super) fn write(path: &Path, content: &[u8], passphrase: &Passphrase) -> anyhow::Result<()> {
+pub fn write(path: &Path, content: &[u8], passphrase: &Passphrase) -> anyhow::Result<()> {
     ensure!(content.len() <= MAX_CONTENT, "the cluster's state exceeds the 1 GiB that a backup can hold");
     let salt: [u8; SALT_LEN] = authority::random()?;
     let length = content.len() + OVERHEAD;
@@ -74,14 +74,14 @@ fn nonce() -> Nonce {
 }
 
 /// An intact file without its checksum, still encrypted.
-pub(super) struct Archive(Vec<u8>);
+pub struct Archive(Vec<u8>);
 
 impl Archive {
-    pub(super) fn open(path: &Path) -> Result<Archive, ArchiveError> {
+    pub fn open(path: &Path) -> Result<Archive, ArchiveError> {
         Archive::read(File::open(path)?)
     }
 
-    pub(super) fn read(mut source: impl Read) -> Result<Archive, ArchiveError> {
+    pub fn read(mut source: impl Read) -> Result<Archive, ArchiveError> {
         let mut file = Vec::new();
         source.by_ref().take(HEADER_LEN as u64).read_to_end(&mut file)?;
         let header = file.strip_prefix(MAGIC).ok_or(ArchiveError::Foreign)?;
@@ -107,7 +107,7 @@ impl Archive {
         }
     }
 
-    pub(super) fn decrypt(mut self, passphrase: &Passphrase) -> Result<Vec<u8>, ArchiveError> {
+    pub fn decrypt(mut self, passphrase: &Passphrase) -> Result<Vec<u8>, ArchiveError> {
         let (header, body) = self.0.split_at_mut(HEADER_LEN);
         let key = derive_key(passphrase, &header[HEADER_LEN - SALT_LEN..]);
         let content = key.open_in_place(nonce(), Aad::from(header), body);

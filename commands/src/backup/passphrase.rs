@@ -20,7 +20,7 @@ model::flags! {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum PassphraseError {
+pub enum PassphraseError {
     #[error("failed to read the passphrase: {0}")]
     Read(#[from] io::Error),
     #[error("the passphrase must be one line of UTF-8 text with at most {MAX_BYTES} bytes")]
@@ -32,18 +32,18 @@ pub(super) enum PassphraseError {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub enum Purpose {
     Encrypt,
     Decrypt,
 }
 
 /// Has no `Debug`, so that it can't reach a log.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Passphrase(String);
+pub struct Passphrase(String);
 
 impl Passphrase {
     /// Removes a BOM, blanks and quotes, so that a passphrase is the same however it was typed or copied.
-    pub(super) fn parse(bytes: &[u8], purpose: Purpose) -> Result<Passphrase, PassphraseError> {
+    pub fn parse(bytes: &[u8], purpose: Purpose) -> Result<Passphrase, PassphraseError> {
         let text = unquoted(clean(str::from_utf8(bytes).map_err(|_| PassphraseError::Invalid)?));
         if bytes.len() > MAX_BYTES.into() || text.is_empty() || text.contains(['\n', '\0']) {
             return Err(PassphraseError::Invalid);
@@ -54,14 +54,14 @@ impl Passphrase {
         Ok(Passphrase(text.to_owned()))
     }
 
-    pub(super) fn read(path: &Path, purpose: Purpose) -> Result<Passphrase, PassphraseError> {
+    pub fn read(path: &Path, purpose: Purpose) -> Result<Passphrase, PassphraseError> {
         let mut bytes = Vec::new();
         File::open(path)?.take(u64::from(MAX_BYTES) + 1).read_to_end(&mut bytes)?;
         Passphrase::parse(&bytes, purpose)
     }
 
     /// Reads the file in the flag, or else prompts.
-    pub(super) fn obtain(flag: &PassphraseFlag, purpose: Purpose) -> Result<Passphrase, CommandError> {
+    pub fn obtain(flag: &PassphraseFlag, purpose: Purpose) -> Result<Passphrase, CommandError> {
         if let Some(path) = flag.passphrase_file.path() {
             return Ok(Passphrase::read(&path, purpose).map_err(|why| flag.passphrase_file.invalid(why))?);
         }
@@ -81,7 +81,7 @@ impl Passphrase {
         Ok(passphrase)
     }
 
-    pub(super) fn as_bytes(&self) -> &[u8] {
+    pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 }

@@ -1,4 +1,4 @@
-//! `tepui quota remove`: removes the quota and the weight of a role.
+//! `tepui quota delete`: removes the quota and the weight of a role.
 
 use anyhow::bail;
 use clap::{ArgMatches, Command};
@@ -15,7 +15,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>()
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Remove the guarantee and the limit of a role, and set its weight back to 1")
+        .about("Delete the guarantee and the limit of a role, and set its weight back to 1")
         .arg(role_argument())
 }
 

@@ -1,4 +1,4 @@
-//! `tepui network inspect`: shows one network with the addresses that agents have in it.
+//! `tepui network show`: shows one network with the addresses that agents have in it.
 
 use anyhow::anyhow;
 use clap::{ArgMatches, Command};

@@ -12,6 +12,9 @@
 //! head   := length:2 name mode:4 modified:8         numbers are big endian, times are seconds since 1970
 //! end    := 'e'
 //! ```
+
+#![forbid(unsafe_code)]
+
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Write};
@@ -25,7 +28,7 @@ mod send;
 pub use receive::{receive, receive_content};
 pub use send::{send, send_content};
 
-/// Name of the program that a [`crate::protocol::JoinRequest`] gives for a copy: the keeper then runs its own code
+/// Name of the program that a request to join a container gives for a copy: the keeper then runs its own code
 /// instead of a program. The arguments are [`GET`], [`PUT`] or [`FILL`] and a path in the container.
 pub const PROGRAM: &str = "tepui-copy";
 /// Sends the file or directory at the path to the standard output.
@@ -66,7 +69,7 @@ pub fn is_content(path: &Path) -> bool {
 }
 
 /// Runs the container's side of a copy; returns the exit code.
-pub(crate) fn run(argv: &[String]) -> i32 {
+pub fn run(argv: &[String]) -> i32 {
     let mut note = |text: &str| eprintln!("{text}");
     let copied = match argv {
         [_, verb, path] if verb == GET => standard(io::stdout()).and_then(|output| {

@@ -1,4 +1,4 @@
-//! `tepui network remove`: removes a network that no task uses.
+//! `tepui network delete`: removes a network that no task uses.
 
 use clap::{ArgMatches, Command};
 use command_line::connection::{self, with_master};
@@ -12,7 +12,7 @@ use super::{network_argument, network_of};
 pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Remove a network that no task uses").arg(network_argument())
+    command.about("Delete a network that no task uses").arg(network_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

@@ -1,0 +1,63 @@
+//! The status of a cluster of `tepui server`. Times are Unix seconds.
+
+use std::net::IpAddr;
+
+use cluster::{Backup, Storage};
+use serde::{Deserialize, Serialize};
+
+pub const STATUS_PATH: &str = "/cluster/status";
+
+pub const DAY: u64 = 86_400;
+
+/// Response of `GET /cluster/status`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Status {
+    pub cluster_id: String,
+    /// The time of the server that has answered.
+    pub time: u64,
+    pub servers: Vec<ServerStatus>,
+    /// The server with the leading master.
+    pub leader: Option<IpAddr>,
+    pub storage: Storage,
+    pub agents: Option<AgentCounts>,
+    /// The certificate that expires first.
+    pub next_certificate: Option<Certificate>,
+    pub last_backup: Option<Backup>,
+    /// Problems with their remedies.
+    pub attention: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ServerStatus {
+    pub address: IpAddr,
+    pub name: String,
+    /// `leader`, `standby` or `unreachable`.
+    pub state: String,
+    /// Its state as in `tepui ensemble status`; none if it is not a member of the ensemble.
+    pub zookeeper: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct AgentCounts {
+    /// Agents that accept tasks.
+    pub ready: usize,
+    pub total: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Certificate {
+    pub address: IpAddr,
+    pub until: u64,
+}
+
+/// Formats a number of seconds with one unit, rounded down.
+pub fn span(seconds: u64) -> String {
+    let units = [(DAY, "days"), (3600, "hours"), (60, "minutes")];
+    let (size, unit) = units.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "seconds"));
+    format!("{} {}", seconds / size, if seconds == 1 { "second" } else { unit })
+}
+
+/// Whether a ZooKeeper server in this state counts towards the quorum.
+pub fn is_serving(state: &str) -> bool {
+    ["leader", "follower"].contains(&state)
+}
