@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use cluster::{HostKind, Layout, Membership, SERVER_DIR};
 use coordination::HostPort;
-use sdk::http::HttpClient;
+use http_client::HttpClient;
 
 use crate::connection::{ConnectionFlags, MasterFlag};
 use crate::context::bypassing_address;
