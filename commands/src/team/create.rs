@@ -55,7 +55,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: CreateFlags = flags.typed();
     let settings = Settings::parse(&own.force, matches)?;
     let members = settings::members(matches, "members")?.unwrap_or_default();
-    let parse = |text: &String| text.trim().parse().map_err(|why: String| invalid_flag("subnet", text, &why));
+    let parse = |text: &String| {
+        text.trim().parse().map_err(|why: wire::InvalidInput| invalid_flag("subnet", text, &why.to_string()))
+    };
     let subnet = matches.get_one::<String>("subnet").map(parse).transpose()?;
     let as_json = flags.json()?;
     let schedulers = Schedulers::from_flags(flags)?;
