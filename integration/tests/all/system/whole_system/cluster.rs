@@ -134,9 +134,7 @@ pub fn hostname(agent: usize) -> String {
 
 fn server_command() -> String {
     let interval = testkit::timeout_secs(2).as_secs();
-    format!(
-        "{RECORD_PID} env TEPUI_AGENT_PING_TIMEOUT={interval}secs TEPUI_MAX_AGENT_PING_TIMEOUTS=4 tepui server"
-    )
+    format!("{RECORD_PID} tepui server --agent_ping_timeout={interval}secs --max_agent_ping_timeouts=4")
 }
 
 /// Kills the server or the agent of a host with SIGKILL.
