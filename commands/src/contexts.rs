@@ -7,13 +7,22 @@ use std::process::ExitCode;
 use anyhow::{Context as _, anyhow};
 use clap::{Arg, ArgMatches, Command};
 use client::context::{ClusterContext, ContextError, ContextName, ContextStore, LOCAL, Profile};
-use cluster::{GATEWAY_PORT, JoinToken, Login};
+use cluster::{JoinToken, Login, ServerAddress};
 use command_line::context::{ContextFlag, bypassing_address};
 use command_line::flags::{FlagSet, Flags, JsonFlag};
 use command_line::group::{self, Member};
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, usage};
 use command_line::print::{self, TextTable, utc, visible};
+use coordination::HostPort;
 use serde_json::{Value, json};
+
+model::flags! {
+    pub struct UseFlags {
+        /// Reach the cluster at this HOST[:PORT] from now on, such as a DNS name or a tunnel; comma-separated for several.
+        server: Option<String>,
+        json: JsonFlag,
+    }
+}
 
 const COMMANDS: &[Member] = &[
     Member {
@@ -24,7 +33,7 @@ const COMMANDS: &[Member] = &[
     },
     Member {
         name: "use",
-        flags: FlagSet::of::<JsonFlag>(),
+        flags: FlagSet::of::<UseFlags>(),
         describe: |command| {
             command.about("Select the cluster that commands use").arg(
                 name_argument().help("A context, or local for a cluster on this host such as `tepui dev`"),
@@ -85,12 +94,14 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
     for context in read_all(&store).map_err(failed)? {
         let is_current = current.as_ref() == Some(&context.name);
         let name = context.name.to_string();
-        let Profile { user, until, view, .. } = &context.profile;
+        let Profile { user, until, view, external, .. } = &context.profile;
         let servers: Vec<String> = view.addresses().iter().map(ToString::to_string).collect();
         rows.push(json!({
             "name": name, "current": is_current, "user": user, "until": until, "servers": servers,
+            "external_addresses": external,
             "ca_file": context.ca_file().to_string_lossy(), "token_file": context.token_file().to_string_lossy(),
         }));
+        let servers: Vec<String> = external.iter().map(ToString::to_string).chain(servers).collect();
         table.row([mark(is_current), name, user.clone(), utc(*until), servers.join(",")]);
     }
     rows.push(json!({ "name": LOCAL, "current": current.is_none() }));
@@ -111,9 +122,15 @@ fn select(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name: Option<ContextName> =
         (text != LOCAL).then(|| text.parse()).transpose().map_err(invalid_name)?;
     let store = ContextStore::open().map_err(failed)?;
+    let UseFlags { server, .. } = flags.typed();
     if let Some(name) = &name {
-        store.read(name).map_err(failed)?;
+        let mut context = store.read(name).map_err(failed)?;
+        if let Some(servers) = server.parse(ServerAddress::parse_list)? {
+            block_on(async { context.set_addresses(&servers).await.map_err(failed) })?;
+        }
         warn_of_bypass(flags);
+    } else {
+        server.refuse("the local context has no address; give --master to each command")?;
     }
     store.set_current(name.as_ref()).map_err(failed)?;
     print::result(as_json, &json!({ "name": text }), &format!("the current context is {text}"))
@@ -149,12 +166,20 @@ fn warn_of_bypass(flags: &Flags) {
     }
 }
 
-/// Redeems a user token, stores the credentials as a context and selects it. Repeating it only selects the context.
-pub fn log_in(flags: &Flags, token: &str) -> CommandResult {
+/// Redeems a user token, stores the credentials as a context and selects it. `servers` replace the token's addresses.
+pub fn log_in(flags: &Flags, token: &str, servers: Option<Vec<ServerAddress>>) -> CommandResult {
     let wanted = flags.typed::<ContextFlag>().context.parse(str::parse)?;
-    let token = JoinToken::read(token).map_err(failed)?;
-    let new = NewContext { wanted, fingerprint: token.fingerprint.clone(), token_id: Some(token.id()) };
-    add(flags, new, async |ca_file| Ok(cluster::login(&token, GATEWAY_PORT, ca_file).await?))
+    let mut token = JoinToken::read(token).map_err(failed)?;
+    if let Some(servers) = servers {
+        token.set_servers(servers);
+    }
+    let new = NewContext {
+        wanted,
+        fingerprint: token.fingerprint.clone(),
+        token_id: Some(token.id()),
+        gateways: token.endpoints(),
+    };
+    add(flags, new, async |ca_file| Ok(cluster::login(&token, ca_file).await?))
 }
 
 /// What is known about a context before the login.
@@ -164,6 +189,8 @@ pub struct NewContext {
     pub fingerprint: String,
     /// None with SSO.
     pub token_id: Option<String>,
+    /// The addresses at which the login is tried.
+    pub gateways: Vec<HostPort>,
 }
 
 /// Stores the result of `login` as a context, and selects it. `login` writes the CA certificate to the given path.
@@ -176,7 +203,7 @@ pub fn add(
     let known = read_all(&store).map_err(failed)?;
     let context = match known.iter().find(|context| Some(&context.profile.token_id) == new.token_id.as_ref())
     {
-        Some(context) => context.clone(),
+        Some(context) => repeat_login(context.clone(), new.gateways)?,
         None => create(&store, &known, new, login)?,
     };
     store.set_current(Some(&context.name)).map_err(failed)?;
@@ -188,13 +215,25 @@ pub fn add(
     Ok(ExitCode::SUCCESS)
 }
 
+/// The token is used up, so a repeated login can only change the addresses.
+fn repeat_login(
+    mut context: ClusterContext,
+    gateways: Vec<HostPort>,
+) -> Result<ClusterContext, CommandError> {
+    if !gateways.iter().any(|gateway| context.profile.gateways().contains(gateway)) {
+        let servers: Vec<_> = gateways.into_iter().map(ServerAddress::from).collect();
+        block_on(async { context.set_addresses(&servers).await.map_err(failed) })?;
+    }
+    Ok(context)
+}
+
 fn create(
     store: &ContextStore,
     known: &[ClusterContext],
     new: NewContext,
     login: impl AsyncFnOnce(&Path) -> anyhow::Result<Login>,
 ) -> Result<ClusterContext, CommandError> {
-    let NewContext { wanted, fingerprint, token_id } = new;
+    let NewContext { wanted, fingerprint, token_id, gateways } = new;
     let is_other_cluster = |context: &ClusterContext| {
         let ca = std::fs::read_to_string(context.ca_file()).unwrap_or_default();
         authority::fingerprint(&ca).is_some_and(|known| known != fingerprint)
@@ -215,7 +254,9 @@ fn create(
         known.iter().find(|context| context.profile.view.id == view.id && context.profile.user == user);
     let name = wanted.or_else(|| same.map(|context| context.name.clone()));
     let name = name.unwrap_or_else(|| free_name(&taken, view.addresses().first().copied()));
-    let profile = Profile { user, until, token_id: token_id.unwrap_or_default(), view, preferred: None };
+    let external = view.external_addresses(&gateways, view.settings.ports.gateway);
+    let profile =
+        Profile { user, until, token_id: token_id.unwrap_or_default(), view, preferred: None, external };
     store.insert(name, profile, &jwt, &ca_file).map_err(failed)
 }
 

@@ -3,7 +3,6 @@
 
 use std::fs::DirBuilder;
 use std::io;
-use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,7 +14,7 @@ use client::MASTER_PREFIX;
 use client::context::ContextName;
 use client::sso::messages::SignedIn;
 use client::sso::{DevicePoll, SignInClient};
-use cluster::{GATEWAY_PORT, Login};
+use cluster::{GATEWAY_PORT, Login, ServerAddress};
 use command_line::connection::{self, Connection};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, Invocation, block_on, failed, usage};
@@ -34,8 +33,9 @@ model::flags! {
         /// Log in with this token from `tepui server` or `tepui token create user`. Other users of this host can see
         /// arguments, so prefer file:///PATH or the variable TEPUI_JOIN.
         join: Option<String>,
-        /// Log in with SSO at the `tepui server` with this IP address, whose CA is in --ssl_ca_file.
-        server: Option<IpAddr>,
+        /// The cluster's HOST[:PORT] from this machine, such as a DNS name or a tunnel; comma-separated for several. With
+        /// --join it replaces the token's addresses. Without, log in with SSO, and give the CA in --ssl_ca_file.
+        server: Option<String>,
         /// With --join or --server: the name of the new context. Default: default, or the server's address if that is taken.
         context: Option<String>,
         master: connection::MasterFlag,
@@ -62,21 +62,23 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
     let own: LoginFlags = flags.typed();
-    match (own.join.given(), own.server.get()?) {
-        (Some(_), Some(_)) => return Err(usage("give --join or --server, not both")),
-        (Some(token), None) => return contexts::log_in(&flags, token),
-        (None, Some(server)) => {
+    match (own.join.given(), own.server.parse(ServerAddress::parse_list)?) {
+        (Some(token), servers) => return contexts::log_in(&flags, token, servers),
+        (None, Some(servers)) => {
             let missing = || {
-                usage("--server needs --ssl_ca_file with the cluster's CA certificate; ask an admin for it")
+                usage(
+                    "--server needs --join=TOKEN, or for SSO --ssl_ca_file with the cluster's CA certificate; ask an admin for it",
+                )
             };
             let ca_file = own.tls.ssl_ca_file.path().ok_or_else(missing)?;
-            return log_in_with_sso(&flags, &[server], &ca_file, own.context.parse(str::parse)?);
+            let gateways = ServerAddress::endpoints(&servers, GATEWAY_PORT);
+            return log_in_with_sso(&flags, &gateways, &ca_file, own.context.parse(str::parse)?);
         }
         (None, None) => {}
     }
     if let Some(context) = command_line::context::select(&flags)? {
         // The context may hold another user's credentials, which must not be replaced.
-        return log_in_with_sso(&flags, &context.profile.servers(), &context.ca_file(), None);
+        return log_in_with_sso(&flags, &context.profile.gateways(), &context.ca_file(), None);
     }
     let default = || Some(std::env::home_dir()?.join(".config/tepui/token"));
     let file = own.token_file.get()?.or_else(default);
@@ -103,23 +105,22 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Signs in through the gateways of these servers, of which there is at least one, and stores a context.
+/// Signs in through these gateways, of which there is at least one, and stores a context.
 fn log_in_with_sso(
     flags: &Flags,
-    servers: &[IpAddr],
+    gateways: &[HostPort],
     ca_file: &Path,
     wanted: Option<ContextName>,
 ) -> CommandResult {
     let settings = TlsSettings { ca_file: Some(ca_file.to_owned()), ..TlsSettings::default() };
-    let tls = ClientTls::load(settings).map_err(failed)?.servers_only();
+    let tls = ClientTls::for_any_server(settings).map_err(failed)?;
     let ca = authority::files::read(ca_file).map_err(failed)?;
     let ambiguous = || usage(format!("{} must contain only the cluster's CA certificate", ca_file.display()));
     let fingerprint = authority::fingerprint(&ca).ok_or_else(ambiguous)?;
-    let gateways: Vec<_> =
-        servers.iter().map(|ip| HostPort { host: ip.to_string(), port: GATEWAY_PORT }).collect();
-    let http = HttpClient::secured(Some(tls), None).via_gateways(gateways.clone());
+    let http = HttpClient::secured(Some(tls), None).via_gateways(gateways.to_vec());
     let client = SignInClient::new(&http.with_prefix(MASTER_PREFIX), gateways[0].clone());
-    contexts::add(flags, NewContext { wanted, fingerprint, token_id: None }, async |staged| {
+    let new = NewContext { wanted, fingerprint, token_id: None, gateways: gateways.to_vec() };
+    contexts::add(flags, new, async |staged| {
         atomic_file::write(staged, ca).with_context(|| format!("failed to write {}", staged.display()))?;
         let signed_in = sign_in(&client).await;
         let signed_in =

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
-use cluster::{CreatedToken, JoinToken, NewToken, TokenInfo, TokenKind, User};
+use cluster::{CreatedToken, JoinToken, NewToken, ServerAddress, TokenInfo, TokenKind, User};
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::group::{self, Member};
@@ -29,6 +29,9 @@ model::flags! {
         role: Option<String>,
         /// For a user token: the path of that role. Default: /, the whole cluster.
         path: Option<String>,
+        /// HOST[:PORT] at which the token's holder reaches the cluster, such as a DNS name or a public address;
+        /// comma-separated for several. Default: the servers' own addresses.
+        server: Option<String>,
         api: ClusterApiFlags,
     }
 }
@@ -108,11 +111,18 @@ fn new_token(flags: &CreateFlags, kind: TokenKind) -> Result<NewToken, CommandEr
 fn create(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let kind = matches.get_one::<String>("kind").map_or("", String::as_str).parse();
     let kind: TokenKind = kind.map_err(|why| usage(format!("invalid kind of token: {why}")))?;
-    let new = new_token(&flags.typed(), kind)?;
+    let own: CreateFlags = flags.typed();
+    let new = new_token(&own, kind)?;
+    let servers = own.server.parse(ServerAddress::parse_list)?;
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
     run_async(async {
-        let created: CreatedToken = api.post(PATH, &new).await?;
+        let mut created: CreatedToken = api.post(PATH, &new).await?;
+        if let Some(servers) = servers {
+            let mut token: JoinToken = created.token.parse()?;
+            token.set_servers(servers);
+            created.token = token.reveal();
+        }
         if io::stdout().is_terminal() && !as_json {
             let valid = format_duration(Duration::from_secs(new.valid_seconds));
             print::note(format_args!(

@@ -11,6 +11,7 @@ mod positionals;
 mod publish;
 mod session;
 mod team;
+mod user;
 mod volumes;
 
 use std::process::ExitCode;

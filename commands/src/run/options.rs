@@ -58,7 +58,7 @@ model::flags! {
         /// Hard limits for cpus and mem, not below the request, such as cpus:2;mem:64. 'infinite' means no limit.
         /// Default: the requested memory; for `tepui run IMAGE` without other sizes 1024 MB.
         limits: Option<String>,
-        /// User to run the task as. Default: the user who calls `tepui run`.
+        /// User to run the task as. Default: your own account, or if an image can't run as that, the default user of apps.
         user: Option<String>,
         /// Role whose resources the task uses. Default: the team's role, else *.
         role: Option<String>,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, bail};
-use cluster::{CLUSTER_PORT, HostKind, Layout, Membership, SERVER_DIR};
+use cluster::{HostKind, Layout, Membership, SERVER_DIR};
 use coordination::HostPort;
 use http::Method;
 use http_client::{HttpClient, HttpRequest, HttpResponse};
@@ -58,7 +58,7 @@ impl ClusterApi {
 
     /// A client for the server on this host, which authenticates as that server.
     pub fn of_server(member: &Membership) -> Result<ClusterApi, CommandError> {
-        let address = HostPort { host: member.address.to_string(), port: CLUSTER_PORT };
+        let address = HostPort { host: member.address.to_string(), port: member.view.settings.ports.cluster };
         Ok(ClusterApi { http: member.client().map_err(failed)?, address })
     }
 

@@ -60,7 +60,8 @@ pub fn agent_config(
     values.set(flags.tls.server.client.ssl_dir.name(), membership.layout.tls().display().to_string());
     close_agent(values, membership)?;
     let config = agent::Config::from_flags(values)?;
-    if flags.dns.text().is_none() {
+    // An agent outside the servers' network can't reach their DNS service, and keeps its host's resolvers.
+    if flags.dns.text().is_none() && membership.external.is_empty() {
         let master = master.leader();
         config.networks.dns.set(dns_servers(&view.borrow(), master.borrow().as_ref()));
         tokio::spawn(follow_dns(config.networks.dns.clone(), view, master));

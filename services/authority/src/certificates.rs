@@ -76,7 +76,7 @@ impl fmt::Display for Names {
 }
 
 /// Normalizes an IP address or host name.
-pub(crate) fn canonical_name(word: &str) -> Result<String, String> {
+pub fn canonical_name(word: &str) -> Result<String, String> {
     let word = word.trim();
     if let Ok(address) = word.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
         return Ok(address.to_canonical().to_string());

@@ -32,7 +32,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub use certificates::{Names, PublicKey, fingerprint, random, random_secret};
+pub use certificates::{Names, PublicKey, canonical_name, fingerprint, random, random_secret};
 pub use member::{
     HostCertificate, current_validity, is_due, join, keep_renewed, renew, renew_if_due, set_servers,
 };

@@ -58,14 +58,15 @@ impl Membership {
     /// Sends a request to the authority, or to each of the cluster's servers until one can handle it.
     pub(crate) async fn send(&self, dir: &Path, request: &HttpRequest) -> Result<HttpResponse, CaError> {
         let invalid = || files::invalid(&dir.join(MEMBERSHIP_FILE), "expected host:port as authority");
-        let tls = verifying_tls(dir)?;
         if self.servers.is_empty() {
-            return send(tls, &self.authority.parse().map_err(|_| invalid())?, request).await;
+            return send(verifying_tls(dir)?, &self.authority.parse().map_err(|_| invalid())?, request).await;
         }
+        let settings = TlsSettings { ca_file: Some(dir.join(CA_FILE)), ..TlsSettings::default() };
+        let tls = ClientTls::for_any_server(settings)?;
         let mut outcome = Err(invalid());
         for server in self.servers.iter().filter_map(|server| server.parse().ok()) {
             // Agents have certificates of the same CA, and one may have the address of a former server.
-            outcome = send(tls.clone().servers_only(), &server, request).await;
+            outcome = send(tls.clone(), &server, request).await;
             if outcome.as_ref().is_ok_and(|response| !response.status.is_server_error()) {
                 break;
             }

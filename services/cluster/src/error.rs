@@ -30,6 +30,8 @@ pub enum ClusterError {
         "no server is reachable ({causes}); check that `tepui server` is running, and that no firewall blocks TCP port {port}"
     )]
     Unreachable { causes: String, port: u16 },
+    #[error("{error}. If the cluster has another address from here, as behind NAT or a tunnel, {remedy}")]
+    NeedsAddress { error: Box<ClusterError>, remedy: String },
     #[error(
         "the server at {0} has a different CA, so it belongs to another cluster and was sent no credentials; create a \
          token in the right cluster with `tepui token create`"
@@ -39,7 +41,7 @@ pub enum ClusterError {
         "the clock of this host is {} s {} that of the server {server}; synchronize both clocks, for example with NTP",
         .own.abs_diff(*.theirs), if .own > .theirs { "ahead of" } else { "behind" }
     )]
-    Clock { server: IpAddr, own: u64, theirs: u64 },
+    Clock { server: String, own: u64, theirs: u64 },
     #[error(
         "the cluster doesn't accept these credentials, which may have expired; run `tepui login --join=TOKEN` with a new \
          token from `tepui token create user`, or `tepui login` for single sign-on"
@@ -94,6 +96,17 @@ pub enum ClusterError {
 }
 
 impl ClusterError {
+    /// If no server was reachable, adds how to give another address.
+    #[must_use]
+    pub fn suggest_address(self, remedy: &str) -> ClusterError {
+        match self {
+            ClusterError::Unreachable { .. } => {
+                ClusterError::NeedsAddress { error: self.into(), remedy: remedy.to_owned() }
+            }
+            other => other,
+        }
+    }
+
     /// Whether this host was removed from its cluster, so that starting it again is futile.
     pub fn is_removal(&self) -> bool {
         matches!(self, ClusterError::ServerRemoved(_)) || self.reason() == Some(Reason::NotMember)

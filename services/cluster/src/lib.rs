@@ -19,6 +19,7 @@
 
 #![forbid(unsafe_code)]
 
+mod address;
 mod error;
 mod host;
 mod layout;
@@ -36,6 +37,7 @@ use std::net::IpAddr;
 
 use coordination::HostPort;
 
+pub use address::{InvalidAddress, ServerAddress};
 pub use error::{ClusterError, Reason, Refusal};
 pub use host::{
     Follower, HostOptions, Login, Membership, change_settings, find_gateway, login, open_agent, open_server,

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use coordination::{Leader, LeaderDetector};
+use coordination::{HostPort, Leader, LeaderDetector};
 use tokio::sync::watch;
 
 use crate::host_port;
@@ -23,7 +23,11 @@ impl MasterWatch {
     }
 
     pub(crate) fn set(&self, server: Option<IpAddr>, port: u16) {
-        let leader = server.map(|server| Leader::from(host_port(server, port)));
+        self.set_address(server.map(|server| host_port(server, port)));
+    }
+
+    pub(crate) fn set_address(&self, address: Option<HostPort>) {
+        let leader = address.map(Leader::from);
         self.0.send_if_modified(|known| std::mem::replace(known, leader.clone()) != leader);
     }
 }

@@ -163,6 +163,8 @@ pub(crate) struct Announcement {
     pub(crate) view: ClusterView,
     /// The server with the leading master.
     pub(crate) master: Option<IpAddr>,
+    /// The responding server. Older versions leave it out.
+    pub(crate) server: Option<IpAddr>,
     /// Whether the responding server leads the cluster service.
     pub(crate) is_leader: bool,
 }

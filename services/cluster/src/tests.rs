@@ -89,7 +89,7 @@ async fn hosts_join_through_any_server_and_follow_the_view() {
     assert_eq!(secrets_key("server1"), secrets_key("server2"));
 
     // Two hosts claim one address at once, each at another server.
-    let at_second = JoinToken { servers: vec![hosts.ip(2)], ..token.clone() };
+    let at_second = JoinToken { servers: vec![hosts.ip(2).into()], ..token.clone() };
     let (b, c) = tokio::join!(hosts.agent("b", 5, &token), hosts.agent("c", 5, &at_second));
     assert_ne!(b.is_ok(), c.is_ok());
     assert!(!hosts.agent("a", 4, &token).await.unwrap().is_new);
@@ -116,8 +116,14 @@ async fn each_failure_of_a_join_names_its_cause() {
     let token = server.handle().create_token(NewToken::agent()).await.unwrap();
     let join = async |token: JoinToken| hosts.agent("a", 4, &token).await;
     assert_fails(join(JoinToken { secret: "x".repeat(43), ..token.clone() }).await, "is unknown");
-    assert_fails(join(JoinToken { servers: vec![hosts.ip(2)], ..token.clone() }).await, "different CA");
-    assert_fails(join(JoinToken { servers: vec![hosts.ip(3)], ..token.clone() }).await, "TCP port 5055");
+    assert_fails(
+        join(JoinToken { servers: vec![hosts.ip(2).into()], ..token.clone() }).await,
+        "different CA",
+    );
+    assert_fails(
+        join(JoinToken { servers: vec![hosts.ip(3).into()], ..token.clone() }).await,
+        "TCP port 5055",
+    );
     assert_fails(
         join(JoinToken { kind: TokenKind::User, ..token.clone() }).await,
         "for `tepui login --join`",
@@ -148,10 +154,11 @@ async fn an_agent_certificate_gives_no_access_to_the_admin_api() {
         );
     }
     let user = NewToken::user(User { role: None, ..User::first_admin() });
-    let token = server.handle().create_token(user).await.unwrap();
+    let mut token = server.handle().create_token(user).await.unwrap();
+    token.set_servers(vec![to.into()]);
     let ca_file = hosts.dir.path().join("ca.pem");
-    assert_eq!(login(&token, CLUSTER_PORT, &ca_file).await.unwrap().name, "admin");
-    assert_fails(login(&token, CLUSTER_PORT, &ca_file).await, "is used up");
+    assert_eq!(login(&token, &ca_file).await.unwrap().name, "admin");
+    assert_fails(login(&token, &ca_file).await, "is used up");
 }
 
 #[tokio::test]

@@ -1,15 +1,16 @@
-//! Join tokens: `tepui-KIND@SERVER,SERVER/FINGERPRINT.SECRET`. No character needs quoting in a shell.
+//! Join tokens: `tepui-KIND@HOST[:PORT],…/FINGERPRINT.SECRET`. The fingerprint identifies the cluster, so the
+//! addresses can be replaced.
 
 use std::fmt;
 use std::fs::File;
 use std::io::Read as _;
-use std::net::IpAddr;
 use std::str::FromStr;
 
+use coordination::HostPort;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::ClusterError;
+use crate::{CLUSTER_PORT, ClusterError, ClusterView, GATEWAY_PORT, ServerAddress};
 
 /// Maximum length of a token in bytes.
 const MAX_LENGTH: u64 = 4096;
@@ -27,6 +28,18 @@ pub enum TokenKind {
 }
 
 impl TokenKind {
+    fn default_port(self) -> u16 {
+        if self == TokenKind::User { GATEWAY_PORT } else { CLUSTER_PORT }
+    }
+
+    /// The addresses in a new token. A default port is left out, so that older versions can read the token.
+    pub(crate) fn addresses(self, view: &ClusterView) -> Vec<ServerAddress> {
+        let ports = &view.settings.ports;
+        let port = if self == TokenKind::User { ports.gateway } else { ports.cluster };
+        let port = (port != self.default_port()).then_some(port);
+        view.servers.iter().map(|server| ServerAddress { port, ..server.address.into() }).collect()
+    }
+
     /// The command that takes such a token.
     pub fn command(self) -> &'static str {
         match self {
@@ -60,8 +73,8 @@ impl FromStr for TokenKind {
 pub struct JoinToken {
     /// For error messages. The cluster decides by the kind that it has stored.
     pub kind: TokenKind,
-    /// The servers at the time of its creation; at least one.
-    pub servers: Vec<IpAddr>,
+    /// At least one; by default the servers at the time of its creation.
+    pub servers: Vec<ServerAddress>,
     /// Hash of the CA's certificate.
     pub fingerprint: String,
     pub(crate) secret: String,
@@ -79,9 +92,21 @@ impl JoinToken {
         String::from_utf8_lossy(&bytes).parse()
     }
 
+    /// Where the token is redeemed.
+    pub fn endpoints(&self) -> Vec<HostPort> {
+        ServerAddress::endpoints(&self.servers, self.kind.default_port())
+    }
+
+    /// Replaces the addresses. Those without a port keep the token's, since the cluster may have moved it.
+    pub fn set_servers(&mut self, servers: Vec<ServerAddress>) {
+        let port = self.servers.first().and_then(|server| server.port);
+        self.servers = servers;
+        self.servers.iter_mut().for_each(|server| server.port = server.port.or(port));
+    }
+
     /// The whole token, with its secret.
     pub fn reveal(&self) -> String {
-        let servers: Vec<String> = self.servers.iter().map(IpAddr::to_string).collect();
+        let servers: Vec<String> = self.servers.iter().map(ServerAddress::to_string).collect();
         format!("tepui-{}@{}/{}.{}", self.kind, servers.join(","), self.fingerprint, self.secret)
     }
 
@@ -124,7 +149,7 @@ impl FromStr for JoinToken {
             let (fingerprint, secret) = rest.split_once('.')?;
             let token = JoinToken {
                 kind: kind.parse().ok()?,
-                servers: servers.split(',').map(|server| server.parse().ok()).collect::<Option<_>>()?,
+                servers: ServerAddress::parse_list(servers).ok()?,
                 fingerprint: fingerprint.to_owned(),
                 secret: secret.to_owned(),
             };
@@ -142,7 +167,7 @@ mod tests {
     fn tokens_are_read_as_people_copy_and_save_them() {
         let token = JoinToken {
             kind: TokenKind::Server,
-            servers: vec!["10.0.0.1".parse().unwrap(), "fd00::2".parse().unwrap()],
+            servers: ServerAddress::parse_list("10.0.0.1,fd00::2,[fd00::3]:1,a.example:2").unwrap(),
             fingerprint: "f".repeat(PART_LENGTH),
             secret: "s".repeat(PART_LENGTH),
         };

@@ -9,13 +9,13 @@ use super::super::options::RunOptions;
 
 /// The framework's registration. With checkpointing the task survives a restart of its agent; with PARTITION_AWARE it
 /// survives an unreachable agent.
-pub(super) fn framework(options: &RunOptions) -> FrameworkInfo {
+pub(super) fn framework(options: &RunOptions, user: &str) -> FrameworkInfo {
     use capability::Type::{
         GpuResources, MultiRole, PartitionAware, ReservationRefinement, TaskKillingState,
     };
     let capabilities = [GpuResources, MultiRole, PartitionAware, ReservationRefinement, TaskKillingState];
     FrameworkInfo {
-        user: options.task.base.user.clone().unwrap_or_else(own_name),
+        user: user.to_owned(),
         name: format!("tepui run: {}", options.task.base.name),
         failover_timeout: Some(options.failover_timeout.as_secs_f64()),
         checkpoint: Some(true),
@@ -25,17 +25,4 @@ pub(super) fn framework(options: &RunOptions) -> FrameworkInfo {
         capabilities: capabilities.map(|kind| Capability { r#type: Some(kind.into()) }).into(),
         ..FrameworkInfo::default()
     }
-}
-
-/// Name of the calling user, or root if it is unknown. The agent refuses users that it doesn't allow.
-fn own_name() -> String {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let uid = status.lines().find_map(|line| line.strip_prefix("Uid:")?.split_whitespace().nth(1));
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let named = users.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1) == uid).then(|| name.to_owned())
-    });
-    named.or_else(|| std::env::var("USER").ok()).unwrap_or_else(|| "root".to_owned())
 }

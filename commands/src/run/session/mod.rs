@@ -27,7 +27,7 @@ use wire::v1::scheduler::{Call, Event, call, event};
 
 use super::options::RunOptions;
 use super::outcome::RunOutcome;
-use super::{detached, team, volumes};
+use super::{detached, team, user, volumes};
 use framework::framework;
 use outage::MasterOutage;
 use task::{LaunchedTask, Phase};
@@ -46,25 +46,21 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
         applied = team::apply_policy(&mut options, &*detector) => applied.map_err(failed)?,
         exit_code = signals.next() => return Ok(exit_code),
     }
-    let mut run = Run::start(options, detector);
-    run.unlocated_volumes = volumes::qualify(&mut run.options.task, run.options.role.as_str());
-    let mut tick = tokio::time::interval(Duration::from_secs(1));
-    let outcome = loop {
-        let step = tokio::select! {
-            event = run.scheduler.next() => run.on_scheduler_event(event).await,
-            _ = tick.tick() => run.on_tick().await,
-            exit_code = signals.next() => run.on_signal(exit_code).await,
-            Some(error) = run.broken_output.recv() => run.on_output_error(&error).await,
-        };
-        match step {
-            Ok(None) => {}
-            Ok(Some(outcome)) => break outcome,
-            Err(error) => {
-                run.leave().await;
-                return Err(failed(error));
-            }
-        }
+    let first_user = match options.task.base.user.clone().or_else(user::of_caller) {
+        Some(name) => name,
+        None => user::of_apps(&options.http).await,
     };
+    let mut run = Run::start(options.clone(), detector.clone(), first_user);
+    run.may_change_user = options.task.base.user.is_none() && options.task.base.image.is_some();
+    let mut outcome = run.follow(&mut signals).await.map_err(failed)?;
+    if let Some(user) = run.next_user.take() {
+        run.leave().await;
+        let cause = format!("the task can't run as {}, and failed as {user} too (see --user)", run.user);
+        let tries = run.tries + 1;
+        options.set_attempt(tries);
+        run = Run { tries, ..Run::start(options, detector, user) };
+        outcome = run.follow(&mut signals).await.context(cause).map_err(failed)?;
+    }
     if run.is_detached {
         return run.print_detached().await;
     }
@@ -85,6 +81,12 @@ struct Run {
     detector: Arc<dyn LeaderDetector>,
     scheduler: Scheduler,
     framework: Option<String>,
+    /// The framework's user.
+    user: String,
+    /// Whether the task may run as the user of apps if `user` is refused.
+    may_change_user: bool,
+    /// Set if the task must be launched again as this user.
+    next_user: Option<String>,
     /// Set while no master is connected.
     outage: Option<MasterOutage>,
     /// The paths of the task's named volumes, until the agents were asked for them.
@@ -112,9 +114,10 @@ struct Run {
 }
 
 impl Run {
-    fn start(options: RunOptions, detector: Arc<dyn LeaderDetector>) -> Run {
+    fn start(mut options: RunOptions, detector: Arc<dyn LeaderDetector>, user: String) -> Run {
+        let unlocated_volumes = volumes::qualify(&mut options.task, options.role.as_str());
         let client = Client::new(options.http.clone(), options.media);
-        let mut session = SessionOptions::new(framework(&options), options.seed);
+        let mut session = SessionOptions::new(framework(&options, &user), options.seed);
         session.backoff = Duration::from_millis(300);
         session.max_backoff = Duration::from_secs(2);
         let scheduler = Scheduler::start(&*detector, client, session);
@@ -125,8 +128,11 @@ impl Run {
             detector,
             scheduler,
             framework: None,
+            user,
+            may_change_user: false,
+            next_user: None,
             outage: Some(MasterOutage::since(now)),
-            unlocated_volumes: Vec::new(),
+            unlocated_volumes,
             volume_agents: None,
             phase: Phase::WaitingForOffer(now),
             tries: 0,
@@ -139,6 +145,25 @@ impl Run {
             has_noted_wait: false,
             broken_output,
             output_errors,
+        }
+    }
+
+    /// Handles events until the task has exited or is left running.
+    async fn follow(&mut self, signals: &mut Signals) -> anyhow::Result<RunOutcome> {
+        let mut tick = tokio::time::interval(Duration::from_secs(1));
+        loop {
+            let step = tokio::select! {
+                event = self.scheduler.next() => self.on_scheduler_event(event).await,
+                _ = tick.tick() => self.on_tick().await,
+                exit_code = signals.next() => self.on_signal(exit_code).await,
+                Some(error) = self.broken_output.recv() => self.on_output_error(&error).await,
+            };
+            if step.is_err() {
+                self.leave().await;
+            }
+            if let Some(outcome) = step? {
+                return Ok(outcome);
+            }
         }
     }
 

@@ -19,7 +19,7 @@ use wire::v1::task_status::{Reason, Source};
 use wire::v1::{AgentId, ContainerId, Offer, TaskStatus};
 
 use super::super::outcome::{self, RunOutcome};
-use super::super::{offers, output, publish};
+use super::super::{offers, output, publish, user};
 use super::pull::PullProgress;
 use super::streams::Container;
 use super::{Run, Step};
@@ -166,6 +166,10 @@ impl Run {
                 launched.answer.get_or_insert_with(|| Box::new((status, Instant::now())));
                 return Ok(None);
             }
+            if self.may_change_user && self.killing.is_none() && user::is_refused(&status) {
+                self.next_user =
+                    Some(user::of_apps(&self.options.http).await).filter(|user| *user != self.user);
+            }
             return Ok(Some(self.ended(&status)));
         }
         if matches!(state, TaskState::Running) {
@@ -243,10 +247,13 @@ impl Run {
 
     fn ended(&mut self, status: &TaskStatus) -> RunOutcome {
         // The task may have written output even if no TASK_RUNNING arrived.
-        if matches!(&self.phase, Phase::Launched(launched) if launched.seen) {
+        if self.next_user.is_none() && matches!(&self.phase, Phase::Launched(launched) if launched.seen) {
             self.connect_streams(None);
         }
-        let outcome = outcome::from_status(status);
+        let mut outcome = outcome::from_status(status);
+        if user::is_unusable(status) && self.options.task.base.user.is_none() {
+            outcome.message = outcome.message.map(|message| format!("{message}; choose a user with --user"));
+        }
         match self.killing {
             Some((code, _)) => RunOutcome { code, message: None },
             None => outcome,

@@ -4,6 +4,7 @@
 pub mod authentication;
 mod joins;
 mod one_server;
+mod remote;
 pub mod settings;
 pub mod shop;
 pub mod site;

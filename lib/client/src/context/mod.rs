@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use cluster::{ClusterView, GATEWAY_PORT};
+use cluster::{ClusterView, ServerAddress};
 use coordination::HostPort;
 use http_client::HttpClient;
 use security::{AuthHeader, ClientTls, TlsSettings};
@@ -27,16 +27,32 @@ pub struct Profile {
     /// The id of the join token, by which a repeated `tepui login` is recognized. Empty with SSO.
     pub token_id: String,
     pub view: ClusterView,
-    /// The server that answered last.
+    /// The server that answered last, unless that was at an external address.
     pub preferred: Option<IpAddr>,
+    /// Addresses from the login that are not the servers' own, such as a DNS name or a tunnel.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub external: Vec<ServerAddress>,
 }
 
 impl Profile {
-    /// The servers in the order in which they are tried.
-    pub fn servers(&self) -> Vec<IpAddr> {
-        let mut servers = self.view.addresses();
-        servers.sort_by_key(|server| Some(*server) != self.preferred);
-        servers
+    fn port(&self) -> u16 {
+        self.view.settings.ports.gateway
+    }
+
+    /// The gateways in the order in which they are tried. The store refuses a profile without any.
+    pub fn gateways(&self) -> Vec<HostPort> {
+        let mut gateways = ServerAddress::endpoints(&self.external, self.port());
+        gateways.extend(self.view.endpoints(self.port()));
+        let preferred = self.preferred.map(|server| ServerAddress::from(server).or_port(self.port()));
+        gateways.sort_by_key(|gateway| Some(gateway) != preferred.as_ref());
+        gateways
+    }
+
+    fn prefer(&mut self, gateway: HostPort) {
+        let is_own = self.view.endpoints(self.port()).contains(&gateway);
+        self.preferred = gateway.host.parse().ok().filter(|_| is_own);
+        let gateway = ServerAddress::from(gateway);
+        self.external.sort_by_key(|address| *address != gateway);
     }
 }
 
@@ -50,18 +66,12 @@ pub struct ClusterContext {
 impl ClusterContext {
     /// The address that stands for all gateways in the requests of [`ClusterContext::client`].
     pub fn gateway(&self) -> HostPort {
-        self.gateways().swap_remove(0)
-    }
-
-    /// Never empty: the store refuses a profile without servers.
-    fn gateways(&self) -> Vec<HostPort> {
-        let gateway = |server: IpAddr| HostPort { host: server.to_string(), port: GATEWAY_PORT };
-        self.profile.servers().into_iter().map(gateway).collect()
+        self.profile.gateways().swap_remove(0)
     }
 
     /// A client for the gateways. `credentials` replace the stored ones.
     pub fn client(&self, credentials: Option<AuthHeader>) -> anyhow::Result<HttpClient> {
-        Ok(self.direct_client(credentials)?.via_gateways(self.gateways()))
+        Ok(self.direct_client(credentials)?.via_gateways(self.profile.gateways()))
     }
 
     fn direct_client(&self, credentials: Option<AuthHeader>) -> anyhow::Result<HttpClient> {
@@ -69,8 +79,18 @@ impl ClusterContext {
         let stored = || AuthHeader::of_token("token_file", self.token_file()).with_context(damaged);
         let credentials = credentials.map_or_else(stored, Ok)?;
         let settings = TlsSettings { ca_file: Some(self.ca_file()), ..TlsSettings::default() };
-        let tls = ClientTls::load(settings).with_context(damaged)?;
-        Ok(HttpClient::secured(Some(tls.servers_only()), Some(credentials)))
+        let tls = ClientTls::for_any_server(settings).with_context(damaged)?;
+        Ok(HttpClient::secured(Some(tls), Some(credentials)))
+    }
+
+    /// Replaces the external addresses, if this cluster answers at one of the new ones.
+    pub async fn set_addresses(&mut self, servers: &[ServerAddress]) -> anyhow::Result<()> {
+        let given = ServerAddress::endpoints(servers, self.profile.port());
+        let client = self.direct_client(None)?;
+        let (gateway, _) = cluster::find_gateway(given.clone(), &client, &self.ca_file()).await?;
+        self.profile.external = self.profile.view.external_addresses(&given, self.profile.port());
+        self.profile.prefer(gateway);
+        Ok(self.write_profile()?)
     }
 
     /// Finds a gateway that answers, and stores the cluster's current servers. Every command does this first, so that
@@ -78,9 +98,12 @@ impl ClusterContext {
     pub async fn refresh(&mut self, credentials: Option<AuthHeader>) -> anyhow::Result<()> {
         let source = if credentials.is_some() { " with --credential or --token_file" } else { "" };
         let client = self.direct_client(credentials)?;
-        let found = cluster::find_gateway(self.profile.servers(), &client, &self.ca_file()).await;
-        let (server, view) = found.with_context(|| format!("context '{}'{source}", self.name))?;
-        let mut profile = Profile { preferred: Some(server), ..self.profile.clone() };
+        let found = cluster::find_gateway(self.profile.gateways(), &client, &self.ca_file()).await;
+        let remedy = format!("run `tepui context use {} --server=HOST[:PORT]`", self.name);
+        let found = found.map_err(|error| error.suggest_address(&remedy));
+        let (gateway, view) = found.with_context(|| format!("context '{}'{source}", self.name))?;
+        let mut profile = self.profile.clone();
+        profile.prefer(gateway);
         if view.is_newer_than(&profile.view) && !view.servers.is_empty() {
             profile.view = view;
         }

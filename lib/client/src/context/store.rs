@@ -215,7 +215,14 @@ mod tests {
             settings: cluster::Settings::default(),
         };
         let preferred = Some(server(2).address);
-        Profile { user: "anna".to_owned(), until: 9, token_id: "ab".to_owned(), view, preferred }
+        Profile {
+            user: "anna".to_owned(),
+            until: 9,
+            token_id: "ab".to_owned(),
+            view,
+            preferred,
+            external: Vec::new(),
+        }
     }
 
     #[test]

@@ -7,9 +7,10 @@ use authority::files;
 use model::error_chain;
 use security::tls::CERT_FILE;
 
-use super::{check_in, choose_address, join};
+use super::client::Servers;
+use super::{check_in, choose_address, join, resolve};
 use crate::messages::Admission;
-use crate::{ClusterError, HostKind, JoinToken, Layout, Membership, Reason};
+use crate::{ClusterError, ClusterView, HostKind, JoinToken, Layout, Membership, Reason, ServerAddress};
 
 /// How long an agent waits for the servers before it starts from its cached view.
 const CHECK_IN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -27,23 +28,28 @@ pub async fn open_agent(
     let Some(mut member) = known.filter(|_| layout.tls().join(CERT_FILE).exists()) else {
         let text = token_text.ok_or_else(|| ClusterError::NotJoined(layout.root().to_owned()))?;
         let token = JoinToken::read(text)?;
-        return join_as_agent(layout, &token, choose_address(ip, &token.servers)?).await;
+        return join_as_agent(layout, &token, choose_address(ip, &resolve(&token).await)?).await;
     };
     let token = member.spare_token(token_text)?;
-    let mut servers = member.view.addresses();
-    let hints =
-        token.iter().flat_map(|token| &token.servers).filter(|hint| member.view.server(**hint).is_none());
-    servers.extend(hints);
+    let mut servers = member.endpoints();
+    for hint in token.iter().flat_map(JoinToken::endpoints) {
+        if !servers.contains(&hint) {
+            servers.push(hint);
+        }
+    }
     let Ok(outcome) = tokio::time::timeout(CHECK_IN_TIMEOUT, check_in(&member, servers)).await else {
         return Ok(member);
     };
     match (outcome, token) {
-        (Ok(admission), _) => {
+        (Ok(admission), token) => {
             store_certificate(layout, &admission)?;
             if admission.view.is_newer_than(&member.view) {
                 member.view = admission.view;
-                member.write()?;
             }
+            if let Some(token) = token {
+                member.external = needed_addresses(&token, &member.view).await.unwrap_or(member.external);
+            }
+            member.write()?;
         }
         (Err(error), Some(token)) if error.reason() == Some(Reason::NotMember) => {
             return join_as_agent(layout, &token, member.address).await;
@@ -66,12 +72,25 @@ async fn join_as_agent(
         layout: layout.clone(),
         address,
         kind: HostKind::Agent,
+        external: needed_addresses(token, &admission.view).await.unwrap_or_default(),
         view: admission.view,
         is_new: true,
     };
     member.write()?;
     tracing::info!(%address, cluster = member.view.id, "joined the cluster");
     Ok(member)
+}
+
+/// The token's external addresses if this host needs them, or none if the token has none. The servers' own addresses
+/// are preferred, since they lead to all servers and ports.
+async fn needed_addresses(token: &JoinToken, view: &ClusterView) -> Option<Vec<ServerAddress>> {
+    let port = view.settings.ports.cluster;
+    let external = view.external_addresses(&token.endpoints(), port);
+    if external.is_empty() {
+        return None;
+    }
+    let is_direct = Servers { addresses: view.endpoints(port) }.fetch_ca(&token.fingerprint).await.is_ok();
+    Some(if is_direct { Vec::new() } else { external })
 }
 
 pub(super) fn store_certificate(layout: &Layout, admission: &Admission) -> Result<(), ClusterError> {

@@ -1,6 +1,5 @@
 //! Requests that a host or user makes without a client certificate, to whichever server answers first.
 
-use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
 use crate::messages::{Admission, CA_PATH, TIME_HEADER};
-use crate::{ClusterError, Membership, Reason, Refusal, host_port};
+use crate::{ClusterError, Membership, Reason, Refusal};
 
 /// Largest accepted difference between the clocks of a host and a server, in seconds.
 const MAX_CLOCK_SKEW: u64 = 300;
@@ -70,8 +69,7 @@ pub(crate) async fn exchange<T: DeserializeOwned>(
 /// The servers to ask, in order of preference.
 #[derive(Debug)]
 pub(super) struct Servers {
-    pub(super) addresses: Vec<IpAddr>,
-    pub(super) port: u16,
+    pub(super) addresses: Vec<HostPort>,
 }
 
 impl Servers {
@@ -79,12 +77,10 @@ impl Servers {
     /// The server that has answered is preferred from then on.
     pub(super) async fn fetch_ca(&mut self, fingerprint: &str) -> Result<String, ClusterError> {
         let client = HttpClient::secured(Some(ClientTls::unverified()?), None);
-        let port = self.port;
-        let fetch = |server: IpAddr| {
+        let fetch = |to: HostPort| {
             let client = client.clone();
             let fingerprint = fingerprint.to_owned();
             async move {
-                let to = host_port(server, port);
                 let request =
                     HttpRequest { limit: MAX_CA_SIZE, timeout: CONTACT_TIMEOUT, ..HttpRequest::get(CA_PATH) };
                 let response = send(&client, &to, &request).await?;
@@ -94,8 +90,8 @@ impl Servers {
                 }
                 let time =
                     response.headers.get(TIME_HEADER).and_then(|time| time.to_str().ok()?.parse().ok());
-                check_clock(server, now(), time)?;
-                Ok((server, pem))
+                check_clock(&to.host, now(), time)?;
+                Ok((to, pem))
             }
         };
         let (server, pem) = self.race(fetch).await?;
@@ -110,28 +106,29 @@ impl Servers {
         path: &str,
         body: &(impl Serialize + Sync),
     ) -> Result<T, ClusterError> {
-        let tls =
-            ClientTls::load(TlsSettings { ca_file: Some(ca_file.to_owned()), ..TlsSettings::default() })?;
-        let client = HttpClient::secured(Some(tls.servers_only()), None);
+        let tls = ClientTls::for_any_server(TlsSettings {
+            ca_file: Some(ca_file.to_owned()),
+            ..TlsSettings::default()
+        })?;
+        let client = HttpClient::secured(Some(tls), None);
         let request = json_request(path, body);
-        self.race(|server| {
+        self.race(|to| {
             let client = client.clone();
             let request = request.clone();
-            let to = host_port(server, self.port);
             async move { exchange(&client, &to, &request).await }
         })
         .await
     }
 
     /// Returns the first success or final refusal, or else the most telling of the errors.
-    pub(super) async fn race<T, F>(&self, attempt: impl Fn(IpAddr) -> F) -> Result<T, ClusterError>
+    pub(super) async fn race<T, F>(&self, attempt: impl Fn(HostPort) -> F) -> Result<T, ClusterError>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, ClusterError>> + Send + 'static,
     {
         let mut attempts = JoinSet::new();
         for (position, server) in (0..).zip(&self.addresses) {
-            let attempt = attempt(*server);
+            let attempt = attempt(server.clone());
             attempts.spawn(async move {
                 tokio::time::sleep(HEAD_START * position).await;
                 attempt.await
@@ -149,14 +146,15 @@ impl Servers {
                 Err(error) => telling = telling.or(Some(error)),
             }
         }
-        Err(telling.unwrap_or(ClusterError::Unreachable { causes: causes.join("; "), port: self.port }))
+        let port = self.addresses.first().map_or(0, |server| server.port);
+        Err(telling.unwrap_or(ClusterError::Unreachable { causes: causes.join("; "), port }))
     }
 }
 
-fn check_clock(server: IpAddr, own: u64, theirs: Option<u64>) -> Result<(), ClusterError> {
+fn check_clock(server: &str, own: u64, theirs: Option<u64>) -> Result<(), ClusterError> {
     match theirs {
         Some(theirs) if own.abs_diff(theirs) > MAX_CLOCK_SKEW => {
-            Err(ClusterError::Clock { server, own, theirs })
+            Err(ClusterError::Clock { server: server.to_owned(), own, theirs })
         }
         _ => Ok(()),
     }
@@ -164,9 +162,12 @@ fn check_clock(server: IpAddr, own: u64, theirs: Option<u64>) -> Result<(), Clus
 
 /// Proves this host's key to one of these servers, and gets a certificate and the view. This needs no valid
 /// certificate, so its error is the true cause when other requests fail in the TLS handshake.
-pub(crate) async fn check_in(member: &Membership, addresses: Vec<IpAddr>) -> Result<Admission, ClusterError> {
+pub(crate) async fn check_in(
+    member: &Membership,
+    addresses: Vec<HostPort>,
+) -> Result<Admission, ClusterError> {
     let dir = member.layout.tls();
-    let mut servers = Servers { addresses, port: member.view.settings.ports.cluster };
+    let mut servers = Servers { addresses };
     servers.fetch_ca(&member.fingerprint()?).await?;
     let mut request = RenewRequest::signed(&dir, &member.address.to_string())?;
     // A server that the cluster doesn't know must not be adopted as an agent.
@@ -182,8 +183,7 @@ mod tests {
 
     #[test]
     fn a_skewed_clock_is_reported_with_its_direction() {
-        let check =
-            |own| check_clock([10, 0, 0, 1].into(), own, Some(5000)).map_err(|error| error.to_string());
+        let check = |own| check_clock("10.0.0.1", own, Some(5000)).map_err(|error| error.to_string());
         assert_eq!(check(5300), Ok(()));
         assert!(check(5301).unwrap_err().contains("is 301 s ahead of that of the server 10.0.0.1"));
         assert!(check(1400).unwrap_err().contains("is 3600 s behind"));

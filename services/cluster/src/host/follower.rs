@@ -1,11 +1,11 @@
 //! Keeps an agent's view and its leading master up to date, by long polling one server at a time.
 
-use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use authority::HostKey;
-use coordination::LeaderDetector;
+use coordination::{HostPort, LeaderDetector};
 use model::error_chain;
 use sdk::http::{HttpClient, HttpRequest};
 use tokio::sync::watch;
@@ -15,7 +15,7 @@ use super::agent::store_certificate;
 use super::{CachedView, check_in, exchange};
 use crate::master_watch::MasterWatch;
 use crate::messages::{Announcement, LONG_POLL, VIEW_PATH};
-use crate::{ClusterError, ClusterView, Membership, Reason, host_port};
+use crate::{ClusterError, ClusterView, Membership, Reason, ServerAddress, host_port};
 
 /// Time for a response, beyond the time for which the server waits for a change.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -43,7 +43,12 @@ impl Follower {
             key: HostKey::read(&member.layout.tls())?.public().hash(),
             view: CachedView::new(member.clone()),
             master: MasterWatch::new(guess, member.view.settings.ports.master),
+            has_warned: AtomicBool::new(false),
         };
+        if let Some(server) = member.external.first() {
+            let port = member.view.settings.ports.master;
+            poller.master.set_address(Some(HostPort { host: server.host.clone(), port }));
+        }
         let mut follower =
             Follower { view: poller.view.subscribe(), master: poller.master.clone(), tasks: JoinSet::new() };
         let files = poller.client.follow_files();
@@ -76,6 +81,8 @@ struct Poller {
     key: String,
     view: CachedView,
     master: MasterWatch,
+    /// Whether it was logged that an external address doesn't lead to the master.
+    has_warned: AtomicBool,
 }
 
 impl Poller {
@@ -83,13 +90,9 @@ impl Poller {
         let mut generation = self.member.view.generation;
         let mut last_problem = None;
         loop {
-            let mut servers = self.view.current().addresses();
-            // Spreads the agents over the servers.
-            let offset = self.key.bytes().map(usize::from).sum::<usize>() % servers.len().max(1);
-            servers.rotate_left(offset);
             let mut has_answered = false;
-            for server in servers {
-                has_answered |= self.follow(server, generation).await;
+            for server in self.endpoints() {
+                has_answered |= self.follow(&server, generation).await;
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             // A restored cluster may not know this agent, and adopts it when it checks in.
@@ -111,15 +114,43 @@ impl Poller {
         }
     }
 
+    fn endpoints(&self) -> Vec<HostPort> {
+        let view = self.view.current();
+        let mut own = view.endpoints(view.settings.ports.cluster);
+        // Spreads the agents over the servers.
+        let offset = self.key.bytes().map(usize::from).sum::<usize>() % own.len().max(1);
+        own.rotate_left(offset);
+        [ServerAddress::endpoints(&self.member.external, view.settings.ports.cluster), own].concat()
+    }
+
+    /// Where this host reaches the leading master. An external address leads only to the master of its own server.
+    fn master_address(&self, polled: &HostPort, announcement: &Announcement) -> Option<HostPort> {
+        let master = announcement.master?;
+        let port = announcement.view.settings.ports.master;
+        if !self.member.external.contains(&polled.clone().into()) {
+            return Some(host_port(master, port));
+        }
+        if announcement.server.is_none_or(|server| server == master) {
+            return Some(HostPort { host: polled.host.clone(), port });
+        }
+        if self.member.external.len() < announcement.view.servers.len()
+            && !self.has_warned.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                "the leading master is on {master}, not at {polled}; give --join a token with an address for each server"
+            );
+        }
+        None
+    }
+
     /// Polls a server for as long as it knows a leading master. Returns whether it has answered at all.
-    async fn follow(&self, server: IpAddr, generation: u64) -> bool {
-        let port = self.view.current().settings.ports.cluster;
+    async fn follow(&self, server: &HostPort, generation: u64) -> bool {
         let mut tag: Option<String> = None;
         loop {
             let path = format!("{VIEW_PATH}?key={}&after={}", self.key, tag.as_deref().unwrap_or_default());
             let timeout = RESPONSE_TIMEOUT + if tag.is_some() { LONG_POLL } else { Duration::ZERO };
             let request = HttpRequest { timeout, ..HttpRequest::get(path) };
-            let polled = exchange::<Announcement>(&self.client, &host_port(server, port), &request).await;
+            let polled = exchange::<Announcement>(&self.client, server, &request).await;
             let Ok(announcement) = polled else { return tag.is_some() };
             tag = Some(announcement.tag());
             // A server that is cut off, or was removed, may still name a former leader.
@@ -127,10 +158,11 @@ impl Poller {
                 return true;
             }
             let is_restored = announcement.view.generation != generation;
-            if self.view.accept(announcement.view).await.is_err() || announcement.master.is_none() {
+            let master = self.master_address(server, &announcement);
+            if self.view.accept(announcement.view).await.is_err() || master.is_none() {
                 return true;
             }
-            self.master.set(announcement.master, self.view.current().settings.ports.master);
+            self.master.set_address(master);
             if is_restored {
                 return true;
             }
@@ -138,7 +170,7 @@ impl Poller {
     }
 
     async fn check_in(&self) -> Result<(), ClusterError> {
-        let admission = check_in(&self.member, self.view.current().addresses()).await?;
+        let admission = check_in(&self.member, self.endpoints()).await?;
         store_certificate(&self.member.layout, &admission)?;
         self.view.accept(admission.view).await
     }

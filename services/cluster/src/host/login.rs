@@ -1,16 +1,20 @@
 //! The side of users: redeems a token for a JWT, and finds a gateway with it.
 
 use std::fmt;
-use std::net::IpAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use authority::{files, random_secret};
+use coordination::HostPort;
 use sdk::http::{HttpClient, HttpRequest};
 use serde::{Deserialize, Serialize};
 
 use super::client::{CONTACT_TIMEOUT, Servers, exchange};
 use crate::messages::{LOGIN_PATH, LoginRequest, USER_VIEW_PATH};
-use crate::{ClusterError, ClusterView, GATEWAY_PORT, JoinToken, TokenKind, host_port};
+use crate::{ClusterError, ClusterView, JoinToken, TokenKind};
+
+/// Time for finding out why no gateway has answered.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Login {
@@ -28,34 +32,37 @@ impl fmt::Debug for Login {
     }
 }
 
-/// Logs in at `port` of the token's servers: that of the gateway or of the cluster service. The CA certificate is
-/// written to `ca_file` once it matches the token's fingerprint.
-pub async fn login(token: &JoinToken, port: u16, ca_file: &Path) -> Result<Login, ClusterError> {
+/// Logs in at one of the token's addresses. The CA certificate is written to `ca_file` once it matches the token's
+/// fingerprint.
+pub async fn login(token: &JoinToken, ca_file: &Path) -> Result<Login, ClusterError> {
     token.require_kind(TokenKind::User)?;
-    let mut servers = Servers { addresses: token.servers.clone(), port };
-    files::replace(ca_file, &servers.fetch_ca(&token.fingerprint).await?, files::PUBLIC)?;
+    let mut servers = Servers { addresses: token.endpoints() };
+    let ca = servers.fetch_ca(&token.fingerprint).await;
+    let ca = ca.map_err(|error| error.suggest_address("add --server=HOST[:PORT]"))?;
+    files::replace(ca_file, &ca, files::PUBLIC)?;
     let request = LoginRequest { secret: token.secret.clone(), attempt: random_secret()? };
     servers.post(ca_file, LOGIN_PATH, &request).await
 }
 
-/// Returns the first of these servers whose gateway answers, and its view. `client` trusts the CA in `ca_file`.
+/// Returns the first of these gateways that answers, and its view. `client` trusts the CA in `ca_file`.
 pub async fn find_gateway(
-    addresses: Vec<IpAddr>,
+    addresses: Vec<HostPort>,
     client: &HttpClient,
     ca_file: &Path,
-) -> Result<(IpAddr, ClusterView), ClusterError> {
-    let mut servers = Servers { addresses, port: GATEWAY_PORT };
-    let fetch = |server| {
+) -> Result<(HostPort, ClusterView), ClusterError> {
+    let mut servers = Servers { addresses };
+    let fetch = |to: HostPort| {
         let client = client.clone();
         let request = HttpRequest { timeout: CONTACT_TIMEOUT, ..HttpRequest::get(USER_VIEW_PATH) };
-        async move { Ok((server, exchange(&client, &host_port(server, GATEWAY_PORT), &request).await?)) }
+        async move { exchange(&client, &to, &request).await.map(|view| (to, view)) }
     };
     let found = servers.race(fetch).await;
     // A failed handshake doesn't say whether the CA or a clock is wrong.
-    if matches!(&found, Err(ClusterError::Unreachable { causes, .. }) if causes.contains("certificate"))
+    if matches!(found, Err(ClusterError::Unreachable { .. }))
         && let Some(fingerprint) = authority::fingerprint(&files::read(ca_file)?)
+        && let Ok(Err(cause)) = tokio::time::timeout(DIAGNOSIS_TIMEOUT, servers.fetch_ca(&fingerprint)).await
     {
-        servers.fetch_ca(&fingerprint).await?;
+        return Err(cause);
     }
     found
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use authority::{Names, files};
+use coordination::HostPort;
 use model::error_chain;
 use sdk::http::HttpClient;
 use security::tls::{CA_FILE, CERT_FILE, KEY_FILE};
@@ -10,13 +11,15 @@ use security::{AuthHeader, ClientTls, TlsSettings, jwt};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 
-use crate::{ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Layout, host_port};
+use crate::{ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Layout, ServerAddress};
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
     address: IpAddr,
     kind: HostKind,
     view: ClusterView,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    external: Vec<ServerAddress>,
 }
 
 /// A host that has joined a cluster.
@@ -27,6 +30,8 @@ pub struct Membership {
     pub kind: HostKind,
     /// The cached view, which may be outdated.
     pub view: ClusterView,
+    /// Addresses from `--join`, for an agent that can't reach the servers' own.
+    pub external: Vec<ServerAddress>,
     /// Whether the call that returned it has created, joined or restored the cluster.
     pub is_new: bool,
 }
@@ -35,11 +40,12 @@ impl Membership {
     /// Reads the work directory without contacting a server; none if the host has not joined.
     pub fn read(layout: &Layout) -> Result<Option<Membership>, ClusterError> {
         let stored = files::read_json(&layout.membership())?;
-        Ok(stored.map(|Stored { address, kind, view }| Membership {
+        Ok(stored.map(|Stored { address, kind, view, external }| Membership {
             layout: layout.clone(),
             address,
             kind,
             view,
+            external,
             is_new: false,
         }))
     }
@@ -73,19 +79,21 @@ impl Membership {
 
     pub(super) fn write(&self) -> Result<(), ClusterError> {
         if !self.is_server() {
-            let servers = self
-                .view
-                .addresses()
-                .into_iter()
-                .map(|server| host_port(server, self.view.settings.ports.cluster));
-            authority::set_servers(
-                &self.layout.tls(),
-                &Names::from(self.address),
-                &servers.collect::<Vec<_>>(),
-            )?;
+            authority::set_servers(&self.layout.tls(), &Names::from(self.address), &self.endpoints())?;
         }
-        let stored = Stored { address: self.address, kind: self.kind, view: self.view.clone() };
+        let stored = Stored {
+            address: self.address,
+            kind: self.kind,
+            view: self.view.clone(),
+            external: self.external.clone(),
+        };
         Ok(files::replace_json(&self.layout.membership(), &stored)?)
+    }
+
+    /// The addresses of the cluster service, in order of preference.
+    pub(crate) fn endpoints(&self) -> Vec<HostPort> {
+        let port = self.view.settings.ports.cluster;
+        [ServerAddress::endpoints(&self.external, port), self.view.endpoints(port)].concat()
     }
 
     pub(crate) fn is_server(&self) -> bool {
@@ -110,7 +118,7 @@ impl Membership {
         };
         let key = self.is_server().then(|| jwt::Key::read("jwt_secret_key", &self.layout.key(KeyFile::Jwt)));
         let header = key.transpose()?.as_ref().map(AuthHeader::of_server);
-        Ok(HttpClient::secured(Some(ClientTls::load(settings)?.servers_only()), header))
+        Ok(HttpClient::secured(Some(ClientTls::for_any_server(settings)?), header))
     }
 }
 

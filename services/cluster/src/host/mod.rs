@@ -14,7 +14,7 @@ use security::tls::{CA_FILE, CERT_FILE};
 use serving::address::{is_own, own_addresses, source_for};
 
 use crate::messages::{Admission, Applicant, JOIN_PATH, JoinRequest, join_message};
-use crate::{CLUSTER_PORT, ClusterError, HostKind, JoinToken, Layout, Reason};
+use crate::{ClusterError, HostKind, JoinToken, Layout, Reason};
 use client::Servers;
 
 pub use agent::open_agent;
@@ -47,6 +47,18 @@ fn choose_address(given: Option<IpAddr>, servers: &[IpAddr]) -> Result<IpAddr, C
     routed.or_else(only).ok_or(ClusterError::NoAddress)
 }
 
+/// The IP addresses of a token's servers. A name that doesn't resolve is reported by the first request.
+async fn resolve(token: &JoinToken) -> Vec<IpAddr> {
+    let mut addresses = Vec::new();
+    for server in token.endpoints() {
+        let found = tokio::net::lookup_host((server.host, server.port)).await;
+        addresses.extend(found.into_iter().flatten().map(|address| address.ip()));
+    }
+    // Overlay networks need IPv4.
+    addresses.sort_by_key(IpAddr::is_ipv6);
+    addresses
+}
+
 fn applicant(address: IpAddr, kind: HostKind, key: &HostKey) -> Applicant {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| address.to_string());
     Applicant { address, name: name.trim().to_owned(), kind, key: key.public() }
@@ -62,8 +74,9 @@ async fn join(
 ) -> Result<Admission, ClusterError> {
     token.require_kind(kind.into())?;
     let dir = layout.tls();
-    let mut servers = Servers { addresses: token.servers.clone(), port: CLUSTER_PORT };
-    let ca = servers.fetch_ca(&token.fingerprint).await?;
+    let mut servers = Servers { addresses: token.endpoints() };
+    let remedy = "write it into the token as HOST[:PORT], between @ and /";
+    let ca = servers.fetch_ca(&token.fingerprint).await.map_err(|error| error.suggest_address(remedy))?;
     files::create_dir(&dir)?;
     files::replace(&dir.join(CA_FILE), &ca, files::PUBLIC)?;
     let request = |key: HostKey| {

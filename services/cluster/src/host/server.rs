@@ -7,7 +7,7 @@ use authority::{HostKey, Names, Subject, files, now};
 use coordination::{FencedStore as _, FileStore, RecordChange};
 use security::tls::{CA_FILE, CERT_FILE};
 
-use super::{applicant, choose_address, join};
+use super::{applicant, choose_address, join, resolve};
 use crate::logic::State;
 use crate::{
     CERTIFICATE_LIFETIME, ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Keys, Layout, Membership,
@@ -59,7 +59,7 @@ async fn join_as_server(
     host: &HostOptions,
     token: &JoinToken,
 ) -> Result<Membership, ClusterError> {
-    let address = choose_address(host.ip, &token.servers)?;
+    let address = choose_address(host.ip, &resolve(token).await)?;
     // An invalid name must not use up the token.
     certificate_names(address, &host.names)?;
     let admission = join(layout, token, address, HostKind::Server).await?;
@@ -125,7 +125,14 @@ fn commit(
     keys.write(layout)?;
     files::replace(&layout.tls().join(CA_FILE), keys.get(KeyFile::CaCertificate), files::PUBLIC)?;
     write_server_certificate(layout, address, &host.names)?;
-    let member = Membership { layout: layout.clone(), address, kind: HostKind::Server, view, is_new: true };
+    let member = Membership {
+        layout: layout.clone(),
+        address,
+        kind: HostKind::Server,
+        view,
+        external: Vec::new(),
+        is_new: true,
+    };
     member.write()?;
     Ok(member)
 }

@@ -133,7 +133,12 @@ impl Handle {
         let secret = authority::random_secret()?;
         let view: ClusterView =
             self.call(Call::CreateToken { hash: token::hash(&secret), token: new }).await?;
-        Ok(JoinToken { kind, servers: view.addresses(), fingerprint: self.0.member.fingerprint()?, secret })
+        Ok(JoinToken {
+            kind,
+            servers: kind.addresses(&view),
+            fingerprint: self.0.member.fingerprint()?,
+            secret,
+        })
     }
 
     /// Changes the storage if it is still `from`. Succeeds as well if it is `to` already.
@@ -201,6 +206,7 @@ impl Handle {
         Announcement {
             view: self.0.view.current(),
             master: self.0.master.get(),
+            server: Some(self.address()),
             is_leader: self.own_term().is_some(),
         }
     }

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordination::HostPort;
 use model::error_chain;
 use tokio::task::spawn_blocking;
 
 use super::Handle;
 use crate::host::{check_in, write_server_certificate};
 use crate::logic::Call;
-use crate::{ClusterError, Reason};
+use crate::{ClusterError, Reason, host_port};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of polls without any answer between two checks of this server's membership.
@@ -33,7 +34,7 @@ pub(super) async fn follow_peers(handle: Handle) -> ClusterError {
         }
         // The others refuse the certificate of a removed server, so it can't learn of its removal from a view.
         if silent_polls % POLLS_PER_CHECK == 1
-            && let Err(error) = check_in(&handle.0.member, handle.peers()).await
+            && let Err(error) = check_in(&handle.0.member, peer_endpoints(&handle)).await
         {
             if error.reason() == Some(Reason::NotMember) {
                 return ClusterError::ServerRemoved(handle.layout().root().to_owned());
@@ -44,6 +45,11 @@ pub(super) async fn follow_peers(handle: Handle) -> ClusterError {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn peer_endpoints(handle: &Handle) -> Vec<HostPort> {
+    let port = handle.ports().cluster;
+    handle.peers().into_iter().map(|peer| host_port(peer, port)).collect()
 }
 
 /// Writes the list of revoked keys after each change of the view. All components of this server reload it.

@@ -1,0 +1,48 @@
+//! The user of a task without `--user`: the caller's account, or for an image that can't run as that, the user of apps.
+//!
+//! Only the agent knows whether it or the image has the account, so the caller's is tried first. The second attempt is
+//! a new framework, which the master and the agent authorize like any other.
+
+use std::time::Duration;
+
+use model::user::UNUSABLE_USER_LABEL;
+use sdk::http::{HttpClient, HttpRequest};
+use serde_json::Value;
+use wire::v1::TaskStatus;
+use wire::v1::task_status::{Reason, Source};
+
+/// Marathon's default `--mesos_user`.
+const DEFAULT_APP_USER: &str = "root";
+const INFO_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The caller's account; none for a uid without a name, as in many CI containers.
+pub(super) fn of_caller() -> Option<String> {
+    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let uid = rustix::process::geteuid().as_raw().to_string();
+    let entry = users.lines().find(|line| line.split(':').nth(2) == Some(uid.as_str()));
+    let name = entry.and_then(|line| line.split(':').next()).map(str::to_owned);
+    // Accounts from LDAP, and those of macOS, are not in the file.
+    name.or_else(|| std::env::var("USER").ok()).filter(|name| !name.is_empty())
+}
+
+/// The default user of apps. Without a context Marathon's address is unknown, so its default is assumed.
+pub(super) async fn of_apps(http: &HttpClient) -> String {
+    let configured = async {
+        let request = HttpRequest { timeout: INFO_TIMEOUT, ..HttpRequest::get("/v2/info") };
+        let response = http.with_prefix("/marathon").send_request(http.gateway()?, &request).await.ok()?;
+        let info: Value = serde_json::from_slice(&response.body).ok()?;
+        info["marathon_config"]["mesos_user"].as_str().map(str::to_owned)
+    };
+    configured.await.unwrap_or_else(|| DEFAULT_APP_USER.to_owned())
+}
+
+/// Whether the agent didn't start the command because of its user.
+pub(super) fn is_unusable(status: &TaskStatus) -> bool {
+    let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
+    status.source() == Source::Agent && labels.any(|label| label.key == UNUSABLE_USER_LABEL)
+}
+
+/// Whether the command never started, and might as another user.
+pub(super) fn is_refused(status: &TaskStatus) -> bool {
+    is_unusable(status) || status.reason == Some(Reason::TaskUnauthorized.into())
+}
