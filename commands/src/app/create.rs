@@ -1,6 +1,7 @@
 //! `tepui app create`: an app from a file or from flags, or a pod or a group of apps from a file.
 
 use api::PathId;
+use api::definition::{AppDefinition, is_pod};
 use api::fields::{APP, GROUP, POD};
 use clap::{ArgMatches, Command};
 use client::{IdOnly, group_path, view};
@@ -8,12 +9,11 @@ use command_line::connection::{self, Connection, MarathonFlag};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, run_async, usage};
 use http::Method;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::group_file::defines_group;
-use super::pods::defines_pod;
 use super::ports::ImpliedNetwork;
 use crate::scheduler::definition::{file_argument, read_file, refuse_unknown};
 
@@ -45,7 +45,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 enum New {
-    App { app: Value, implied: Option<ImpliedNetwork> },
+    App { app: Box<AppDefinition>, implied: Option<ImpliedNetwork> },
     Pod(Value),
     Group(Value, PathId),
 }
@@ -58,11 +58,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let query = options.query();
         let (apps, answer) = match new {
             New::App { mut app, implied } => {
-                let IdOnly { id } = view(&app);
-                if let (Some(implied), Some(fields)) = (implied, app.as_object_mut()) {
-                    implied.defer_to_policy(&marathon, fields, &id).await;
+                if let Some(implied) = implied {
+                    let id = app.id.text();
+                    implied.defer_to_policy(&marathon, &mut app, &id).await;
                 }
-                let answer = marathon.send(Method::POST, &format!("/v2/apps{query}"), Some(&app)).await?;
+                let answer =
+                    marathon.send(Method::POST, &format!("/v2/apps{query}"), Some(&app.to_json())).await?;
                 (vec![PathId::new(&answer.id)], answer)
             }
             New::Pod(pod) => {
@@ -90,12 +91,12 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
             ));
         }
         let id = id.ok_or_else(|| usage("--id is missing: the app needs a name, such as --id=web"))?;
-        let mut app = Map::from_iter([("cpus".to_owned(), json!(CPUS))]);
-        let implied = changes.apply(&mut app, &Value::Null)?;
-        app.insert("id".to_owned(), json!(id));
-        return Ok(New::App { app: Value::Object(app), implied });
+        let mut app =
+            Box::new(AppDefinition { id: id.into(), cpus: CPUS.into(), ..AppDefinition::default() });
+        let implied = changes.apply(&mut app, &AppDefinition::default())?;
+        return Ok(New::App { app, implied });
     };
-    if defines_pod(&given) {
+    if is_pod(&given) {
         if id.is_some() || !changes.is_empty() {
             return Err(usage("FILE defines a pod, to which flags such as --id don't apply"));
         }
@@ -115,9 +116,14 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
         return Ok(New::Group(given, id));
     }
     refuse_unknown(&given, &APP)?;
+    let mut app = Box::new(AppDefinition::from_json(&given));
     // Marathon reports the error in anything else.
-    let Value::Object(mut app) = given else { return Ok(New::App { app: given, implied: None }) };
-    let implied = changes.apply(&mut app, &Value::Null)?;
-    app.extend(id.map(|id| ("id".to_owned(), json!(id))));
-    Ok(New::App { app: Value::Object(app), implied })
+    if !given.is_object() {
+        return Ok(New::App { app, implied: None });
+    }
+    let implied = changes.apply(&mut app, &AppDefinition::default())?;
+    if let Some(id) = id {
+        app.id = id.into();
+    }
+    Ok(New::App { app, implied })
 }

@@ -1,13 +1,13 @@
 //! Definitions of apps, from files and from flags for the common fields.
 
 use api::Count;
+use api::definition::{AppDefinition, Network};
 use clap::{ArgMatches, Command};
 use command_line::flags::{Flags, all_values, repeatable};
 use command_line::invocation::{CommandError, usage};
 use model::flags::{BadFlag, invalid_flag};
 use model::secrets::SecretUse;
 use model::text::shell_word;
-use serde_json::{Map, Value, json};
 
 use super::expose::{self, HostNames};
 use super::health::{HealthChange, HealthFlags};
@@ -69,10 +69,10 @@ pub struct Changes {
     program: Option<Program>,
     env: Vec<(String, String)>,
     secrets: Vec<SecretUse>,
-    instances: Option<Value>,
+    instances: Option<Count>,
     cpus: Option<f64>,
     mem: Option<f64>,
-    networks: Option<Value>,
+    networks: Option<Vec<Network>>,
     ports: Option<Ports>,
     host_names: Option<HostNames>,
     volumes: Vec<Volume>,
@@ -86,7 +86,7 @@ impl Changes {
         let own: DefinitionFlags = flags.typed();
         let (networks, ports) = (own.network.non_empty().map(ports::networks), own.ports.text());
         let ports = ports.map(Ports::parse).transpose()?;
-        if networks.as_ref().is_some_and(ports::are_own) && matches!(ports, Some(Ports::Host(_))) {
+        if networks.as_deref().is_some_and(ports::are_own) && matches!(ports, Some(Ports::Host(_))) {
             return Err(usage("--ports: with --network=NAME give pairs such as 8080:80 or 0:80"));
         }
         // Only a persistent volume has a size.
@@ -123,63 +123,55 @@ impl Changes {
     /// of the field comes from `current`, the app as it is. Fails if the app lacks the port to expose.
     pub fn apply(
         &self,
-        definition: &mut Map<String, Value>,
-        current: &Value,
+        definition: &mut AppDefinition,
+        current: &AppDefinition,
     ) -> Result<Option<ImpliedNetwork>, BadFlag> {
-        let mut set = |name: &str, value: Option<Value>| {
-            definition.extend(value.map(|value| (name.to_owned(), value)));
-        };
-        set("instances", self.instances.clone());
-        set("cpus", self.cpus.map(Value::from));
-        set("mem", self.mem.map(Value::from));
-        match &self.program {
+        definition.overwrite(&AppDefinition {
+            instances: self.instances.into(),
+            cpus: self.cpus.into(),
+            mem: self.mem.into(),
+            ..AppDefinition::default()
+        });
+        match self.program.clone() {
             None => {}
             Some(Program::Line(line)) => {
-                definition.remove("args");
-                definition.insert("cmd".to_owned(), json!(line));
+                definition.args.clear();
+                definition.cmd = line.into();
             }
             Some(Program::Arguments(arguments)) => {
-                definition.remove("cmd");
-                definition.insert("args".to_owned(), json!(arguments));
+                definition.cmd.clear();
+                definition.args = arguments.into();
             }
         }
-        if !self.env.is_empty() {
-            let env = object(definition, current, "env");
-            env.extend(self.env.iter().map(|(name, value)| (name.clone(), json!(value))));
+        for (name, value) in &self.env {
+            definition.env.edit_from(&current.env).insert(name.clone(), value.as_str().into());
         }
         if let Some(image) = &self.image {
-            let container = object(definition, current, "container");
+            let container = definition.container.edit_from(&current.container);
             // The oldest format has the image in this field.
-            container.remove("image");
-            object(container, &Value::Null, "docker").insert("image".to_owned(), json!(image));
+            container.image.clear();
+            container.docker.edit().image = image.as_str().into();
         }
         self.volumes.iter().for_each(|volume| volume.apply(definition, current));
-        self.mounts.iter().try_for_each(|mount| mount.apply(object(definition, current, "container")))?;
+        self.mounts
+            .iter()
+            .try_for_each(|one| one.apply(definition.container.edit_from(&current.container)))?;
         self.secrets.iter().for_each(|one| super::secrets::apply(one, definition, current));
         if let Some(networks) = &self.networks {
-            ports::join(definition, networks);
+            definition.set_networks(networks.clone());
         }
-        let named = definition.get("networks").cloned();
+        let named = definition.networks.clone();
         if let Some(ports) = &self.ports {
             ports.apply(definition, current);
         }
         if self.auto_rollback {
             let (label, most) = FAILURES_LABEL;
-            object(definition, current, "labels").insert(label.to_owned(), json!(most));
+            definition.labels.edit_from(&current.labels).insert(label.to_owned(), most.into());
         }
         self.health.apply(definition, current)?;
         self.host_names.iter().try_for_each(|names| names.apply(definition, current))?;
-        Ok((definition.get("networks") != named.as_ref()).then_some(ImpliedNetwork { named }))
+        Ok((definition.networks != named).then_some(ImpliedNetwork { named }))
     }
-}
-
-/// The object `name` in a definition, for changes. A missing one is copied from `current`, or created empty.
-pub fn object<'a>(of: &'a mut Map<String, Value>, current: &Value, name: &str) -> &'a mut Map<String, Value> {
-    let field = of.entry(name).or_insert_with(|| current.get(name).cloned().unwrap_or_default());
-    if !field.is_object() {
-        *field = json!({});
-    }
-    field.as_object_mut().expect("it is one now")
 }
 
 fn program(
@@ -201,22 +193,20 @@ fn program(
 }
 
 /// Parses a number of instances, as definitions have it. `flag` is the name for errors.
-pub fn count(flag: &str, text: &str) -> Result<Value, BadFlag> {
-    if Count::is_all(text) {
-        return Ok(json!("all"));
-    }
-    let count = text.trim().parse::<u32>().map(Value::from);
-    count.map_err(|_| invalid_flag(flag, text, "expected a number, or 'all' for one on each agent"))
+pub fn count(flag: &str, text: &str) -> Result<Count, BadFlag> {
+    text.parse().map_err(|_| invalid_flag(flag, text, "expected a number, or 'all' for one on each agent"))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     fn applied(changes: &Changes, definition: Value, current: Value) -> Value {
-        let Value::Object(mut definition) = definition else { panic!("{definition}") };
-        changes.apply(&mut definition, &current).unwrap();
-        Value::Object(definition)
+        let mut definition = AppDefinition::from_json(&definition);
+        changes.apply(&mut definition, &AppDefinition::from_json(&current)).unwrap();
+        definition.to_json()
     }
 
     #[test]
@@ -247,7 +237,7 @@ mod tests {
 
     #[test]
     fn instances_are_a_number_or_all() {
-        assert_eq!((count("n", " 3"), count("n", "All")), (Ok(json!(3)), Ok(json!("all"))));
+        assert_eq!((count("n", " 3"), count("n", "All")), (Ok(Count::Number(3)), Ok(Count::All)));
         assert!(count("n", "-1").is_err() && count("n", "").is_err());
     }
 

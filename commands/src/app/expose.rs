@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::definition::{AppDefinition, Port};
 use client::{Address, Marathon};
 use model::flags::{BadFlag, invalid_flag};
-use serde_json::{Map, Value, json};
 
-use super::definition::object;
 use super::ports::Ports;
 
 pub const HELP: &str = "Host name under which clients reach the app through the gateway: HOST[/PATH][:INDEX], such \
@@ -15,14 +14,6 @@ pub const HELP: &str = "Host name under which clients reach the app through the 
 
 /// Group of load balancers that take the app.
 const GROUP: (&str, &str) = ("HAPROXY_GROUP", "external");
-/// Where definitions have their ports, in all formats.
-const PORTS: [&str; 5] = [
-    "/portDefinitions",
-    "/container/portMappings",
-    "/container/docker/portMappings",
-    "/ipAddress/discovery/ports",
-    "/ports",
-];
 
 /// The host names and paths of each port.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -61,8 +52,8 @@ impl HostNames {
 
     /// Writes the labels into a definition, in place of earlier ones. `current` is the app as it is. Fails if the app
     /// lacks the port.
-    pub fn apply(&self, definition: &mut Map<String, Value>, current: &Value) -> Result<(), BadFlag> {
-        let labels = object(definition, current, "labels");
+    pub fn apply(&self, definition: &mut AppDefinition, current: &AppDefinition) -> Result<(), BadFlag> {
+        let labels = definition.labels.edit_from(&current.labels);
         labels.retain(|key, _| !is_host_label(key));
         let Some(last) = self.by_port.keys().next_back() else {
             if labels.get(GROUP.0).is_some_and(|group| group == GROUP.1) {
@@ -70,15 +61,15 @@ impl HostNames {
             }
             return Ok(());
         };
-        labels.entry(GROUP.0).or_insert_with(|| json!(GROUP.1));
+        labels.entry(GROUP.0.to_owned()).or_insert_with(|| GROUP.1.into());
         for (port, all) in &self.by_port {
             let (hosts, paths): (BTreeSet<_>, BTreeSet<_>) =
                 all.iter().map(|(host, path)| (host.as_str(), path.as_str())).unzip();
             let [hosts, paths] = [(hosts, ","), (paths, " ")]
                 .map(|(words, between)| words.into_iter().collect::<Vec<_>>().join(between));
-            labels.insert(format!("HAPROXY_{port}_VHOST"), json!(hosts));
+            labels.insert(format!("HAPROXY_{port}_VHOST"), hosts.into());
             if !paths.is_empty() {
-                labels.insert(format!("HAPROXY_{port}_PATH"), json!(paths));
+                labels.insert(format!("HAPROXY_{port}_PATH"), paths.into());
             }
         }
         self.check_port(*last, definition, current)
@@ -87,16 +78,13 @@ impl HostNames {
     fn check_port(
         &self,
         index: usize,
-        definition: &mut Map<String, Value>,
-        current: &Value,
+        definition: &mut AppDefinition,
+        current: &AppDefinition,
     ) -> Result<(), BadFlag> {
-        let new = Value::Object(definition.clone());
-        let ports = |app: &Value| PORTS.iter().find_map(|place| app.pointer(place)?.as_array().cloned());
-        let field = |name: &str| new.get(name).or_else(|| current.get(name)).map(Value::to_string);
-        let uses_variable =
-            ["cmd", "args"].iter().any(|name| field(name).is_some_and(|text| text.contains("PORT")));
-        match ports(&new).or_else(|| ports(current)) {
-            Some(ports) if !ports.is_empty() && !is_default(&ports) => match ports.len() {
+        let program = [definition.cmd.or(&current.cmd).text(), definition.args.or(&current.args).text()];
+        let uses_variable = program.iter().any(|text| text.contains("PORT"));
+        match definition.declared_ports().or(current.declared_ports()) {
+            Some(ports) if !ports.is_empty() && !is_default(ports) => match ports.len() {
                 count if index < count => Ok(()),
                 count => Err(self.refuse(&format!(
                     "there is no port with the index {index}: the app has {count}, counted from 0"
@@ -142,8 +130,8 @@ fn is_host_label(key: &str) -> bool {
 }
 
 /// Whether these are the ports of an app whose definition mentions none: one with this name.
-fn is_default(ports: &[Value]) -> bool {
-    matches!(ports, [port] if port["name"] == "default")
+fn is_default(ports: &[Port]) -> bool {
+    matches!(ports, [port] if port.name.as_str() == "default")
 }
 
 /// Where clients reach an app, in sentences. Empty if Marathon doesn't know, or is another one.
@@ -163,6 +151,8 @@ pub fn describe(address: &Address) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use client::view;
 
     use super::*;
@@ -173,9 +163,11 @@ mod tests {
     }
 
     fn applied(values: &[&str], definition: Value, current: &Value) -> Result<Value, String> {
-        let Value::Object(mut definition) = definition else { panic!("{definition}") };
-        read(values)?.apply(&mut definition, current).map_err(|error| error.to_string())?;
-        Ok(Value::Object(definition))
+        let mut definition = AppDefinition::from_json(&definition);
+        read(values)?
+            .apply(&mut definition, &AppDefinition::from_json(current))
+            .map_err(|error| error.to_string())?;
+        Ok(definition.to_json())
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use api::definition::{AppDefinition, CheckCommand, HealthCheck, Network};
 use model::flags::{BadFlag, Setting, invalid_flag};
-use serde_json::{Map, Value, json};
 
 model::flags! {
     /// Flags that set the health check of an app.
@@ -27,19 +27,12 @@ model::flags! {
     }
 }
 
-/// Marathon's defaults of 60 and 15 seconds would make each deployment wait for a minute.
-const NEW_TIMING: [(&str, u64); 2] = [("intervalSeconds", 5), ("delaySeconds", 0)];
-/// The fields of a check that say what it probes.
-const PROBE_FIELDS: [&str; 7] =
-    ["protocol", "command", "path", "port", "portIndex", "ipProtocol", "ignoreHttp1xx"];
-
 /// Changes of an app's first health check.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct HealthChange {
     removes_all: bool,
-    /// What the check probes; empty if that stays.
-    probe: Map<String, Value>,
-    timing: Map<String, Value>,
+    /// The fields that flags set. It has a protocol if they say what to probe.
+    check: HealthCheck,
 }
 
 impl HealthChange {
@@ -53,7 +46,10 @@ impl HealthChange {
             }
             Some("") => return Err(flags.health_cmd.invalid("expected a command, or none")),
             Some(line) if line.eq_ignore_ascii_case("none") => change.removes_all = true,
-            Some(line) => change.probe = fields(json!({"protocol": "COMMAND", "command": {"value": line}})),
+            Some(line) => {
+                change.check.protocol = "COMMAND".into();
+                change.check.command = CheckCommand::new(line).into();
+            }
             None if path.is_some_and(|path| !path.starts_with('/')) => {
                 return Err(flags
                     .health_path
@@ -64,70 +60,60 @@ impl HealthChange {
             }
             None if path.is_some() || port.is_some() => {
                 // The agent checks from within the container's network, which works in every kind of network.
-                let protocol = if path.is_some() { "MESOS_HTTP" } else { "MESOS_TCP" };
-                change.probe = fields(json!({"protocol": protocol, "path": path, "port": port}));
+                change.check.protocol = if path.is_some() { "MESOS_HTTP" } else { "MESOS_TCP" }.into();
+                change.check.path = path.into();
+                change.check.port = port.into();
             }
             None => {}
         }
-        change.timing = fields(json!({
-            "intervalSeconds": seconds(&flags.health_interval, 1)?,
-            "timeoutSeconds": seconds(&flags.health_timeout, 1)?,
-            "gracePeriodSeconds": seconds(&flags.health_start_period, 0)?,
-            "maxConsecutiveFailures": flags.health_retries.get()?,
-        }));
+        change.check.interval = seconds(&flags.health_interval, 1)?.into();
+        change.check.timeout = seconds(&flags.health_timeout, 1)?.into();
+        change.check.grace_period = seconds(&flags.health_start_period, 0)?.into();
+        change.check.max_failures = flags.health_retries.get()?.into();
         Ok(change)
     }
 
     /// Writes the check into a definition. `current` is the deployed app. Fails if there is no check to change.
-    pub fn apply(&self, definition: &mut Map<String, Value>, current: &Value) -> Result<(), BadFlag> {
+    pub fn apply(&self, definition: &mut AppDefinition, current: &AppDefinition) -> Result<(), BadFlag> {
         if *self == HealthChange::default() {
             return Ok(());
         }
-        if self.probe.contains_key("path")
-            && !self.probe.contains_key("port")
-            && lacks_port(definition, current)
-        {
+        if self.check.path.is_set() && !self.check.port.is_set() && lacks_port(definition, current) {
             let why = "the app has no port in its overlay network; give --health_port as well";
-            return Err(invalid_flag("health_path", self.probe["path"].as_str().unwrap_or_default(), why));
+            return Err(invalid_flag("health_path", self.check.path.as_str(), why));
         }
-        let given =
-            definition.get("healthChecks").or(current.get("healthChecks")).filter(|_| !self.removes_all);
-        let mut checks = given.and_then(Value::as_array).cloned().unwrap_or_default();
-        if checks.is_empty() && !self.probe.is_empty() {
-            checks.push(NEW_TIMING.into_iter().collect());
+        let checks = definition.health_checks.edit_from(&current.health_checks);
+        if self.removes_all {
+            checks.clear();
         }
-        match checks.first_mut().and_then(Value::as_object_mut) {
-            Some(check) => {
-                check.retain(|field, _| self.probe.is_empty() || !PROBE_FIELDS.contains(&field.as_str()));
-                check.extend(self.probe.clone());
-                check.extend(self.timing.clone());
+        if self.check.protocol.is_set() {
+            match checks.first_mut() {
+                Some(check) => check.clear_probe(),
+                // Marathon's defaults of 60 and 15 seconds would make each deployment wait for a minute.
+                None => {
+                    checks.push(HealthCheck { interval: 5.into(), delay: 0.into(), ..HealthCheck::default() })
+                }
             }
-            None if self.timing.is_empty() => {}
+        }
+        match checks.first_mut() {
+            Some(check) => check.overwrite(&self.check),
+            None if self.check == HealthCheck::default() => {}
             None => {
                 let why = "the app has no health check to which the other flags apply; give this, --health_path or \
                            --health_port";
                 return Err(invalid_flag("health_cmd", "", why));
             }
         }
-        definition.insert("healthChecks".to_owned(), checks.into());
         Ok(())
     }
 }
 
 /// Whether an app is in an overlay network without a first port. Elsewhere Marathon assigns one.
-fn lacks_port(definition: &Map<String, Value>, current: &Value) -> bool {
-    let field = |name: &str| definition.get(name).unwrap_or(&current[name]);
-    let first = &field("container")["portMappings"][0];
-    let has_port =
-        first["containerPort"].as_u64().is_some_and(|port| port > 0) || first["hostPort"].is_number();
-    field("networks")[0]["mode"] == "container" && !has_port
-}
-
-/// The fields of an object that aren't null.
-fn fields(object: Value) -> Map<String, Value> {
-    let Value::Object(mut fields) = object else { return Map::new() };
-    fields.retain(|_, value| !value.is_null());
-    fields
+fn lacks_port(definition: &AppDefinition, current: &AppDefinition) -> bool {
+    let container = definition.container.or(&current.container).get();
+    let first = container.and_then(|container| container.port_mappings.items().first());
+    let has_port = first.is_some_and(|port| port.container_port.get() > Some(&0) || port.host_port.is_set());
+    definition.networks.or(&current.networks).items().first().is_some_and(Network::is_overlay) && !has_port
 }
 
 fn seconds(flag: &Setting<Option<Duration>>, least: u64) -> Result<Option<u64>, BadFlag> {
@@ -143,6 +129,7 @@ fn seconds(flag: &Setting<Option<Duration>>, least: u64) -> Result<Option<u64>, 
 mod tests {
     use command_line::flags::Flags;
     use model::flags::FlagValues;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -150,9 +137,9 @@ mod tests {
         let mut values = FlagValues::default();
         pairs.iter().for_each(|(name, text)| values.set(name, *text));
         let change = HealthChange::read(&Flags { values, ..Flags::default() }.typed())?;
-        let mut definition = Map::new();
-        change.apply(&mut definition, &json!({ "healthChecks": current }))?;
-        Ok(definition.remove("healthChecks").unwrap_or_default())
+        let mut definition = AppDefinition::default();
+        change.apply(&mut definition, &AppDefinition::from_json(&json!({ "healthChecks": current })))?;
+        Ok(definition.health_checks.to_json().unwrap_or_default())
     }
 
     #[test]
@@ -185,8 +172,8 @@ mod tests {
             assert!(checks(pairs, &Value::Null).is_err(), "{pairs:?}");
         }
         let mut app = json!({"networks": [{"mode": "container", "name": "shop"}]});
-        assert!(lacks_port(&Map::new(), &app));
+        assert!(lacks_port(&AppDefinition::default(), &AppDefinition::from_json(&app)));
         app["container"] = json!({"portMappings": [{"containerPort": 80}]});
-        assert!(!lacks_port(&Map::new(), &app));
+        assert!(!lacks_port(&AppDefinition::default(), &AppDefinition::from_json(&app)));
     }
 }

@@ -2,12 +2,6 @@
 //! field `pod`.
 
 use api::InstanceId;
-use serde_json::Value;
-
-/// Whether a definition is that of a pod. Apps have one `container`.
-pub fn defines_pod(definition: &Value) -> bool {
-    definition.get("containers").is_some_and(Value::is_array)
-}
 
 /// The executor of a task. Mesos: that of a command task has the task's id.
 pub fn executor_of(task: &str) -> String {

@@ -1,11 +1,9 @@
 //! `--ports` of app commands: host ports, or mappings of host ports to container ports. `--network`: the networks that
 //! have the container ports.
 
+use api::definition::{AppDefinition, Field, Network, Port};
 use client::Marathon;
 use model::flags::{BadFlag, invalid_flag};
-use serde_json::{Map, Value, json};
-
-use super::definition::object;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Ports {
@@ -32,49 +30,39 @@ impl Ports {
 
     /// Writes the ports into a definition, and removes ports and networks in older and newer formats. An app in overlay
     /// networks stays there if its ports are mapped. `current` is the app as it is.
-    pub fn apply(&self, definition: &mut Map<String, Value>, current: &Value) {
-        let named = named_networks(definition, current);
-        for name in ["ports", "portDefinitions", "requirePorts", "ipAddress"] {
-            definition.remove(name);
+    pub fn apply(&self, definition: &mut AppDefinition, current: &AppDefinition) {
+        let named = definition.networks.or(&current.networks).names();
+        definition.clear_host_ports();
+        definition.ports.clear();
+        definition.ip_address.clear();
+        if definition.container.or(&current.container).is_set() {
+            definition.container.edit_from(&current.container).port_mappings.clear();
         }
-        let has_container = current.get("container").is_some_and(Value::is_object);
-        if definition.contains_key("container") || has_container {
-            let container = object(definition, current, "container");
-            container.remove("portMappings");
-            if let Some(docker) = container.get_mut("docker").and_then(Value::as_object_mut) {
-                docker.remove("network");
-                docker.remove("portMappings");
-            }
+        if let Some(docker) = definition.docker_mut() {
+            docker.network.clear();
+            docker.port_mappings.clear();
         }
-        let mode = match self {
+        match self {
             Ports::Host(ports) => {
-                let definitions = ports.iter().map(|port| json!({"port": port, "protocol": "tcp"}));
-                definition.insert("portDefinitions".to_owned(), definitions.collect());
-                let is_fixed = ports.iter().any(|port| *port > 0);
-                definition.insert("requirePorts".to_owned(), json!(is_fixed));
-                "host"
+                definition.port_definitions = ports
+                    .iter()
+                    .map(|port| Port { protocol: "tcp".into(), ..Port::on_host(*port) })
+                    .collect();
+                definition.require_ports = ports.iter().any(|port| *port > 0).into();
+                definition.set_networks(vec![Network::host()]);
             }
             Ports::Mapped(ports) => {
-                let container = object(definition, current, "container");
-                if !container.contains_key("docker") {
-                    container.insert("type".to_owned(), json!("MESOS"));
+                let container = definition.container.edit();
+                if !container.docker.is_set() {
+                    container.kind = "MESOS".into();
                 }
-                let mappings = ports.iter().map(|(host, inside)| {
-                    let mut mapping = json!({"hostPort": host, "containerPort": inside});
-                    // Marathon: where there are several networks, the mapping names one of them.
-                    if let [first, _, ..] = &named[..] {
-                        mapping["networkNames"] = json!([first]);
-                    }
-                    mapping
-                });
-                container.insert("portMappings".to_owned(), mappings.collect());
-                if !named.is_empty() {
-                    return;
+                container.port_mappings =
+                    ports.iter().map(|(host, inside)| Port::mapped(Some(*host), *inside, &named)).collect();
+                if named.is_empty() {
+                    definition.set_networks(vec![Network::bridge()]);
                 }
-                "container/bridge"
             }
-        };
-        definition.insert("networks".to_owned(), json!([{"mode": mode}]));
+        }
     }
 }
 
@@ -82,60 +70,44 @@ impl Ports {
 #[derive(Debug)]
 pub struct ImpliedNetwork {
     /// The networks that the definition had before.
-    pub named: Option<Value>,
+    pub named: Field<Vec<Network>>,
 }
 
 impl ImpliedNetwork {
     /// Takes the network out again if the app's workload policy has one, which Marathon then gives it.
-    pub async fn defer_to_policy(self, marathon: &Marathon, definition: &mut Map<String, Value>, id: &str) {
+    pub async fn defer_to_policy(self, marathon: &Marathon, definition: &mut AppDefinition, id: &str) {
         // The request that follows reports a failure.
         if marathon.has_policy_network(id).await {
-            definition.remove("networks");
-            definition.extend(self.named.map(|named| ("networks".to_owned(), named)));
+            definition.networks = self.named;
         }
     }
 }
 
-pub fn networks(text: &str) -> Value {
+pub fn networks(text: &str) -> Vec<Network> {
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
     let network = |name: &str| match name {
-        "host" => json!({"mode": "host"}),
-        "bridge" => json!({"mode": "container/bridge"}),
-        name => json!({"mode": "container", "name": name}),
+        "host" => Network::host(),
+        "bridge" => Network::bridge(),
+        name => Network::overlay(name),
     };
     names.map(network).collect()
 }
 
 /// Whether a container in these networks has ports of its own.
-pub fn are_own(networks: &Value) -> bool {
-    networks[0]["mode"] != "host"
-}
-
-/// Writes the networks into a definition, and removes those in older formats.
-pub fn join(definition: &mut Map<String, Value>, networks: &Value) {
-    definition.remove("ipAddress");
-    let docker = definition.get_mut("container").and_then(|container| container.get_mut("docker"));
-    if let Some(docker) = docker.and_then(Value::as_object_mut) {
-        docker.remove("network");
-    }
-    definition.insert("networks".to_owned(), networks.clone());
-}
-
-/// Names of an app's networks. The host and bridge networks have none.
-fn named_networks(definition: &Map<String, Value>, current: &Value) -> Vec<String> {
-    let networks = definition.get("networks").or_else(|| current.get("networks"));
-    let networks = networks.and_then(Value::as_array).into_iter().flatten();
-    networks.filter_map(|network| Some(network.get("name")?.as_str()?.to_owned())).collect()
+pub fn are_own(networks: &[Network]) -> bool {
+    !networks.first().is_some_and(Network::is_host)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     fn applied(text: &str, definition: Value) -> Value {
-        let Value::Object(mut definition) = definition else { panic!("{definition}") };
-        Ports::parse(text).unwrap().apply(&mut definition, &Value::Null);
-        Value::Object(definition)
+        let mut definition = AppDefinition::from_json(&definition);
+        Ports::parse(text).unwrap().apply(&mut definition, &AppDefinition::from_json(&Value::Null));
+        definition.to_json()
     }
 
     #[test]
@@ -170,19 +142,19 @@ mod tests {
 
     #[test]
     fn mapped_ports_lead_to_named_networks() {
-        let mut definition = Map::from_iter([("ipAddress".to_owned(), json!({}))]);
-        join(&mut definition, &networks("a, b"));
+        let mut definition = AppDefinition::from_json(&json!({"ipAddress": {}}));
+        definition.set_networks(networks("a, b"));
         let both = json!([{"mode": "container", "name": "a"}, {"mode": "container", "name": "b"}]);
-        assert_eq!(Value::Object(definition.clone()), json!({"networks": both}));
-        let changed = applied("0:80", Value::Object(definition));
+        assert_eq!(definition.to_json(), json!({"networks": both}));
+        let changed = applied("0:80", definition.to_json());
         assert_eq!(changed["networks"], both);
         assert_eq!(changed["container"]["portMappings"][0]["networkNames"], json!(["a"]));
         let current = json!({"networks": [{"mode": "container", "name": "a"}]});
-        let mut change = Map::new();
-        Ports::parse("0:80").unwrap().apply(&mut change, &current);
+        let mut change = AppDefinition::default();
+        Ports::parse("0:80").unwrap().apply(&mut change, &AppDefinition::from_json(&current));
         let mapping = json!({"hostPort": 0, "containerPort": 80});
         let container = json!({"type": "MESOS", "portMappings": [mapping]});
-        assert_eq!(Value::Object(change), json!({"container": container}));
+        assert_eq!(change.to_json(), json!({"container": container}));
         assert!(are_own(&networks("bridge")) && !are_own(&networks("host")));
     }
 

@@ -1,49 +1,46 @@
 //! Writes the secrets of flags into the definition of an app, in Marathon's format.
 
-use model::secrets::{SecretTarget, SecretUse};
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
-use super::definition::object;
+use api::definition::{AppDefinition, SecretName, SecretSource, Volume};
+use model::secrets::{SecretTarget, SecretUse};
 
 /// Adds a use of a secret. Fields that the definition lacks begin as in `current`, the app as it is.
-pub fn apply(one: &SecretUse, definition: &mut Map<String, Value>, current: &Value) {
-    let secret = declare(object(definition, current, "secrets"), &one.source);
+pub fn apply(one: &SecretUse, definition: &mut AppDefinition, current: &AppDefinition) {
+    let secret = declare(definition.secrets.edit_from(&current.secrets), &one.source);
     match &one.target {
         SecretTarget::Variable(name) => {
-            object(definition, current, "env").insert(name.clone(), json!({ "secret": secret }));
+            definition.env.edit_from(&current.env).insert(name.clone(), SecretName::new(&secret).to_json());
         }
         SecretTarget::File(path) => {
-            let container = object(definition, current, "container");
-            if container.is_empty() {
-                container.insert("type".to_owned(), json!("MESOS"));
-            }
-            let mut volumes = container.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
-            volumes.retain(|volume| volume["containerPath"] != **path);
-            volumes.push(json!({ "containerPath": path, "secret": secret }));
-            container.insert("volumes".to_owned(), volumes.into());
+            let container = definition.container.edit_from(&current.container);
+            container.default_to_mesos();
+            container.volumes.edit().retain(|volume| volume.container_path.as_str() != path);
+            container.volumes.edit().push(Volume::secret_file(path, &secret));
         }
         SecretTarget::PullConfig => {
-            let container = object(definition, current, "container");
-            container.insert("type".to_owned(), json!("MESOS"));
-            object(container, &Value::Null, "docker")
-                .insert("pullConfig".to_owned(), json!({ "secret": secret }));
+            let container = definition.container.edit_from(&current.container);
+            container.kind = "MESOS".into();
+            container.docker.edit().pull_config = SecretName::new(&secret).into();
         }
     }
 }
 
 /// The name of a secret in `secrets`, where it is added if it is missing.
-fn declare(secrets: &mut Map<String, Value>, source: &str) -> String {
-    if let Some((name, _)) = secrets.iter().find(|(_, secret)| secret["source"] == *source) {
+fn declare(secrets: &mut BTreeMap<String, SecretSource>, source: &str) -> String {
+    if let Some((name, _)) = secrets.iter().find(|(_, secret)| secret.source.as_str() == source) {
         return name.clone();
     }
     let mut names = (0..=secrets.len()).map(|number| format!("secret{number}"));
     let name = names.find(|name| !secrets.contains_key(name)).expect("there are more names than secrets");
-    secrets.insert(name.clone(), json!({ "source": source }));
+    secrets.insert(name.clone(), SecretSource::new(source));
     name
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -52,11 +49,15 @@ mod tests {
             "secrets": {"secret0": {"source": "/a"}},
             "container": {"type": "DOCKER", "volumes": [{"containerPath": "x"}, {"containerPath": "key"}]},
         });
-        let mut definition = Map::new();
+        let mut definition = AppDefinition::default();
         for (source, target) in
             [("/b", SecretTarget::File("key".into())), ("/a", SecretTarget::Variable("A".into()))]
         {
-            apply(&SecretUse { source: source.into(), target }, &mut definition, &current);
+            apply(
+                &SecretUse { source: source.into(), target },
+                &mut definition,
+                &AppDefinition::from_json(&current),
+            );
         }
         let volumes = json!([{"containerPath": "x"}, {"containerPath": "key", "secret": "secret1"}]);
         let expected = json!({
@@ -64,6 +65,6 @@ mod tests {
             "container": {"type": "DOCKER", "volumes": volumes},
             "env": {"A": {"secret": "secret0"}},
         });
-        assert_eq!(Value::Object(definition), expected);
+        assert_eq!(definition.to_json(), expected);
     }
 }

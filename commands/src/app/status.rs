@@ -36,8 +36,8 @@ pub fn state(app: &App) -> &'static str {
 
 /// The image of an app, or those of a pod's containers; empty without one.
 pub fn image(app: &App) -> String {
-    let of_pod = app.pod_containers().filter_map(|container| Some(container.image.as_ref()?.id.as_str()));
-    app.container.docker.image.as_deref().into_iter().chain(of_pod).collect::<Vec<_>>().join(", ")
+    let of_pod = app.pod_containers().filter_map(|container| Some(container.image.get()?.id.as_str()));
+    app.image().into_iter().chain(of_pod).collect::<Vec<_>>().join(", ")
 }
 
 /// The command of an app, or its arguments; empty if it runs the image's default. For a pod these are the names of its

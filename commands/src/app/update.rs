@@ -1,8 +1,10 @@
 //! `tepui app update`: changes an app by a file or flags, or returns it to an earlier version.
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use api::PathId;
+use api::definition::{AppDefinition, PodDefinition, is_pod};
 use api::fields::{APP, POD};
+use api::labels::INSTANCES_LABEL;
 use clap::{ArgMatches, Command};
 use client::{Accepted, App, Diff, Marathon, Versions, WithJson, app_path, escape, pod_path, view};
 use command_line::connection::{self, Connection, MarathonFlag};
@@ -10,12 +12,12 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, run_async, usage};
 use command_line::print::{self, visible};
 use http::Method;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::rollback::ToVersionFlag;
-use super::{app_argument, app_of, group_file, pods, status};
+use super::{app_argument, app_of, group_file, status};
 use crate::scheduler::definition::{file_argument, read_file, refuse_unknown};
 
 model::shared_flags! {
@@ -50,7 +52,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) enum Update {
     /// Fields of a file, overridden by flags.
-    Fields { given: Map<String, Value>, changes: Changes, replace: bool },
+    Fields { given: Box<AppDefinition>, changes: Changes, replace: bool },
     /// The new definition of a pod.
     Pod(Value),
     /// Return to this version, with fields overridden by flags.
@@ -147,23 +149,25 @@ fn read(
         )),
         (given, None) => {
             let given = given.unwrap_or_else(|| json!({}));
-            let is_pod = pods::defines_pod(&given);
+            let is_pod = is_pod(&given);
             refuse_unknown(&given, if is_pod { &POD } else { &APP })?;
-            let Value::Object(mut given) = given else {
+            if !given.is_object() {
                 return Err(usage("FILE must be a JSON object with fields of an app, such as {\"cpus\": 2}"));
-            };
-            let named = given.get("id").and_then(Value::as_str).map(PathId::new);
+            }
+            let app = Box::new(AppDefinition::from_json(&given));
+            let named = app.id.get().map(|id| PathId::new(id));
             if let Some(other) = named.filter(|named| named != id) {
                 return Err(usage(format!("FILE defines the app {other}, not {id}")));
             }
             if !is_pod {
-                return Ok(Update::Fields { given, changes, replace: own.replace.get()? });
+                return Ok(Update::Fields { given: app, changes, replace: own.replace.get()? });
             }
             if !changes.is_empty() {
                 return Err(usage("FILE defines a pod, to which flags such as --image don't apply"));
             }
-            given.insert("id".to_owned(), json!(id));
-            Ok(Update::Pod(Value::Object(given)))
+            Ok(Update::Pod(
+                PodDefinition { id: id.as_str().into(), ..PodDefinition::from_json(&given) }.to_json(),
+            ))
         }
     }
 }
@@ -186,11 +190,11 @@ impl Update {
         options: ChangeOptions,
     ) -> anyhow::Result<ChangeRequest> {
         let force = if options.query().is_empty() { "" } else { "&force=true" };
+        let deployed = Box::new(AppDefinition::from_json(&current.json));
         let (app, replace) = match self {
             Update::Fields { given: mut app, changes, replace } => {
-                if let Some(implied) =
-                    changes.apply(&mut app, if replace { &Value::Null } else { &current.json })?
-                {
+                let kept = if replace { Box::default() } else { deployed };
+                if let Some(implied) = changes.apply(&mut app, &kept)? {
                     implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
                 }
                 (app, replace)
@@ -204,10 +208,11 @@ impl Update {
             }
             Update::ToVersion { version, changes } => {
                 let mut app = definition_of(marathon, id, &version).await?;
-                if let Some(implied) = changes.apply(&mut app, &Value::Null)? {
+                app.instances = deployed.instances;
+                let implied = changes.apply(&mut app, &AppDefinition::default())?;
+                if let Some(implied) = implied {
                     implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
                 }
-                app.entry("instances").or_insert_with(|| current.json["instances"].clone());
                 (app, true)
             }
             Update::Rollback => {
@@ -235,12 +240,12 @@ impl Update {
                     Some(_) if version.is_empty() => bail!("{id} has no earlier definition to return to"),
                     Some(_) => definition_of(marathon, id, version).await?,
                 };
-                app.insert("instances".to_owned(), current.json["instances"].clone());
+                app.instances = deployed.instances;
                 (app, true)
             }
         };
         let partial = if replace { "&partialUpdate=false" } else { "" };
-        Ok(ChangeRequest::Put(Value::Object(app), format!("{partial}{force}")))
+        Ok(ChangeRequest::Put(app.to_json(), format!("{partial}{force}")))
     }
 }
 
@@ -281,7 +286,7 @@ impl ChangeRequest {
 
 /// The change that returns a pod to a version and keeps its number of instances.
 fn pod_in_version(current: &WithJson<App>, version: &str) -> Value {
-    let instances = current.labels.get("TEPUI_INSTANCES").unwrap_or(&current.json["instances"]);
+    let instances = current.labels.get(INSTANCES_LABEL).unwrap_or(&current.json["instances"]);
     json!({ "version": version, "instances": instances })
 }
 
@@ -290,17 +295,16 @@ async fn definition_of(
     marathon: &Marathon,
     id: &PathId,
     version: &str,
-) -> anyhow::Result<Map<String, Value>> {
+) -> anyhow::Result<Box<AppDefinition>> {
     let from = format!("{}/versions/{}", app_path(id), escape(version));
     let found = marathon.get::<Value>(&from).await;
     let found = found
         .with_context(|| format!("can't return to '{version}'; `tepui app show {id}` lists versions"))?;
-    let Value::Object(mut app) = found else {
-        bail!("the version '{version}' of {id} is not a valid definition")
-    };
+    ensure!(found.is_object(), "the version '{version}' of {id} is not a valid definition");
+    let mut app = Box::new(AppDefinition::from_json(&found));
     // With only an id and a version, Marathon would return to that version itself.
-    app.remove("version");
-    app.remove("instances");
+    app.version.clear();
+    app.instances.clear();
     Ok(app)
 }
 
@@ -310,7 +314,7 @@ async fn definition_before(
     id: &PathId,
     current: &str,
     versions: &Versions,
-) -> anyhow::Result<Map<String, Value>> {
+) -> anyhow::Result<Box<AppDefinition>> {
     let now = definition_of(marathon, id, current).await?;
     for version in versions.versions.iter().filter(|version| version.as_str() < current) {
         let then = definition_of(marathon, id, version).await?;

@@ -1,11 +1,10 @@
 //! Persistent volumes: `--volume` of `tepui app create`, and their table in `tepui app show`.
 
+use api::definition::{self, AppDefinition, Persistent};
 use command_line::print::{TextTable, mebibytes};
 use model::flags::{BadFlag, invalid_flag};
 use model::overview::VolumeRow;
-use serde_json::{Map, Value, json};
 
-use super::definition::object;
 use crate::scheduler::definition::parse_amount;
 
 pub const HELP: &str = "Persistent volume of each instance, such as data:/var/lib/db,1GiB. Without PATH, as for an app \
@@ -46,23 +45,23 @@ impl Volume {
 
     /// Adds the volume to a definition, in place of one with its name. Marathon: a persistent volume is in the
     /// sandbox, and a second volume mounts it elsewhere.
-    pub fn apply(&self, definition: &mut Map<String, Value>, current: &Value) {
-        let container = object(definition, current, "container");
-        if !container.contains_key("docker") && !container.contains_key("image") {
-            container.entry("type").or_insert_with(|| json!("MESOS"));
-        }
-        let mut all = container.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
+    pub fn apply(&self, definition: &mut AppDefinition, current: &AppDefinition) {
+        let container = definition.container.edit_from(&current.container);
+        container.default_to_mesos();
+        let all = container.volumes.edit();
         let name = self.name.as_str();
-        // A flag that only resizes the volume keeps its disk and its mounts.
-        all.retain(|one| self.path.is_none() || one["hostPath"] != name);
-        match all.iter_mut().find(|one| one["containerPath"] == name && one["persistent"].is_object()) {
-            Some(volume) => volume["persistent"]["size"] = json!(self.size),
-            None => all.push(json!({"containerPath": name, "mode": "RW", "persistent": {"size": self.size}})),
+        match all.iter_mut().find(|one| one.persistent_name() == Some(name)) {
+            Some(volume) => volume.persistent.edit().size = self.size.into(),
+            None => {
+                let persistent = Persistent { size: self.size.into(), unknown: None }.into();
+                all.push(definition::Volume { persistent, ..definition::Volume::at(name, true) });
+            }
         }
-        all.extend(
-            self.path.iter().map(|path| json!({"containerPath": path, "hostPath": name, "mode": "RW"})),
-        );
-        container.insert("volumes".to_owned(), all.into());
+        // A flag that only resizes the volume keeps its disk and its mounts.
+        if let Some(path) = &self.path {
+            all.retain(|one| one.host_path.as_str() != name);
+            all.push(definition::Volume { host_path: name.into(), ..definition::Volume::at(path, true) });
+        }
     }
 }
 
@@ -76,15 +75,17 @@ pub fn table(volumes: &[VolumeRow]) -> TextTable {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn a_volume_is_mounted_from_the_sandbox() {
         let other = json!({"containerPath": "/etc/db", "hostPath": "/srv", "mode": "RO"});
         let current = json!({"container": {"docker": {"image": "db"}, "volumes": [other]}});
-        let mut app = Map::new();
+        let mut app = AppDefinition::default();
         for text in ["data:/old,5", " data : /var/lib/db , 7", "data,1GiB", "logs,512m"] {
-            Volume::parse(text).unwrap().apply(&mut app, &current);
+            Volume::parse(text).unwrap().apply(&mut app, &AppDefinition::from_json(&current));
         }
         let expected = json!([
             other,
@@ -92,7 +93,7 @@ mod tests {
             {"containerPath": "/var/lib/db", "hostPath": "data", "mode": "RW"},
             {"containerPath": "logs", "mode": "RW", "persistent": {"size": 512.0}},
         ]);
-        assert_eq!(app["container"], json!({"docker": {"image": "db"}, "volumes": expected}));
+        assert_eq!(app.to_json()["container"], json!({"docker": {"image": "db"}, "volumes": expected}));
     }
 
     #[test]

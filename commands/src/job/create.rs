@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use api::JobName;
+use api::definition::{JobDefinition, JobSecret};
 use api::fields::JOB;
 use clap::{ArgMatches, Command};
 use client::{Chronos, Diff, Job, parse, view};
@@ -13,9 +14,8 @@ use command_line::invocation::{CommandError, CommandResult, block_on, failed, us
 use command_line::print::{self, visible};
 use http::Method;
 use model::flags::invalid_flag;
-use model::secrets::{SecretTarget, SecretUse};
 use model::time::parse_duration;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::container;
 use crate::app::status;
@@ -143,10 +143,10 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError>
     let networks = own.network.text();
     let mounts = all_values(matches, "volume");
     let mounts: Vec<Mount> = mounts.iter().map(|text| Mount::parse(text)).collect::<Result<_, _>>()?;
-    let has_flags = !changes.is_empty() || networks.is_some() || !mounts.is_empty();
+    let has_flags = changes != JobDefinition::default() || networks.is_some() || !mounts.is_empty();
     let mut job = match given {
-        None => Map::new(),
-        Some(Value::Object(job)) => job,
+        None => JobDefinition::default(),
+        Some(job @ Value::Object(_)) => JobDefinition::from_json(&job),
         Some(Value::Array(jobs)) if !has_flags => return Ok(in_order(jobs)),
         Some(Value::Array(_)) => {
             return Err(usage("FILE has a list of jobs, to which flags such as --name don't apply"));
@@ -154,71 +154,64 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError>
         // Chronos reports the error in anything else.
         Some(other) => return Ok(vec![other]),
     };
-    job.extend(changes);
+    job.overwrite(&changes);
     if !has_file {
-        if !["command", "container"].iter().any(|name| job.contains_key(*name)) {
+        if !job.command.is_set() && !job.container.is_set() {
             return Err(usage(
                 "nothing to run: give FILE, --image=IMAGE, --command=LINE or `-- program arguments`",
             ));
         }
-        if !job.contains_key("name") {
+        if !job.name.is_set() {
             return Err(usage("--name is missing: the job needs a name, such as --name=nightly"));
         }
-        if !["schedule", "parents"].iter().any(|name| job.contains_key(*name)) {
+        if !job.schedule.is_set() && !job.parents.is_set() {
             return Err(usage("when is it to run? Give --schedule='30 2 * * *' or --parents=JOB"));
         }
     }
     container::apply(&mut job, networks, &mounts)?;
-    Ok(vec![Value::Object(job)])
+    Ok(vec![job.to_json()])
 }
 
 /// The fields of a job that flags set.
-fn changes(flags: &Flags, matches: &ArgMatches) -> Result<Map<String, Value>, CommandError> {
+fn changes(flags: &Flags, matches: &ArgMatches) -> Result<JobDefinition, CommandError> {
     let own: CreateFlags = flags.typed();
-    let mut job = Map::new();
-    let mut set = |name: &str, value: Option<Value>| job.extend(value.map(|value| (name.to_owned(), value)));
-    set("name", own.name.text().map(Value::from));
-    set("group", own.group.text().map(Value::from));
-    set("schedule", own.schedule.text().map(Value::from));
-    set("scheduleTimeZone", own.time_zone.text().map(Value::from));
-    let parents = own.parents.text().map(|parents| parents.split(',').map(str::trim).collect::<Vec<_>>());
-    set("parents", parents.map(Value::from));
-    set("epsilon", own.epsilon.text().map(period).transpose()?.map(Value::from));
-    set("retries", own.retries.get()?.map(Value::from));
-    let secrets = uses::read(matches)?;
-    let container = |image: &str| match uses::has_pull_secret(&secrets) {
-        true => json!({"type": "MESOS", "image": image.trim()}),
-        false => json!({"image": image.trim()}),
+    let parents = own.parents.text().map(|all| all.split(',').map(|name| name.trim().to_owned()));
+    let mut job = JobDefinition {
+        name: own.name.text().into(),
+        group: own.group.text().into(),
+        schedule: own.schedule.text().into(),
+        time_zone: own.time_zone.text().into(),
+        parents: parents.map(Iterator::collect).unwrap_or_default(),
+        epsilon: own.epsilon.text().map(period).transpose()?.into(),
+        retries: own.retries.get()?.into(),
+        cpus: amount(&own.cpus)?.into(),
+        mem: amount(&own.mem)?.into(),
+        ..JobDefinition::default()
     };
-    set("container", own.image.text().map(container));
-    set("secrets", (!secrets.is_empty()).then(|| secrets.iter().map(secret_json).collect()));
-    set("cpus", amount(&own.cpus)?.map(Value::from));
-    set("mem", amount(&own.mem)?.map(Value::from));
+    let secrets = uses::read(matches)?;
+    secrets.iter().for_each(|one| job.secrets.edit().push(JobSecret::new(one)));
+    if let Some(image) = own.image.text() {
+        job.container.edit().image = image.trim().into();
+        job.container.edit().kind = uses::has_pull_secret(&secrets).then_some("MESOS").into();
+    }
     let env = variables(matches)?;
-    let env: Vec<Value> = env.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
-    set("environmentVariables", Some(Value::from(env)).filter(|env| *env != json!([])));
+    if !env.is_empty() {
+        job.set_env(env);
+    }
     match (own.command.text(), all_values(matches, "argv").split_first()) {
         (Some(_), Some(_)) => return Err(usage("give --command or `-- program arguments`, not both")),
         (Some(line), None) => {
-            set("command", Some(line.into()));
-            set("shell", Some(true.into()));
+            job.command = line.into();
+            job.shell = true.into();
         }
         (None, Some((program, arguments))) => {
-            set("command", Some(program.as_str().into()));
-            set("shell", Some(false.into()));
-            set("arguments", Some(arguments.into()));
+            job.command = program.as_str().into();
+            job.shell = false.into();
+            job.arguments = arguments.to_vec().into();
         }
         (None, None) => {}
     }
     Ok(job)
-}
-
-fn secret_json(one: &SecretUse) -> Value {
-    match &one.target {
-        SecretTarget::Variable(name) => json!({"source": one.source, "variable": name}),
-        SecretTarget::File(path) => json!({"source": one.source, "file": path}),
-        SecretTarget::PullConfig => json!({"source": one.source, "pullConfig": true}),
-    }
 }
 
 /// Converts a duration such as `10mins` to Chronos' format. A duration in that format stays as it is.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use api::definition::Container;
 use client::{Diff, Rejected, StackDiff};
 use compose::stack::{Kind, Object, Stack};
 use compose::{Location, Node, Problem};
@@ -127,11 +128,8 @@ pub(super) async fn compare(
 /// Whether an app has other persistent volumes than in the cluster.
 fn changes_volumes(app: &Object, snapshot: &Snapshot) -> bool {
     let paths = |json: &Value| -> BTreeSet<String> {
-        let volumes = json["container"]["volumes"].as_array().into_iter().flatten();
-        volumes
-            .filter(|one| one["persistent"].is_object())
-            .map(|one| one["containerPath"].to_string())
-            .collect()
+        let volumes = Container::of(json).volumes;
+        volumes.items().iter().filter_map(|one| one.persistent_name().map(str::to_owned)).collect()
     };
     app.kind == Kind::App && snapshot.find(app).is_some_and(|old| paths(&old.json) != paths(&app.definition))
 }

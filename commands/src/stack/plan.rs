@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::definition::JobDefinition;
 use client::Deployment;
 use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
@@ -163,11 +164,11 @@ pub(super) fn action(object: &Object, snapshot: &Snapshot, changes: Vec<FieldCha
 
 /// The request for a job. A changed one-shot job forgets its successes, so that an interrupted `apply` still runs it.
 pub(super) fn job_body(job: &Object) -> Value {
-    let mut body = job.definition.clone();
+    let mut body = JobDefinition::from_json(&job.definition);
     if job.one_shot {
-        body["successCount"] = json!(0);
+        body.success_count = 0.into();
     }
-    body
+    body.to_json()
 }
 
 pub(super) fn parents(job: &Value) -> impl Iterator<Item = &str> {

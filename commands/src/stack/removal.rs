@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::PathId;
+use api::definition::Container;
 use command_line::print::visible;
 use compose::stack::{Kind, Stack};
 use model::named_volumes::NamedVolume;
@@ -169,8 +170,9 @@ pub(super) fn named_volumes(workload: &Value) -> Vec<String> {
     let text = |field: &str| workload[field].as_str().unwrap_or_default();
     let path = PathId::new(&format!("{}/{}/{}", text("group"), text("name"), text("id")));
     let home = path.top().unwrap_or_else(PathId::root);
-    let volumes = workload["container"]["volumes"].as_array().into_iter().flatten();
-    let named = volumes.filter_map(|volume| NamedVolume::new(volume["external"]["name"].as_str()?).ok());
+    let container = Container::of(workload);
+    let named =
+        container.volumes.items().iter().filter_map(|one| NamedVolume::new(one.external_name()?).ok());
     named.filter_map(|volume| Some(volume.path(path.as_str(), home.as_str()).ok()?.to_string())).collect()
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::definition::AppDefinition;
 use compose::stack::{Kind, Object, Stack};
 
 use super::Findings;
@@ -23,16 +24,17 @@ pub(super) fn predecessors(
         .flat_map(|app| named_volumes(&app.definition).into_iter().map(move |path| (path, app)))
         .collect();
     let published = stack.published_ports.iter().filter(|one| is_new(&&stack.objects[one.object]));
-    let ports: BTreeSet<u64> = published.map(|one| one.port.into()).collect();
+    let ports: BTreeSet<u16> = published.map(|one| one.port).collect();
     let mut stops = Vec::new();
     for key in leftovers.iter().filter(|key| key.kind == Kind::App) {
         let old = &snapshot.objects[key].json;
         let shared = named_volumes(old).into_iter().find_map(|path| volumes.get_key_value(&path));
-        let mut mappings = old["container"]["portMappings"].as_array().into_iter().flatten();
-        let has_port = mappings.any(|one| one["hostPort"].as_u64().is_some_and(|port| ports.contains(&port)));
+        let app = AppDefinition::from_json(old);
+        let has_port =
+            app.port_mappings().iter().filter_map(|one| one.host_port.get()).any(|port| ports.contains(port));
         if prunes && (shared.is_some() || has_port) {
             stops.push(Stop::of(key, snapshot));
-        } else if let Some((path, new)) = shared.filter(|_| old["instances"] != 0) {
+        } else if let Some((path, new)) = shared.filter(|_| app.instances != 0.into()) {
             findings.errors.push(new.location.problem(format!(
                 "{} would use the volume {path} together with {}, which is no longer in the files; --prune stops that \
                  one first",

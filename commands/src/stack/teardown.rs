@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::PathId;
+use api::definition::{AppDefinition, PodDefinition, Scalars};
 use api::labels::INSTANCES_LABEL;
 use client::{Accepted, Marathon, app_path, escape, pod_path};
 use command_line::print::{self, visible};
@@ -88,16 +89,24 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
 /// Scales an app or a pod to 0, and records its number of instances for the next `apply`.
 pub(super) async fn stop(marathon: &Marathon, Stop { key, count }: &Stop) -> anyhow::Result<Accepted> {
     let id = PathId::new(&key.id);
-    let (path, mut body) = match key.kind {
-        Kind::Pod => {
-            let mut pod: Value = marathon.get(&pod_path(&id)).await?;
-            pod["scaling"]["instances"] = json!(0);
-            (pod_path(&id), pod)
-        }
-        _ => (app_path(&id), json!({"instances": 0, "labels": marathon.app(&id).await?.labels})),
+    let mark = |labels: &mut Scalars| {
+        labels.insert(
+            STOPPED_LABEL.to_owned(),
+            count.as_str().map_or_else(|| count.to_string(), str::to_owned).into(),
+        );
+        labels.remove(INSTANCES_LABEL);
     };
-    body["labels"][STOPPED_LABEL] = json!(count.as_str().map_or_else(|| count.to_string(), str::to_owned));
-    body["labels"].as_object_mut().and_then(|labels| labels.remove(INSTANCES_LABEL));
+    let (path, body) = if key.kind == Kind::Pod {
+        let mut pod: PodDefinition = marathon.get(&pod_path(&id)).await?;
+        pod.scaling.edit().instances = 0.into();
+        mark(pod.labels.edit());
+        (pod_path(&id), pod.to_json())
+    } else {
+        let mut labels = marathon.app(&id).await?.typed.labels;
+        mark(&mut labels);
+        let change = AppDefinition { instances: 0.into(), labels: labels.into(), ..AppDefinition::default() };
+        (app_path(&id), change.to_json())
+    };
     marathon.send(Method::PUT, &format!("{path}?force=true"), Some(&body)).await
 }
 

@@ -1,6 +1,8 @@
 //! An app's number of instances.
 
 use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +31,14 @@ impl Count {
     /// Whether a text means [`Count::All`].
     pub fn is_all(text: &str) -> bool {
         text.trim().eq_ignore_ascii_case(ALL)
+    }
+}
+
+impl FromStr for Count {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Count, ParseIntError> {
+        if Count::is_all(text) { Ok(Count::All) } else { text.trim().parse().map(Count::Number) }
     }
 }
 

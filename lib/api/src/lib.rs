@@ -2,8 +2,12 @@
 
 #![forbid(unsafe_code)]
 
+// `responses!` names this crate in an attribute, where `$crate` is unavailable.
+extern crate self as api;
+
 mod body;
 mod count;
+pub mod definition;
 pub mod explanation;
 pub mod fields;
 mod ids;
@@ -11,6 +15,7 @@ mod job_name;
 pub mod labels;
 pub mod networks;
 pub mod reasons;
+pub mod responses;
 
 pub use body::{SyntaxError, read_body, read_values};
 pub use count::Count;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::JobName;
+use api::responses::History;
 use http::{Method, StatusCode};
 use http_client::HttpResponse;
 use serde_json::Value;
 
-use super::jobs::History;
 use super::scheduler::{ErrorBody, Info, Rejected, SchedulerClient, is_rejection};
 use super::{Diff, Masters, Outage, Registration, Response, WithJson, escape, needs_credentials, parse};
 use crate::text::visible;

@@ -5,12 +5,9 @@
 #![forbid(unsafe_code)]
 
 mod agent;
-mod apps;
 mod chronos;
 pub mod context;
 mod identify;
-mod jobs;
-mod json;
 mod marathon;
 mod master;
 mod mesos;
@@ -23,14 +20,14 @@ pub mod text;
 
 use std::time::Duration;
 
+pub use api::responses::*;
+use http_client::HttpRequest;
+use serde_json::Value;
 use tokio::time::Instant;
 
 pub use self::agent::{AgentClient, call_request};
-pub use self::apps::*;
 pub use self::chronos::Chronos;
-pub use self::jobs::*;
-pub use self::json::{IdOnly, Response, WithJson, json_request, parse, view};
-pub use self::marathon::{Marathon, app_path, group_path, pod_path};
+pub use self::marathon::{Details, Marathon, app_path, group_path, pod_path};
 pub use self::master::{Master, Masters};
 pub use self::mesos::*;
 pub use self::sandbox::{CHUNK, Sandbox};
@@ -59,6 +56,11 @@ impl Outage {
         }
         result.map(Some)
     }
+}
+
+/// A POST request.
+pub fn json_request(path: &str, body: &Value) -> HttpRequest {
+    HttpRequest::post(path, wire::media::JSON, body.to_string().into())
 }
 
 /// Percent-encodes a value for a path or query, except for slashes.

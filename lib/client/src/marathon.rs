@@ -2,18 +2,34 @@
 
 use anyhow::{Context as _, ensure};
 use api::PathId;
+use api::explanation::Explanation;
+use api::responses::{Accepted, AddressList, App, Diff, SingleApp, StackDiff, Versions, Volumes};
 use http::{Method, StatusCode};
 use http_client::HttpResponse;
-use model::overview::VolumeRow;
+use model::image_pull::PullSummary;
+use model::overview::{AppRow, EndedInstance, ExpectedPorts, VolumeRow};
 use serde_json::Value;
 
-use super::apps::{Accepted, AddressList, App, Details, Diff, SingleApp, StackDiff, Versions, Volumes};
 use super::scheduler::{ErrorBody, ErrorDetail, Info, Rejected, SchedulerClient, is_rejection};
 use super::{Masters, Registration, Response, WithJson, escape, needs_credentials, parse, view};
 use crate::text::visible;
 
 /// Response header with the deployment of a change. For pods it is the only source.
 const DEPLOYMENT: &str = "marathon-deployment-id";
+
+api::responses! {
+    /// `/overview/apps?id=…`.
+    struct Details {
+        apps: Vec<AppRow>,
+        explanation: Option<Explanation>,
+        /// Absent in responses of older versions.
+        waits_for_quota_or_volumes: Option<bool>,
+        volumes: Vec<VolumeRow>,
+        ended: Vec<EndedInstance>,
+        expected_ports: Option<ExpectedPorts>,
+        pull: Option<PullSummary>,
+    }
+}
 
 #[derive(Debug)]
 pub struct Marathon(pub SchedulerClient);

@@ -6,6 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use anyhow::bail;
+use api::responses::{NameOnly, WithJson};
 use coordination::HostPort;
 use model::overview::NamedNetwork;
 use security::access::{self, Path, PathPolicy};
@@ -13,10 +14,9 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
-use super::json::{NameOnly, WithJson, responses};
 use crate::text::plain;
 
-responses! {
+api::responses! {
     /// `/slaves`.
     struct AgentList {
         slaves: Vec<Agent>,

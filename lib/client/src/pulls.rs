@@ -1,10 +1,9 @@
 //! Progress of the image pulls that tasks wait for, from an agent's `/containerizer/debug`.
 
-use super::json::responses;
 use super::{AgentClient, Master, escape};
 use crate::text::visible;
 
-responses! {
+api::responses! {
     struct PendingOperations { pending: Vec<Operation> }
     struct Operation { operation: String, args: PullArguments }
     struct PullArguments {

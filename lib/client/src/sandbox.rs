@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::bail;
+use api::responses::parse;
 use http::StatusCode;
 use http_client::HttpRequest;
 use model::sandbox::sandbox_path;
@@ -10,14 +11,13 @@ use wire::media::{self, ContentType};
 use wire::v1::agent::response::ReadFile;
 use wire::v1::agent::{Call, Response, call};
 
-use super::json::{parse, responses};
 use super::{AgentClient, call_request, escape};
 
 /// Mesos returns at most 16 pages per read.
 pub const CHUNK: u64 = 64 << 10;
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-responses! {
+api::responses! {
     /// `/files/read`. If the query has no offset, `offset` is the size of the file.
     struct TextChunk { data: String, offset: Option<u64> }
 }

@@ -3,6 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context as _, anyhow};
+use api::responses::{IdOnly, Response, parse};
 use coordination::{HostPort, MasterLocator};
 use http::header::WARNING;
 use http::{HeaderName, Method, StatusCode};
@@ -12,11 +13,10 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::identify::wrong_server;
-use super::json::{IdOnly, Response, json_request, parse, responses};
-use super::{LEADER_TIMEOUT, MASTER_PREFIX, Master, Masters};
+use super::{LEADER_TIMEOUT, MASTER_PREFIX, Master, Masters, json_request};
 use crate::text::visible;
 
-responses! {
+api::responses! {
     /// Marathon's `/v2/info`, or Chronos' `/info`.
     struct Info {
         #[serde(rename = "frameworkId")]

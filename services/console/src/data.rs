@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+pub use api::responses::{AddressList, App, Instance, SingleApp};
 use model::answers;
 pub use model::overview::*;
 
@@ -75,120 +76,9 @@ answers! {
         data: String,
     }
 
-    /// Marathon's `/v2/apps/{id}`.
-    struct OneApp {
-        app: App,
-    }
-
-    #[serde(rename_all = "camelCase")]
-    struct App {
-        id: String,
-        instances: usize,
-        cpus: f64,
-        mem: f64,
-        cmd: Option<String>,
-        container: Option<AppContainer>,
-        /// The containers of each instance, if the app is a pod.
-        pod: Option<Pod>,
-        constraints: Vec<Vec<String>>,
-        labels: BTreeMap<String, String>,
-        version: String,
-        version_info: VersionInfo,
-        tasks: Vec<Instance>,
-        last_task_failure: Option<Failure>,
-    }
-
-    #[serde(rename_all = "camelCase")]
-    struct VersionInfo {
-        /// The version that instances of the current definition have.
-        last_config_change_at: String,
-    }
-
-    struct AppContainer {
-        docker: Option<AppImage>,
-        volumes: Vec<AppVolume>,
-    }
-
-    #[serde(rename_all = "camelCase")]
-    struct AppVolume {
-        container_path: String,
-        mode: String,
-        external: Option<Named>,
-    }
-
-    struct AppImage {
-        image: String,
-    }
-
-    struct Pod {
-        containers: Vec<PodContainer>,
-    }
-
-    struct PodContainer {
-        name: String,
-        image: Option<PodImage>,
-    }
-
-    struct PodImage {
-        id: String,
-    }
-
-    #[serde(rename_all = "camelCase")]
-    struct Instance {
-        id: String,
-        host: String,
-        slave_id: String,
-        ports: Vec<u16>,
-        state: String,
-        staged_at: String,
-        started_at: String,
-        version: String,
-        health_check_results: Vec<Health>,
-        /// The tasks of a pod's instance.
-        containers: Vec<InstanceContainer>,
-    }
-
-    struct InstanceContainer {
-        id: String,
-        name: String,
-    }
-
-    #[serde(rename_all = "camelCase")]
-    struct Health {
-        alive: bool,
-        last_failure_cause: Option<String>,
-    }
-
-    #[serde(rename_all = "camelCase")]
-    struct Failure {
-        host: String,
-        message: String,
-        state: String,
-        task_id: String,
-        timestamp: String,
-    }
-
     /// Marathon's `/v2/apps/{id}/versions?embed=changes`.
     struct Versions {
         changes: Vec<VersionChanges>,
-    }
-
-    /// `/overview/addresses`
-    struct Addresses {
-        addresses: Vec<Address>,
-        /// DNS names.
-        names: Vec<String>,
-    }
-
-    /// An address of an app that doesn't depend on where its instances run.
-    struct Address {
-        address: String,
-        /// A link to the address, if its name resolves.
-        url: String,
-        /// Otherwise a command that requests it.
-        command: String,
-        /// The same address as an IP address, for clients that can't resolve the name.
-        ip: String,
     }
 
     /// Chronos' `/info`.

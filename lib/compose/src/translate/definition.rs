@@ -1,8 +1,11 @@
 //! Assembles the definition of an app or a job from the parts of a service.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value, json};
+use api::definition::{
+    AppDefinition, Container, Docker, JobDefinition, JobSecret, Scalars, SecretSource, Volume,
+};
+use serde_json::{Value, json};
 
 use super::deploy::{self, Exclusive, Replicas};
 use super::mounts::{self, Mounts, Storage};
@@ -80,49 +83,52 @@ impl<'a> Workload<'a> {
         let exclusive = Exclusive { is_pinned: self.is_pinned(), has_fixed_port };
         let stops_first = deploy::stops_first(self.service, self.replicas, exclusive);
         let mut volumes = self.mounts.volumes.clone();
-        for external in volumes.iter_mut().filter_map(|volume| volume.get_mut("external")) {
-            external["shared"] = json!(!stops_first);
+        for external in volumes.iter_mut().filter_map(|volume| volume.external.get_mut()) {
+            external.shared = (!stops_first).into();
         }
-        let mut secrets = Map::new();
+        let mut secrets = BTreeMap::new();
         for (number, (target, file)) in self.mounts.files.iter().enumerate() {
             let name = format!("file{number}");
-            volumes.push(json!({"containerPath": target, "secret": name, "fileMode": file.mode}));
-            secrets.insert(name, json!({"source": file.source}));
+            volumes
+                .push(Volume { file_mode: file.mode.as_str().into(), ..Volume::secret_file(target, &name) });
+            secrets.insert(name, SecretSource::new(&file.source));
         }
         let mut labels = self.labels();
         if !self.aliases.is_empty() {
-            labels["tepui.aliases"] = json!(Vec::from_iter(self.aliases.iter().cloned()).join(","));
+            labels.insert(
+                "tepui.aliases".to_owned(),
+                Vec::from_iter(self.aliases.iter().cloned()).join(",").into(),
+            );
         }
-        let mut app = json!({
-            "id": id,
-            "args": parameters::arguments(node),
-            "env": self.environment().collect::<Map<String, Value>>(),
-            "instances": self.replicas.to_json(),
-            "cpus": self.resources.cpus.request,
-            "mem": self.resources.mem.request,
-            "gpus": self.resources.gpus,
-            "resourceLimits": self.resources.limits(self.service.context),
-            "constraints": self.constraints,
-            "dependencies": self.dependencies,
-            "networks": self.network.to_json(),
-            "healthChecks": Vec::from_iter(health::check(self.service)),
-            "upgradeStrategy": deploy::upgrade_strategy(node, self.replicas, stops_first),
-            "taskKillGracePeriodSeconds": self.grace_period(),
-            "labels": labels,
-            "secrets": secrets,
-            "container": {
-                "type": "DOCKER",
-                "docker": {
-                    "image": node.text("image"),
-                    "forcePullImage": node.text("pull_policy") == Some("always"),
-                    "privileged": node.flag("privileged"),
-                    "parameters": self.parameters.0,
-                },
-                "volumes": volumes,
-            },
-        });
+        let docker = Docker {
+            image: node.text("image").into(),
+            force_pull_image: (node.text("pull_policy") == Some("always")).into(),
+            privileged: node.flag("privileged").into(),
+            parameters: self.parameters.0.clone().into(),
+            ..Docker::default()
+        };
+        let mut app = AppDefinition {
+            id: id.into(),
+            args: parameters::arguments(node).into(),
+            env: self.environment().collect(),
+            instances: self.replicas.instances(),
+            cpus: self.resources.cpus.request.into(),
+            mem: self.resources.mem.request.into(),
+            gpus: self.resources.gpus.into(),
+            resource_limits: self.resources.limits(self.service.context).into(),
+            constraints: self.constraints.clone().into(),
+            dependencies: self.dependencies.clone().into(),
+            networks: self.network.of_app().into(),
+            health_checks: health::check(self.service).into_iter().collect(),
+            upgrade_strategy: deploy::upgrade_strategy(node, self.replicas, stops_first).into(),
+            kill_grace_period: self.grace_period().into(),
+            labels: labels.into(),
+            secrets: secrets.into(),
+            container: Container { docker: docker.into(), ..docker_container(volumes) }.into(),
+            ..AppDefinition::default()
+        };
         self.ports.add_to(&mut app, &self.network);
-        without_nulls(app)
+        app.to_json()
     }
 
     pub fn job(&self, name: &str) -> Value {
@@ -132,42 +138,46 @@ impl<'a> Workload<'a> {
         if node.flag("privileged") {
             parameters.add("privileged", "true");
         }
-        let (mode, networks) = match &self.network {
-            Network::Overlay(names) => ("USER", names.iter().map(|name| json!({"name": name})).collect()),
-            Network::Bridge => ("BRIDGE", Vec::new()),
-            Network::Host | Network::None => ("HOST", Vec::new()),
+        let mut container = Container {
+            image: node.text("image").into(),
+            force_pull_image: (node.text("pull_policy") == Some("always")).into(),
+            parameters: parameters.0.into(),
+            ..docker_container(self.mounts.volumes.clone())
         };
+        let mode = match &self.network {
+            Network::Overlay(_) => "USER",
+            Network::Bridge => "BRIDGE",
+            Network::Host | Network::None => "HOST",
+        };
+        container.set_job_networks(mode, self.network.names());
         let constraints = self.constraints.iter().filter(|one| deploy::selects_agents(one));
-        let constraints = constraints.map(|one| json!([one[0], one[1].replace("IS", "EQUALS"), one[2]]));
-        let environment = self.environment().map(|(name, value)| json!({"name": name, "value": value}));
-        let files = self.mounts.files.iter();
-        let files =
-            files.map(|(target, file)| json!({"source": file.source, "file": target, "fileMode": file.mode}));
-        without_nulls(json!({
-            "name": name,
-            "group": format!("/{}", self.service.context.stack),
-            "schedule": NEVER,
-            "retries": 0,
-            "command": "",
-            "shell": false,
-            "arguments": parameters::arguments(node),
-            "environmentVariables": environment.collect::<Value>(),
-            "cpus": self.resources.cpus.request,
-            "mem": self.resources.mem.request,
-            "resourceLimits": self.resources.limits(self.service.context),
-            "constraints": constraints.collect::<Value>(),
-            "labels": self.labels(),
-            "secrets": files.collect::<Value>(),
-            "container": {
-                "type": "DOCKER",
-                "image": node.text("image"),
-                "forcePullImage": node.text("pull_policy") == Some("always"),
-                "network": mode,
-                "networkInfos": networks,
-                "parameters": parameters.0,
-                "volumes": self.mounts.volumes,
-            },
-        }))
+        let constraints =
+            constraints.map(|one| vec![one[0].clone(), one[1].replace("IS", "EQUALS"), one[2].clone()]);
+        let files = self.mounts.files.iter().map(|(target, file)| JobSecret {
+            source: file.source.as_str().into(),
+            file: target.as_str().into(),
+            file_mode: file.mode.as_str().into(),
+            ..JobSecret::default()
+        });
+        let mut job = JobDefinition {
+            name: name.into(),
+            group: format!("/{}", self.service.context.stack).into(),
+            schedule: NEVER.into(),
+            retries: 0.into(),
+            command: "".into(),
+            shell: false.into(),
+            arguments: parameters::arguments(node).into(),
+            cpus: self.resources.cpus.request.into(),
+            mem: self.resources.mem.request.into(),
+            resource_limits: self.resources.limits(self.service.context).into(),
+            constraints: constraints.collect(),
+            labels: self.labels().into(),
+            secrets: files.collect(),
+            container: container.into(),
+            ..JobDefinition::default()
+        };
+        job.set_env(self.environment());
+        job.to_json()
     }
 
     fn environment(&self) -> impl Iterator<Item = (String, Value)> {
@@ -175,11 +185,11 @@ impl<'a> Workload<'a> {
         set.map(|(name, value)| (name.to_owned(), json!(scalar(value))))
     }
 
-    fn labels(&self) -> Value {
+    fn labels(&self) -> Scalars {
         let own = self.labels.iter().map(|(key, value)| (*key, value.as_str().unwrap_or_default()));
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         let added = [("TEPUI_PORT_VARIABLES", "false"), (LABEL, &self.service.context.stack)];
-        own.chain(added).collect()
+        own.chain(added).map(|(key, value)| (key.to_owned(), value.into())).collect()
     }
 
     fn grace_period(&self) -> u64 {
@@ -188,9 +198,6 @@ impl<'a> Workload<'a> {
     }
 }
 
-fn without_nulls(mut definition: Value) -> Value {
-    if let Value::Object(fields) = &mut definition {
-        fields.retain(|_, value| !value.is_null());
-    }
-    definition
+fn docker_container(volumes: Vec<Volume>) -> Container {
+    Container { kind: "DOCKER".into(), volumes: volumes.into(), ..Container::default() }
 }

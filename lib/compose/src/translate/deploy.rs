@@ -1,6 +1,7 @@
 //! Translates `deploy`: replicas, placement constraints and the update strategy.
 
-use serde_json::{Value, json};
+use api::Count;
+use api::definition::{Field, UpgradeStrategy};
 
 use super::keys::warn_about_others;
 use super::service::{Service, quoted, texts};
@@ -44,11 +45,11 @@ impl Replicas {
     }
 
     /// The field `instances`.
-    pub fn to_json(self) -> Value {
+    pub fn instances(self) -> Field<Count> {
         match self {
-            Replicas::Unset => Value::Null,
-            Replicas::Count(count) => json!(count),
-            Replicas::Global => json!("all"),
+            Replicas::Unset => Field::Absent,
+            Replicas::Count(count) => count.into(),
+            Replicas::Global => Count::All.into(),
         }
     }
 }
@@ -143,7 +144,7 @@ pub(super) fn stops_first(service: &Service<'_>, replicas: Replicas, exclusive: 
 }
 
 /// The field `upgradeStrategy`.
-pub(super) fn upgrade_strategy(service: &Node, replicas: Replicas, stops_first: bool) -> Value {
+pub(super) fn upgrade_strategy(service: &Node, replicas: Replicas, stops_first: bool) -> UpgradeStrategy {
     // The number of agents is unknown, so half of them are updated at a time.
     let count = if replicas == Replicas::Global { 2 } else { replicas.count().max(1) };
     let parallelism = service.find(&["deploy", "update_config", "parallelism"]).and_then(Node::as_i64);
@@ -151,9 +152,9 @@ pub(super) fn upgrade_strategy(service: &Node, replicas: Replicas, stops_first: 
     let batch = parallelism.map_or(1, |batch| if batch > 0 { batch.min(count) } else { count });
     // Marathon keeps six decimals, and rounds the minimum up and the surplus down.
     let share = (batch as f64 * 1e6 / count as f64).ceil();
-    if stops_first {
-        json!({"minimumHealthCapacity": (1e6 - share) / 1e6, "maximumOverCapacity": 0})
-    } else {
-        json!({"minimumHealthCapacity": 1, "maximumOverCapacity": share / 1e6})
+    UpgradeStrategy {
+        minimum_health_capacity: if stops_first { ((1e6 - share) / 1e6).into() } else { 1.into() },
+        maximum_over_capacity: if stops_first { 0.into() } else { (share / 1e6).into() },
+        unknown: None,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use api::definition::{CheckCommand, HealthCheck};
 
 use super::service::{Service, texts};
 use crate::Node;
@@ -15,18 +15,21 @@ const DEFAULT_START_INTERVAL: u64 = 5;
 const DEFAULT_RETRIES: i64 = 3;
 
 /// The command of a service's health check, if it has one.
-pub(super) fn test(service: &Node) -> Option<Value> {
+pub(super) fn test(service: &Node) -> Option<CheckCommand> {
     let check = service.get("healthcheck").filter(|check| !check.flag("disable"))?;
     let words: Vec<&str> = texts(check, "test").map(|(word, _)| word).collect();
     match words.split_first()? {
         (_, []) | (&"NONE", _) => None,
-        (&"CMD", arguments) => Some(json!({"value": arguments[0], "arguments": arguments})),
-        (_, line) => Some(json!({"value": line.join(" ")})),
+        (&"CMD", arguments) => Some(CheckCommand {
+            arguments: arguments.iter().map(ToString::to_string).collect(),
+            ..CheckCommand::new(arguments[0])
+        }),
+        (_, line) => Some(CheckCommand::new(&line.join(" "))),
     }
 }
 
 /// Marathon's health check for a service.
-pub(super) fn check(service: &Service<'_>) -> Option<Value> {
+pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
     let check = service.node.get("healthcheck")?;
     if check.get("test").is_none() && !check.flag("disable") {
         service
@@ -39,16 +42,17 @@ pub(super) fn check(service: &Service<'_>) -> Option<Value> {
     let retries = check.get("retries").and_then(Node::as_i64).filter(|retries| *retries > 0);
     // Compose never kills an unhealthy container, but Swarm does.
     let is_swarm = service.node.get("deploy").is_some();
-    Some(json!({
-        "protocol": "COMMAND",
-        "command": command,
-        "intervalSeconds": interval,
-        "timeoutSeconds": time("timeout").unwrap_or(DEFAULT_INTERVAL),
+    Some(HealthCheck {
+        protocol: "COMMAND".into(),
+        command: command.into(),
+        interval: interval.into(),
+        timeout: time("timeout").unwrap_or(DEFAULT_INTERVAL).into(),
         // The first check is earlier than Docker's to speed up dependents, so its failure must not count.
-        "delaySeconds": time("start_interval").unwrap_or(DEFAULT_START_INTERVAL).min(interval),
-        "gracePeriodSeconds": time("start_period").unwrap_or_default().max(interval),
-        "maxConsecutiveFailures": if is_swarm { retries.unwrap_or(DEFAULT_RETRIES) } else { 0 },
-    }))
+        delay: time("start_interval").unwrap_or(DEFAULT_START_INTERVAL).min(interval).into(),
+        grace_period: time("start_period").unwrap_or_default().max(interval).into(),
+        max_failures: if is_swarm { retries.unwrap_or(DEFAULT_RETRIES) } else { 0 }.into(),
+        ..HealthCheck::default()
+    })
 }
 
 /// Whole seconds, rounded up.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-use serde_json::{Value, json};
+use api::definition::{self, External};
 
 use super::files::{Content, FileError, Reader};
 use super::service::{Service, Services, quoted, texts};
@@ -67,7 +67,7 @@ pub(super) struct SecretFile {
 #[derive(Default)]
 pub(super) struct Mounts {
     /// Host paths and named volumes, in the form of both apps and jobs.
-    pub volumes: Vec<Value>,
+    pub volumes: Vec<definition::Volume>,
     /// By path in the container.
     pub files: BTreeMap<String, SecretFile>,
     /// Values of the Docker parameter `tmpfs`.
@@ -96,8 +96,8 @@ struct Mount<'a> {
 }
 
 impl Mount<'_> {
-    fn to_json(self, key: &str, source: Value) -> Value {
-        json!({"containerPath": self.target, key: source, "mode": if self.is_writable { "RW" } else { "RO" }})
+    fn volume(self) -> definition::Volume {
+        definition::Volume::at(self.target, self.is_writable)
     }
 }
 
@@ -163,9 +163,8 @@ impl Builder<'_> {
                 self.add_tmpfs(node, target, &options.into_iter().flatten().collect::<Vec<_>>().join(","));
             }
             ("image", Some(image)) if !service.is_job => {
-                self.mounts
-                    .volumes
-                    .push(Mount { is_writable: false, ..mount }.to_json("image", json!(image)));
+                let volume = definition::Volume::at(target, false);
+                self.mounts.volumes.push(definition::Volume { image: image.into(), ..volume });
             }
             (other, _) => {
                 service.refuse(
@@ -242,12 +241,12 @@ impl Builder<'_> {
             );
             self.service.refuse(mount.node, &message);
         }
-        let mut options = json!({"dvdi/driver": "local", "dvdi/create": "false"});
+        let mut external = External::new(&volume.path[1..]);
+        external.options.edit().insert("dvdi/create".to_owned(), "false".into());
         if !copies {
-            options["dvdi/copy"] = json!("false");
+            external.options.edit().insert("dvdi/copy".to_owned(), "false".into());
         }
-        let external = json!({"name": volume.path[1..], "provider": "dvdi", "options": options});
-        self.mounts.volumes.push(mount.to_json("external", external));
+        self.mounts.volumes.push(definition::Volume { external: external.into(), ..mount.volume() });
         self.mounts.named.push(volume);
     }
 
@@ -320,7 +319,7 @@ impl Builder<'_> {
         {
             self.mounts.shared_host_paths.push(written.to_string_lossy().into_owned());
         }
-        self.mounts.volumes.push(mount.to_json("hostPath", json!(text)));
+        self.mounts.volumes.push(definition::Volume { host_path: text[..].into(), ..mount.volume() });
     }
 
     /// Adds an item of `secrets` or `configs`.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use api::definition;
+use serde_json::json;
 
 use super::definition::Workload;
 use super::deploy::Replicas;
@@ -71,15 +72,18 @@ impl Network {
         matches!(self, Network::Overlay(_))
     }
 
+    /// The names of its overlay networks.
+    pub fn names(&self) -> &[String] {
+        if let Network::Overlay(names) = self { names } else { &[] }
+    }
+
     /// The field `networks` of an app.
-    pub fn to_json(&self) -> Value {
+    pub fn of_app(&self) -> Vec<definition::Network> {
         match self {
-            Network::Overlay(names) => {
-                names.iter().map(|name| json!({"mode": "container", "name": name})).collect()
-            }
-            Network::Bridge => json!([{"mode": "container/bridge"}]),
+            Network::Overlay(names) => names.iter().map(|name| definition::Network::overlay(name)).collect(),
+            Network::Bridge => vec![definition::Network::bridge()],
             // The parameter `network` replaces it.
-            Network::Host | Network::None => json!([{"mode": "host"}]),
+            Network::Host | Network::None => vec![definition::Network::host()],
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Translates the keys that correspond to options of `docker run`. The scheduler validates their values.
 
-use serde_json::{Value, json};
+use api::definition::Parameter;
 
 use super::keys::is_set;
 use super::service::{Service, quoted, scalar, texts};
@@ -28,11 +28,11 @@ const COPIED: [(&str, &str); 16] = [
 
 /// The list `docker.parameters`.
 #[derive(Default)]
-pub(super) struct Parameters(pub Vec<Value>);
+pub(super) struct Parameters(pub Vec<Parameter>);
 
 impl Parameters {
     pub fn add(&mut self, key: &str, value: &str) {
-        self.0.push(json!({"key": key, "value": value}));
+        self.0.push(Parameter { key: key.into(), value: value.into(), unknown: None });
     }
 }
 
@@ -78,8 +78,12 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
 }
 
 /// The arguments of the entrypoint's program.
-pub(super) fn arguments(service: &Node) -> Vec<&str> {
-    texts(service, "entrypoint").skip(1).chain(texts(service, "command")).map(|(word, _)| word).collect()
+pub(super) fn arguments(service: &Node) -> Vec<String> {
+    texts(service, "entrypoint")
+        .skip(1)
+        .chain(texts(service, "command"))
+        .map(|(word, _)| word.to_owned())
+        .collect()
 }
 
 fn add_devices(service: &Node, parameters: &mut Parameters) {

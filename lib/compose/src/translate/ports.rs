@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use api::definition::{AppDefinition, Port};
 
 use super::network::Network;
 use super::service::{Service, quoted, texts};
@@ -133,26 +133,17 @@ impl Ports {
     }
 
     /// Sets the fields of an app that describe its ports.
-    pub fn add_to(&self, app: &mut Value, network: &Network) {
+    pub fn add_to(&self, app: &mut AppDefinition, network: &Network) {
         if matches!(network, Network::Host | Network::None) {
-            app["portDefinitions"] =
-                self.0.iter().map(|mapping| json!({"port": mapping.container})).collect();
-            app["requirePorts"] = json!(!self.0.is_empty());
+            app.port_definitions = self.0.iter().map(|mapping| Port::on_host(mapping.container)).collect();
+            app.require_ports = (!self.0.is_empty()).into();
             return;
         }
-        let to_json = |mapping: &Mapping| {
-            let mut json = json!({"containerPort": mapping.container, "protocol": mapping.protocol});
-            if let Some(host) = mapping.host {
-                json["hostPort"] = json!(host);
-            }
-            if let Network::Overlay(names) = network
-                && names.len() > 1
-            {
-                json["networkNames"] = json!([names[0]]);
-            }
-            json
+        let port = |mapping: &Mapping| Port {
+            protocol: mapping.protocol.into(),
+            ..Port::mapped(mapping.host, mapping.container, network.names())
         };
-        app["container"]["portMappings"] = self.0.iter().map(to_json).collect();
+        app.container.edit().port_mappings = self.0.iter().map(port).collect();
     }
 }
 

@@ -1,6 +1,7 @@
 //! Translates reservations, limits and GPUs.
 
-use serde_json::{Value, json};
+use api::definition::ResourceLimits;
+use serde_json::json;
 
 use super::definition::Workload;
 use super::service::{Context, Service, texts};
@@ -47,13 +48,13 @@ impl Resources {
         Resources { cpus, mem: amount(service, reserved, limit, DEFAULT_MEGABYTES), gpus: gpus(service) }
     }
 
-    /// The field `resourceLimits`; null if the limits are the requests.
-    pub fn limits(&self, context: &Context<'_>) -> Value {
+    /// The field `resourceLimits`; none if the limits are the requests.
+    pub fn limits(&self, context: &Context<'_>) -> Option<ResourceLimits> {
         if context.options.limits_are_requests {
-            return Value::Null;
+            return None;
         }
         let limit = |amount: Amount| amount.limit.map_or(json!("unlimited"), |limit| json!(limit));
-        json!({"cpus": limit(self.cpus), "mem": limit(self.mem)})
+        Some(ResourceLimits { cpus: limit(self.cpus).into(), mem: limit(self.mem).into(), unknown: None })
     }
 }
 

@@ -3,25 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use api::definition::APP_STATUS_KEYS;
 use api::read_values;
 use marathon::logic::PathId;
 use serde_json::{Map, Value, json};
-
-/// Keys that appear only in answers, not in definitions.
-const RESPONSE_KEYS: [&str; 12] = [
-    "version",
-    "versionInfo",
-    "deployments",
-    "tasks",
-    "tasksStaged",
-    "tasksRunning",
-    "tasksHealthy",
-    "tasksUnhealthy",
-    "taskStats",
-    "tasksStats",
-    "lastTaskFailure",
-    "readinessCheckResults",
-];
 
 /// Definitions that can be sent to a Marathon.
 #[derive(Debug, Default)]
@@ -110,7 +95,7 @@ impl Exported {
 
     fn add_app(&mut self, mut app: Map<String, Value>, group: &PathId) {
         let Some(id) = self.id_of(&app, group) else { return };
-        RESPONSE_KEYS.iter().for_each(|key| drop(app.remove(*key)));
+        APP_STATUS_KEYS.iter().for_each(|key| drop(app.remove(*key)));
         // Marathon before 1.5 returned the old and the new format together, but accepts only one.
         let is_used =
             |list: Option<&Value>| list.and_then(Value::as_array).is_some_and(|list| !list.is_empty());

@@ -1,9 +1,10 @@
-//! Form fields of a job, and their conversion from and to Chronos' JSON.
+//! Form fields of a job, and their conversion from and to its definition.
 
-use serde_json::{Value, json};
+use api::definition::{self, JobDefinition};
+use serde_json::Value;
 
 use super::fields::{Field, Kind, Section};
-use super::values::{self, Reader, Typed, Values, env_text, list, number, object, set, text, word};
+use super::values::{self, Typed, Values, env_text};
 use super::{secrets, volumes};
 
 pub const SECTIONS: &[Section] = &[
@@ -45,77 +46,70 @@ pub const SECTIONS: &[Section] = &[
     secrets::SECTION,
 ];
 
-/// Inputs that each correspond to one field.
-const SIMPLE: [(&str, Reader); 6] = [
-    ("name", word),
-    ("command", word),
-    ("scheduleTimeZone", word),
-    ("cpus", number),
-    ("mem", number),
-    ("retries", number),
-];
-
-pub fn read(job: &Value) -> Values {
-    let mut values = values::read_fields(job, &SIMPLE);
-    let parents: Vec<&str> = list(job, "/parents").iter().filter_map(Value::as_str).collect();
-    let starts =
-        if parents.is_empty() { text(job, "/schedule") } else { format!("after {}", parents.join(", ")) };
-    values.set("starts", starts);
-    values.set("image", text(job, "/container/image"));
-    volumes::read(job, &mut values);
+pub fn read(job: &JobDefinition) -> Values {
+    let mut values = Values::default();
+    values.set("name", job.name.text());
+    values.set("command", job.command.text());
+    values.set("scheduleTimeZone", job.time_zone.text());
+    values.set("cpus", job.cpus.text());
+    values.set("mem", job.mem.text());
+    values.set("retries", job.retries.text());
+    let parents = job.parents.items().join(", ");
+    values.set("starts", if parents.is_empty() { job.schedule.text() } else { format!("after {parents}") });
+    values.set("image", job.image());
+    volumes::read(job.container.volumes(), &mut values);
     secrets::read_job(job, &mut values);
-    let env = list(job, "/environmentVariables").iter();
-    values.set("env", env_text(env.map(|one| (one["name"].as_str().unwrap_or_default(), &one["value"]))));
+    values.set("env", env_text(variables(job)));
     values
 }
 
-/// Applies the form's changes to a job. Returns an error message for each invalid input.
-pub fn write(job: &mut Value, typed: &Typed<'_>) -> Vec<String> {
-    let mut errors = values::write_fields(job, typed, &SIMPLE, SECTIONS);
-    if text(job, "/name").is_empty() {
+fn variables(job: &JobDefinition) -> impl Iterator<Item = (&str, &Value)> {
+    job.env.items().iter().map(|one| (one.name.as_str(), one.value.get().unwrap_or(&Value::Null)))
+}
+
+/// Applies the form's changes to a job. Adds an error message for each invalid input.
+pub fn write(mut job: JobDefinition, typed: &Typed<'_>, errors: &mut Vec<String>) -> JobDefinition {
+    typed.write_text("name", &mut job.name);
+    typed.write_text("command", &mut job.command);
+    typed.write_text("scheduleTimeZone", &mut job.time_zone);
+    for (name, field) in [("cpus", &mut job.cpus), ("mem", &mut job.mem), ("retries", &mut job.retries)] {
+        errors.extend(typed.write_number(name, field, SECTIONS).err());
+    }
+    if job.name.text().is_empty() {
         errors.push("Name: give the job a name".to_owned());
     }
-    if let Some(starts) = typed.changed("starts") {
-        let parents = starts
-            .strip_prefix("after ")
-            .map(|names| names.split(',').map(str::trim).filter(|name| !name.is_empty()).collect::<Value>());
-        // Chronos: a job has either a schedule or parents, and a dependent job has no time zone.
-        let schedule = if parents.is_none() { word(starts).unwrap_or_default() } else { None };
-        if parents.is_some() {
-            set(job, "scheduleTimeZone", None);
-        }
-        set(job, "parents", parents);
-        set(job, "schedule", schedule);
+    // Chronos: a job has either a schedule or parents, and a dependent job has no time zone.
+    if let Some(names) = typed.changed("starts").and_then(|starts| starts.strip_prefix("after ")) {
+        job.parents =
+            names.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        job.schedule.clear();
+        job.time_zone.clear();
+    } else if let Some(schedule) = typed.changed("starts") {
+        job.parents.clear();
+        job.schedule = definition::Field::non_empty(schedule);
     }
     if let Some(image) = typed.changed("image") {
-        set(object(job, "container"), "image", word(image).unwrap_or_default());
+        job.container.edit().image = definition::Field::non_empty(image);
     }
-    errors.extend(volumes::write(job, typed).err());
-    if let Err(why) = secrets::write_job(job, typed) {
-        errors.push(format!("Secrets: {why}"));
-    }
+    errors.extend(volumes::write(&mut job.container, typed).err());
+    errors.extend(secrets::write_job(&mut job, typed).err().map(|why| format!("Secrets: {why}")));
     if let Some(text) = typed.changed("env") {
-        let old = list(job, "/environmentVariables").iter();
-        let old = old.map(|one| (one["name"].as_str().unwrap_or_default().to_owned(), one["value"].clone()));
-        match values::read_env(text, old.collect()) {
-            Ok(env) => {
-                let env = env.into_iter().map(|(name, value)| json!({"name": name, "value": value}));
-                job["environmentVariables"] = env.collect();
-            }
+        let old = variables(&job).map(|(name, value)| (name.to_owned(), value.clone())).collect();
+        match values::read_env(text, old) {
+            Ok(env) => job.set_env(env),
             Err(why) => errors.push(format!("Variables: {why}")),
         }
     }
     // Only containers of type MESOS need no image.
-    if let Some(container) = job.get_mut("container").filter(|container| container.is_object())
-        && text(container, "/image").is_empty()
-    {
-        container["type"] = "MESOS".into();
+    if let Some(container) = job.container.get_mut().filter(|container| container.image.text().is_empty()) {
+        container.kind = "MESOS".into();
     }
-    errors
+    job
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use wire::query::Query;
 
     use super::*;

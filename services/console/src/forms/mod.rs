@@ -1,7 +1,7 @@
 //! Forms to create and edit apps and jobs.
 //!
 //! A form shows a part of a definition. Only changed inputs are written back, so the rest of the definition stays as
-//! it is. `fields` describes the inputs, `app` and `job` map them to JSON.
+//! it is. `fields` describes the inputs, `app` and `job` map them to definitions.
 
 mod app;
 mod fields;
@@ -10,6 +10,7 @@ mod secrets;
 mod values;
 mod volumes;
 
+use api::definition::{APP_STATUS_KEYS, AppDefinition, JOB_STATUS_KEYS, JobDefinition};
 use serde_json::{Value, json};
 use wire::query::Query;
 
@@ -23,25 +24,6 @@ pub enum Subject {
     Job,
 }
 
-/// Fields that Marathon adds to an app, and refuses or ignores in requests.
-const APP_STATUS: [&str; 12] = [
-    "deployments",
-    "lastTaskFailure",
-    "ports",
-    "readinessCheckResults",
-    "taskStats",
-    "tasks",
-    "tasksHealthy",
-    "tasksRunning",
-    "tasksStaged",
-    "tasksUnhealthy",
-    "version",
-    "versionInfo",
-];
-/// Fields that Chronos adds to a job.
-const JOB_STATUS: [&str; 5] =
-    ["errorCount", "errorsSinceLastSuccess", "lastError", "lastSuccess", "successCount"];
-
 impl Subject {
     /// Initial definition in the form of a new app or job.
     pub fn new_definition(self) -> Value {
@@ -53,20 +35,21 @@ impl Subject {
 
     /// Removes the fields that the scheduler has added.
     pub fn without_status(self, mut definition: Value) -> Value {
-        let status: &[&str] = match self {
-            Subject::App => &APP_STATUS,
-            Subject::Job => &JOB_STATUS,
+        let is_status = |key: &str| match self {
+            // Marathon: responses repeat the ports in their oldest format.
+            Subject::App => key == "ports" || APP_STATUS_KEYS.contains(&key),
+            Subject::Job => JOB_STATUS_KEYS.contains(&key),
         };
         if let Some(fields) = definition.as_object_mut() {
-            fields.retain(|name, _| !status.contains(&name.as_str()));
+            fields.retain(|name, _| !is_status(name));
         }
         definition
     }
 
     fn read(self, definition: &Value) -> Values {
         match self {
-            Subject::App => app::read(definition),
-            Subject::Job => job::read(definition),
+            Subject::App => app::read(&AppDefinition::from_json(definition)),
+            Subject::Job => job::read(&JobDefinition::from_json(definition)),
         }
     }
 
@@ -92,10 +75,11 @@ impl Subject {
             return Err(vec!["The definition is not a JSON object.".to_owned()]);
         }
         let shown = self.read(definition);
-        let mut changed = definition.clone();
-        let errors = match self {
-            Subject::App => app::write(&mut changed, &values::Typed::new(&shown, typed)),
-            Subject::Job => job::write(&mut changed, &values::Typed::new(&shown, typed)),
+        let typed = values::Typed::new(&shown, typed);
+        let mut errors = Vec::new();
+        let changed = match self {
+            Subject::App => app::write(AppDefinition::from_json(definition), &typed, &mut errors).to_json(),
+            Subject::Job => job::write(JobDefinition::from_json(definition), &typed, &mut errors).to_json(),
         };
         if errors.is_empty() { Ok(changed) } else { Err(errors) }
     }

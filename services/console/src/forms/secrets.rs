@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use api::definition::{AppDefinition, JobDefinition, JobSecret, SecretName, SecretSource, Volume};
+use model::secrets::{SecretTarget, SecretUse};
 
 use super::fields::{Field, Kind, Section};
-use super::values::{Typed, Values, list, object, set, text};
+use super::values::{Typed, Values};
 
-/// How a task gets a secret. These are also the keys in a job's list.
+/// How a task gets a secret.
 const VARIABLE: &str = "variable";
 const FILE: &str = "file";
 const PULL_CONFIG: &str = "pullConfig";
@@ -27,18 +28,16 @@ pub const SECTION: Section = Section {
     list: Some(("secrets", "secret")),
 };
 
-/// A row of the section.
-struct SecretUse {
-    source: String,
-    kind: &'static str,
-    target: String,
-}
-
 fn show(uses: impl Iterator<Item = SecretUse>, values: &mut Values) {
     for (row, one) in uses.enumerate() {
+        let (kind, target) = match one.target {
+            SecretTarget::Variable(name) => (VARIABLE, name),
+            SecretTarget::File(path) => (FILE, path),
+            SecretTarget::PullConfig => (PULL_CONFIG, String::new()),
+        };
         values.set(format!("secrets.{row}.source"), one.source);
-        values.set(format!("secrets.{row}.kind"), one.kind);
-        values.set(format!("secrets.{row}.target"), one.target);
+        values.set(format!("secrets.{row}.kind"), kind);
+        values.set(format!("secrets.{row}.target"), target);
     }
 }
 
@@ -62,107 +61,105 @@ fn changed(typed: &Typed<'_>) -> Result<Option<Vec<SecretUse>>, String> {
         if !targets.insert((kind, target)) {
             return Err(format!("there are two for {target}"));
         }
-        Ok(SecretUse { source: source.to_owned(), kind, target: target.to_owned() })
+        let target = match kind {
+            FILE => SecretTarget::File(target.to_owned()),
+            PULL_CONFIG => SecretTarget::PullConfig,
+            _ => SecretTarget::Variable(target.to_owned()),
+        };
+        Ok(SecretUse { source: source.to_owned(), target })
     });
     uses.collect::<Result<_, _>>().map(Some)
 }
 
 /// The references `{"secret": NAME}` of an app, each with the name of its entry in `secrets`.
-fn references(app: &Value) -> Vec<(String, SecretUse)> {
+fn references(app: &AppDefinition) -> Vec<(String, SecretUse)> {
+    let env = app.env.get().into_iter().flatten();
     let env =
-        app["env"].as_object().into_iter().flatten().map(|(name, value)| (value, VARIABLE, name.clone()));
-    let files = list(app, "/container/volumes").iter().map(|one| (one, FILE, text(one, "/containerPath")));
-    let pull = (&app["container"]["docker"][PULL_CONFIG], PULL_CONFIG, String::new());
-    let all = env.chain(files).chain([pull]).filter_map(|(reference, kind, target)| {
-        let name = reference["secret"].as_str()?;
-        Some((name.to_owned(), SecretUse { source: text(&app["secrets"][name], "/source"), kind, target }))
+        env.map(|(name, value)| (SecretName::from_json(value).secret, SecretTarget::Variable(name.clone())));
+    let files = app.container.volumes().iter();
+    let files = files.map(|one| (one.secret.clone(), SecretTarget::File(one.container_path.text())));
+    let pull = app.docker().and_then(|docker| docker.pull_config.get());
+    let pull = pull.map(|config| (config.secret.clone(), SecretTarget::PullConfig));
+    let all = env.chain(files).chain(pull).filter_map(|(name, target)| {
+        let name = name.get()?;
+        let source = app.secrets.get().and_then(|all| Some(all.get(name)?.source.text()));
+        Some((name.clone(), SecretUse { source: source.unwrap_or_default(), target }))
     });
     all.collect()
 }
 
-pub fn read_app(app: &Value, values: &mut Values) {
+pub fn read_app(app: &AppDefinition, values: &mut Values) {
     show(references(app).into_iter().map(|(_, one)| one), values);
 }
 
 /// Rewrites an app's references. Entries of `secrets` keep their names, and files their other fields.
-pub fn write_app(app: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
+pub fn write_app(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String> {
     let Some(uses) = changed(typed)? else { return Ok(()) };
     let old = references(app);
-    let is_kept = |kind: &str, target: &str| uses.iter().any(|one| one.kind == kind && one.target == target);
-    if let Some(env) = app.get_mut("env").and_then(Value::as_object_mut) {
-        env.retain(|_, value| value["secret"].is_null());
-    }
-    if let Some(volumes) = app.pointer_mut("/container/volumes").and_then(Value::as_array_mut) {
-        volumes.retain(|one| one["secret"].is_null() || is_kept(FILE, &text(one, "/containerPath")));
-    }
-    if let Some(docker) = app.pointer_mut("/container/docker") {
-        set(docker, PULL_CONFIG, None);
-    }
-    for (name, _) in &old {
-        set(object(app, "secrets"), name, None);
+    for (name, known) in &old {
+        app.secrets.edit().remove(name);
+        match &known.target {
+            SecretTarget::Variable(variable) => drop(app.env.edit().remove(variable)),
+            SecretTarget::File(_) if uses.iter().any(|one| one.target == known.target) => {}
+            SecretTarget::File(path) => app.container.edit().volumes.edit().retain(|one| !is_file(one, path)),
+            SecretTarget::PullConfig => app.container.edit().docker.edit().pull_config.clear(),
+        }
     }
     for one in &uses {
         let same_source = old.iter().filter(|(_, known)| known.source == one.source);
         let known =
             same_source.min_by_key(|(_, known)| known.target != one.target).map(|(name, _)| name.clone());
-        let is_free =
-            |name: &String| app["secrets"][name].is_null() && old.iter().all(|(used, _)| used != name);
+        let secrets = app.secrets.edit();
+        let is_free = |name: &String| !secrets.contains_key(name) && old.iter().all(|(used, _)| used != name);
         let name =
             known.or_else(|| (0..usize::MAX).map(|n| format!("secret{n}")).find(is_free)).unwrap_or_default();
-        object(app, "secrets")[&name] = json!({"source": one.source});
-        add_reference(app, one, &name)?;
+        secrets.insert(name.clone(), SecretSource::new(&one.source));
+        add_reference(app, &one.target, &name)?;
     }
     Ok(())
 }
 
-fn add_reference(app: &mut Value, one: &SecretUse, name: &str) -> Result<(), String> {
-    let target = one.target.as_str();
-    match one.kind {
-        VARIABLE if !app["env"][target].is_null() => {
-            return Err(format!("{target} is also among the variables; remove one of the two"));
-        }
-        VARIABLE => object(app, "env")[target] = json!({"secret": name}),
-        FILE => {
-            let mut volumes = list(app, "/container/volumes").to_vec();
-            match volumes
-                .iter_mut()
-                .find(|file| file["secret"].is_string() && file["containerPath"] == target)
-            {
-                Some(file) => file["secret"] = name.into(),
-                None => volumes.push(json!({"containerPath": target, "secret": name})),
+fn is_file(volume: &Volume, path: &str) -> bool {
+    volume.secret.is_set() && volume.container_path.text() == path
+}
+
+fn add_reference(app: &mut AppDefinition, target: &SecretTarget, name: &str) -> Result<(), String> {
+    match target {
+        SecretTarget::Variable(variable) => {
+            let replaced = app.env.edit().insert(variable.clone(), SecretName::new(name).to_json());
+            if replaced.is_some_and(|value| !value.is_null()) {
+                return Err(format!("{variable} is also among the variables; remove one of the two"));
             }
-            object(app, "container")["volumes"] = volumes.into();
         }
-        _ => {
-            let docker = app.pointer_mut("/container/docker").ok_or("registry credentials need an image")?;
-            set(docker, PULL_CONFIG, Some(json!({"secret": name})));
+        SecretTarget::File(path) => {
+            let volumes = app.container.edit().volumes.edit();
+            match volumes.iter_mut().find(|one| is_file(one, path)) {
+                Some(file) => file.secret = name.into(),
+                None => volumes.push(Volume::secret_file(path, name)),
+            }
+        }
+        SecretTarget::PullConfig => {
+            let docker = app.docker_mut().ok_or("registry credentials need an image")?;
+            docker.pull_config = SecretName::new(name).into();
         }
     }
     Ok(())
 }
 
-pub fn read_job(job: &Value, values: &mut Values) {
-    let uses = list(job, "/secrets").iter().map(|entry| {
-        let kind = [VARIABLE, FILE].into_iter().find(|kind| entry[kind].is_string()).unwrap_or(PULL_CONFIG);
-        SecretUse {
-            source: text(entry, "/source"),
-            kind,
-            target: entry[kind].as_str().unwrap_or_default().to_owned(),
-        }
-    });
-    show(uses, values);
+pub fn read_job(job: &JobDefinition, values: &mut Values) {
+    let entries = job.secrets.items().iter();
+    show(entries.map(|entry| SecretUse { source: entry.source.text(), target: entry.target() }), values);
 }
 
-pub fn write_job(job: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
+pub fn write_job(job: &mut JobDefinition, typed: &Typed<'_>) -> Result<(), String> {
     let Some(uses) = changed(typed)? else { return Ok(()) };
-    let entries = uses.into_iter().map(|one| {
-        let target: Value = if one.kind == PULL_CONFIG { true.into() } else { one.target.into() };
+    let entries = uses.iter().map(|one| {
         // A file keeps its mode.
-        let known = list(job, "/secrets").iter().find(|entry| entry[one.kind] == target);
-        let mut entry = known.cloned().unwrap_or_else(|| json!({ one.kind: target }));
-        entry["source"] = one.source.into();
+        let known = job.secrets.items().iter().find(|entry| entry.target() == one.target);
+        let mut entry = known.cloned().unwrap_or_default();
+        entry.overwrite(&JobSecret::new(one));
         entry
     });
-    job["secrets"] = entries.collect();
+    job.secrets = entries.collect();
     Ok(())
 }

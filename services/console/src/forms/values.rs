@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use api::definition;
+use serde_json::{Number, Value};
 use wire::query::Query;
 
 use super::fields::{Field, Kind, Section, label};
@@ -115,54 +116,30 @@ impl<'a> Typed<'a> {
         let known = self.shown.items(list);
         (0..known).any(is_changed) || self.items(list, names).iter().any(|item| item.at >= known)
     }
-}
 
-/// Formats a field of a definition as text.
-pub fn text(definition: &Value, pointer: &str) -> String {
-    match definition.pointer(pointer) {
-        None | Some(Value::Null) => String::new(),
-        Some(Value::String(text)) => text.clone(),
-        // Users expect 128 instead of 128.0.
-        Some(other) => {
-            let text = other.to_string();
-            text.strip_suffix(".0").map(str::to_owned).unwrap_or(text)
+    /// Copies a changed input to its field. An empty one removes the field.
+    pub fn write_text(&self, name: &str, field: &mut definition::Field<String>) {
+        if let Some(text) = self.changed(name) {
+            *field = definition::Field::non_empty(&text.replace("\r\n", "\n"));
         }
     }
-}
 
-/// The items of an array in a definition.
-pub fn list<'a>(definition: &'a Value, pointer: &str) -> &'a [Value] {
-    definition.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
-}
-
-/// Returns an object in another one, and creates it if it is missing.
-pub fn object<'a>(definition: &'a mut Value, name: &str) -> &'a mut Value {
-    let field = &mut definition[name];
-    if !field.is_object() {
-        *field = json!({});
+    /// Parses a changed input into its field. The error names the input by its label in `sections`.
+    pub fn write_number(
+        &self,
+        name: &str,
+        field: &mut definition::Field<Number>,
+        sections: &[Section],
+    ) -> Result<(), String> {
+        if let Some(text) = self.changed(name) {
+            *field = number(text).map_err(|why| format!("{}: {why}", label(sections, name)))?.into();
+        }
+        Ok(())
     }
-    field
-}
-
-/// Sets a field of an object; `None` removes it.
-pub fn set(object: &mut Value, name: &str, value: Option<Value>) {
-    let Some(fields) = object.as_object_mut() else { return };
-    match value {
-        Some(value) => fields.insert(name.to_owned(), value),
-        None => fields.remove(name),
-    };
-}
-
-/// Parses the text of an input. `None` removes the field.
-pub type Reader = fn(&str) -> Result<Option<Value>, String>;
-
-/// Converts a string to JSON, or to `None` if it is empty.
-pub fn word(text: &str) -> Result<Option<Value>, String> {
-    Ok((!text.is_empty()).then(|| text.replace("\r\n", "\n").into()))
 }
 
 /// Parses a number such as `2`, `0.5` or `0,5`; none if the text is empty.
-pub fn number(text: &str) -> Result<Option<Value>, String> {
+pub fn number(text: &str) -> Result<Option<Number>, String> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -176,8 +153,8 @@ pub fn number(text: &str) -> Result<Option<Value>, String> {
     {
         return Err(format!("{text} is ambiguous; write {whole}{rest} or {whole}.{rest}"));
     }
-    let number = text.replace(',', ".").parse::<f64>().ok().filter(|number| number.is_finite());
-    number.map(|number| Some(number.into())).ok_or_else(|| format!("expected a number, not {text}"))
+    let number = text.replace(',', ".").parse::<f64>().ok().and_then(Number::from_f64);
+    number.map(Some).ok_or_else(|| format!("expected a number, not {text}"))
 }
 
 /// Parses a port; 0 if the text is empty.
@@ -216,30 +193,6 @@ pub fn read_env(text: &str, old: Vec<(String, Value)>) -> Result<Vec<(String, Va
     let hidden: Vec<_> = old.iter().filter(|one| is_hidden(one)).cloned().collect();
     env.extend(hidden);
     Ok(env)
-}
-
-/// Reads inputs that each correspond to one field.
-pub fn read_fields(definition: &Value, readers: &[(&str, Reader)]) -> Values {
-    let value = |(name, _): &(&str, Reader)| ((*name).to_owned(), text(definition, &format!("/{name}")));
-    Values(readers.iter().map(value).collect())
-}
-
-/// Writes changed inputs that each correspond to one field. Returns an error message for each invalid one.
-pub fn write_fields(
-    definition: &mut Value,
-    typed: &Typed<'_>,
-    readers: &[(&str, Reader)],
-    sections: &[Section],
-) -> Vec<String> {
-    let mut errors = Vec::new();
-    for (name, read) in readers {
-        match typed.changed(name).map(read) {
-            Some(Ok(value)) => set(definition, name, value),
-            Some(Err(why)) => errors.push(format!("{}: {why}", label(sections, name))),
-            None => {}
-        }
-    }
-    errors
 }
 
 /// The section for environment variables.

@@ -1,9 +1,9 @@
 //! Form fields for volumes. Each kind has its own section, but all are entries of `container.volumes`.
 
-use serde_json::{Value, json};
+use api::definition::{self, Container, Volume};
 
 use super::fields::{Field, Kind, Section};
-use super::values::{Typed, Values, list, object, set, text};
+use super::values::{Typed, Values};
 
 const INSIDE: Field = Field::line("inside", "Path in the container");
 const MODE: Field =
@@ -33,11 +33,12 @@ pub const HOST: Section = Section {
 struct Mounts {
     list: &'static str,
     source: &'static str,
-    pointer: &'static str,
+    field: fn(&mut Volume) -> &mut definition::Field<String>,
 }
 
-const NAMED_MOUNTS: Mounts = Mounts { list: "named", source: "name", pointer: "/external/name" };
-const HOST_MOUNTS: Mounts = Mounts { list: "volumes", source: "host", pointer: "/hostPath" };
+const NAMED_MOUNTS: Mounts =
+    Mounts { list: "named", source: "name", field: |volume| &mut volume.external.edit().name };
+const HOST_MOUNTS: Mounts = Mounts { list: "volumes", source: "host", field: |volume| &mut volume.host_path };
 
 /// The positions of the entries of each section. Secrets and images are in none.
 #[derive(Default)]
@@ -49,17 +50,15 @@ struct Positions {
 }
 
 impl Positions {
-    fn of(volumes: &[Value]) -> Positions {
+    fn of(volumes: &[Volume]) -> Positions {
         let mut found = Positions::default();
-        for (at, volume) in volumes.iter().enumerate().filter(|(_, volume)| volume.is_object()) {
-            if volume["persistent"].is_object() {
-                let name = volume["containerPath"].as_str();
-                let mount =
-                    volumes.iter().position(|other| name.is_some() && other["hostPath"].as_str() == name);
+        for (at, volume) in volumes.iter().enumerate() {
+            if let Some(name) = volume.persistent_name() {
+                let mount = volumes.iter().position(|other| other.host_path == name.into());
                 found.persistent.push((at, mount));
-            } else if volume["external"].is_object() {
+            } else if volume.external.get().is_some() {
                 found.named.push(at);
-            } else if volume["secret"].is_null() && volume["image"].is_null() {
+            } else if !volume.secret.is_set() && !volume.image.is_set() {
                 found.host.push(at);
             }
         }
@@ -68,39 +67,39 @@ impl Positions {
     }
 }
 
-pub fn read(definition: &Value, values: &mut Values) {
-    let volumes = list(definition, "/container/volumes");
+pub fn read(volumes: &[Volume], values: &mut Values) {
     let positions = Positions::of(volumes);
     for (mounts, positions) in [(NAMED_MOUNTS, &positions.named), (HOST_MOUNTS, &positions.host)] {
         for (row, at) in positions.iter().enumerate() {
-            for (name, field) in
-                [(mounts.source, mounts.pointer), ("inside", "/containerPath"), ("mode", "/mode")]
-            {
-                values.set(format!("{}.{row}.{name}", mounts.list), text(&volumes[*at], field));
-            }
+            let mut volume = volumes[*at].clone();
+            let input = |name: &str| format!("{}.{row}.{name}", mounts.list);
+            values.set(input(mounts.source), (mounts.field)(&mut volume).text());
+            values.set(input("inside"), volume.container_path.text());
+            values.set(input("mode"), volume.mode.text());
         }
     }
     for (row, (at, mount)) in positions.persistent.into_iter().enumerate() {
-        let inside = mount.map(|at| text(&volumes[at], "/containerPath"));
-        values.set(format!("persistent.{row}.name"), text(&volumes[at], "/containerPath"));
+        let inside = mount.map(|at| volumes[at].container_path.text());
+        values.set(format!("persistent.{row}.name"), volumes[at].container_path.text());
         values.set(format!("persistent.{row}.inside"), inside.unwrap_or_default());
-        values.set(format!("persistent.{row}.size"), text(&volumes[at], "/persistent/size"));
+        let size = volumes[at].persistent.get().map(|persistent| persistent.size.text());
+        values.set(format!("persistent.{row}.size"), size.unwrap_or_default());
     }
 }
 
 /// The entries while they are edited. They keep their order, since another one would restart the instances.
 struct Entries<'a> {
-    old: &'a [Value],
-    new: Vec<Option<Value>>,
+    old: &'a [Volume],
+    new: Vec<Option<Volume>>,
 }
 
 impl Entries<'_> {
     /// Restores the entry at a position, or appends one.
-    fn keep(&mut self, at: Option<usize>) -> &mut Value {
+    fn keep(&mut self, at: Option<usize>) -> &mut Volume {
         let Some(at) = at else {
             self.new.push(None);
             let last = self.new.len() - 1;
-            return self.new[last].insert(json!({"mode": "RW"}));
+            return self.new[last].insert(Volume { mode: "RW".into(), ..Volume::default() });
         };
         self.new[at].insert(self.old[at].clone())
     }
@@ -110,16 +109,10 @@ impl Entries<'_> {
         for item in typed.items(mounts.list, [mounts.source, "inside"]) {
             let at = positions.get(item.at).copied();
             let volume = self.keep(at);
-            let changed = |name: &str| typed.changed(&format!("{}.{}.{name}", mounts.list, item.at));
-            let given = |text: &str| (!text.is_empty()).then(|| text.into());
-            for (name, field) in [("inside", "containerPath"), ("mode", "mode")] {
-                changed(name).into_iter().for_each(|text| set(volume, field, given(text)));
-            }
-            match changed(mounts.source) {
-                Some(path) if mounts.list == HOST_MOUNTS.list => set(volume, "hostPath", given(path)),
-                Some(name) => object(volume, "external")["name"] = name.into(),
-                None => {}
-            }
+            let input = |name: &str| format!("{}.{}.{name}", mounts.list, item.at);
+            typed.write_text(&input(mounts.source), (mounts.field)(volume));
+            typed.write_text(&input("inside"), &mut volume.container_path);
+            typed.write_text(&input("mode"), &mut volume.mode);
         }
     }
 
@@ -144,12 +137,12 @@ impl Entries<'_> {
                 size.parse().map_err(|_| format!("the size of {name} must be a whole number of MiB"))?;
             let known = positions.get(item.at);
             let volume = self.keep(known.map(|(volume, _)| *volume));
-            volume["containerPath"] = name.into();
-            object(volume, "persistent")["size"] = size.into();
+            volume.container_path = name.into();
+            volume.persistent.edit().size = size.into();
             if !inside.is_empty() {
                 let mount = self.keep(known.and_then(|(_, mount)| *mount));
-                mount["containerPath"] = inside.into();
-                mount["hostPath"] = name.into();
+                mount.container_path = inside.into();
+                mount.host_path = name.into();
             }
         }
         Ok(())
@@ -157,8 +150,8 @@ impl Entries<'_> {
 }
 
 /// Applies the changes of all sections.
-pub fn write(definition: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
-    let old = list(definition, "/container/volumes").to_vec();
+pub fn write(container: &mut definition::Field<Container>, typed: &Typed<'_>) -> Result<(), String> {
+    let old = container.volumes().to_vec();
     let positions = Positions::of(&old);
     let mut entries = Entries { old: &old, new: old.iter().cloned().map(Some).collect() };
     if typed.items("named", ["name", "inside"]).iter().any(|item| item.texts.contains(&"")) {
@@ -169,9 +162,9 @@ pub fn write(definition: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
         .write_persistent(typed, &positions.persistent)
         .map_err(|why| format!("Persistent volumes: {why}"))?;
     entries.write_mounts(typed, &HOST_MOUNTS, &positions.host);
-    let new: Vec<Value> = entries.new.into_iter().flatten().collect();
+    let new: Vec<Volume> = entries.new.into_iter().flatten().collect();
     if new != old {
-        object(definition, "container")["volumes"] = new.into();
+        container.edit().volumes = new.into();
     }
     Ok(())
 }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use api::definition::{Volume, is_pod};
+use api::responses::WithJson;
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
@@ -16,7 +18,7 @@ use super::app_usage::{self, Usage};
 use super::{agent_link, edit_link, is_web_url, link, review, short_id, shortened, stack_link, task_link};
 use crate::amounts::{count, counted, megabytes, number};
 use crate::data::{
-    Addresses, App, AppRow, AppVolume, Apps, Deployment, EndedInstance, Explanation, Instance, OneApp,
+    AddressList, App, AppRow, Apps, Deployment, EndedInstance, Explanation, Instance, SingleApp,
     VersionChanges, Versions,
 };
 use crate::frame::{Frame, NavItem, error_page, page};
@@ -46,7 +48,7 @@ pub struct AppPage {
     why: Option<Explanation>,
     volumes: Vec<VolumeRow>,
     versions: Versions,
-    addresses: Addresses,
+    addresses: AddressList,
     ended: Vec<EndedInstance>,
     log: MergedLog,
     usage: Usage,
@@ -58,7 +60,7 @@ pub struct AppData {
     pub app: App,
     pub overview: Apps,
     pub versions: Versions,
-    pub addresses: Addresses,
+    pub addresses: AddressList,
 }
 
 /// Converts the path in a page's address to the id of an app.
@@ -69,11 +71,6 @@ pub fn id_of(path: &str) -> String {
 /// Path of an app or a pod in Marathon's API, which treats them alike for the console.
 pub fn api_path(id: &str) -> String {
     format!("/v2/apps{}", encode(id).replace("%2F", "/"))
-}
-
-/// Whether a definition is that of a pod. Apps have one `container`.
-pub fn is_pod(definition: &Value) -> bool {
-    definition.get("containers").is_some_and(Value::is_array)
 }
 
 /// Path of a definition in Marathon's API.
@@ -114,13 +111,18 @@ async fn read(request: &PageRequest, id: &str) -> Result<AppData, RequestError> 
     let filter = [("id", id)];
     let addresses = link("/overview/addresses", &filter);
     let (app, versions, overview, addresses) = tokio::join!(
-        marathon.get::<OneApp>(&path),
+        marathon.get::<SingleApp>(&path),
         marathon.get::<Versions>(&versions),
         app_state::read(request, &filter),
-        marathon.get_within::<Addresses>(&addresses, ADDRESSES_TIMEOUT),
+        marathon.get_within::<WithJson<AddressList>>(&addresses, ADDRESSES_TIMEOUT),
     );
-    let addresses = addresses.unwrap_or_default();
-    Ok(AppData { app: app?.app, overview: overview?, versions: versions?, addresses })
+    let addresses = addresses.unwrap_or_default().typed;
+    Ok(AppData {
+        app: app?.app.unwrap_or_default().typed,
+        overview: overview?,
+        versions: versions?,
+        addresses,
+    })
 }
 
 impl AppPage {
@@ -154,7 +156,11 @@ impl AppPage {
     }
 
     fn is_current(&self, instance: &Instance) -> bool {
-        instance.version == self.app.version_info.last_config_change_at
+        self.app.is_current(&instance.version)
+    }
+
+    fn instance_count(&self) -> String {
+        counted(usize::try_from(self.app.instances).unwrap_or(usize::MAX), "instance", "instances")
     }
 
     /// The progress of a rollout; empty if no instance is old.
@@ -181,9 +187,9 @@ impl AppPage {
     }
 
     /// The named volumes, each with its mount.
-    fn named_volumes(&self) -> Vec<(&str, &AppVolume)> {
-        let volumes = self.app.container.iter().flat_map(|container| &container.volumes);
-        volumes.filter_map(|volume| Some((volume.external.as_ref()?.name.as_str(), volume))).collect()
+    fn named_volumes(&self) -> Vec<(&str, &Volume)> {
+        let volumes = self.app.container.volumes.items().iter();
+        volumes.filter_map(|volume| Some((volume.external_name()?, volume))).collect()
     }
 }
 
@@ -213,11 +219,12 @@ fn main_task(instance: &Instance) -> &str {
 
 fn instance_status(one: &Instance) -> Status {
     let results = &one.health_check_results;
-    let healthy = results.iter().map(|health| health.alive).reduce(|all, one| all && one);
-    let cause = results.iter().find_map(|health| health.last_failure_cause.clone().filter(|_| !health.alive));
+    let cause = results
+        .iter()
+        .find_map(|health| health.last_failure_cause.clone().filter(|_| health.alive != Some(true)));
     match cause {
         Some(cause) if one.state == "TASK_RUNNING" => Status::new(Look::Bad, format!("Unhealthy: {cause}")),
-        _ => Status::of_task(&one.state, healthy),
+        _ => Status::of_task(&one.state, one.is_healthy()),
     }
 }
 
@@ -228,15 +235,14 @@ fn facts(app: &App) -> Vec<(String, String)> {
             facts.push((name.to_owned(), value));
         }
     };
-    let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
-    add("Image", docker.map(|docker| docker.image.clone()).unwrap_or_default());
-    add("Command", app.cmd.clone().unwrap_or_default());
-    for container in app.pod.iter().flat_map(|pod| &pod.containers) {
-        let image = container.image.as_ref().map_or("no image", |image| image.id.as_str());
-        add(&format!("Container {}", container.name), image.to_owned());
+    add("Image", app.image().unwrap_or_default().to_owned());
+    add("Command", app.cmd.clone());
+    for container in app.pod_containers() {
+        let image = container.image.get().map_or("no image", |image| image.id.as_str());
+        add(&format!("Container {}", container.name.as_str()), image.to_owned());
     }
     app.constraints.iter().for_each(|constraint| add("Constraint", constraint.join(" ")));
-    app.labels.iter().for_each(|(name, value)| add(name, value.clone()));
+    app.labels.iter().for_each(|(name, value)| add(name, review::text(value)));
     facts
 }
 
@@ -315,7 +321,7 @@ mod tests {
             app: serde_json::from_value(app).unwrap(),
             overview: serde_json::from_value(json!({"framework_id": "F"})).unwrap(),
             versions: Versions::default(),
-            addresses: Addresses::default(),
+            addresses: AddressList::default(),
         };
         let html = AppPage::new(frame(), data, 0.0).render().unwrap();
         for text in ["/ui/task/F/w.instance-1.server", "/ui/task/F/w.instance-1.writer", "nginx:1.27"] {

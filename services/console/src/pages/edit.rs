@@ -4,15 +4,16 @@
 //! The page carries its initial definition, and every button submits all inputs, so they survive a tab
 //! switch, a rejected request or an unreachable scheduler.
 
+use api::definition::{AppDefinition, Network, is_pod};
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use serde_json::{Value, json};
+use serde_json::Value;
 use wire::query::Query;
 
-use super::app::{api_path, definition_path, id_of, is_pod, pod_path};
+use super::app::{api_path, definition_path, id_of, pod_path};
 use super::{app_link, job, job_link, link, review};
 use crate::forms::{Group, Kind, Subject};
 use crate::frame::{Frame, NavItem, error_page, go_to, page, warning};
@@ -275,14 +276,16 @@ async fn send(request: &PageRequest, target: Target, body: &[u8]) -> Response {
 }
 
 /// Replaces the host or bridge network that the form implies with the network of the app's workload policy.
-async fn use_team_network(request: &PageRequest, app: &mut Value) {
-    let is_named = app["networks"][0]["name"].is_string();
+async fn use_team_network(request: &PageRequest, definition: &mut Value) {
+    let mut app = AppDefinition::from_json(definition);
+    let is_named = !app.networks.names().is_empty();
     let Some(marathon) = request.marathon().ok().filter(|_| !is_named) else { return };
-    let path = format!("/v2/info?policyOf={}", encode(app["id"].as_str().unwrap_or_default()));
+    let path = format!("/v2/info?policyOf={}", encode(app.id.as_str()));
     // Saving the app reports a failure.
     let info: Value = marathon.get(&path).await.unwrap_or_default();
     if let Some(name) = info["policy"]["networks"][0].as_str() {
-        app["networks"] = json!([{"mode": "container", "name": name}]);
+        app.set_networks(vec![Network::overlay(name)]);
+        *definition = app.to_json();
     }
 }
 

@@ -1,11 +1,12 @@
 //! `/ui/job/{name}`: a job with its definition and its last runs.
 
+use api::definition::JobDefinition;
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use wire::query::Query;
 
 use super::jobs::starts;
@@ -83,9 +84,8 @@ pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) ->
             }
             "delete" => chronos.change(Method::DELETE, &path, None).await,
             "off" | "on" => {
-                let mut job: Map<String, Value> = chronos.get(&path).await?;
-                job.insert("disabled".to_owned(), (action == "off").into());
-                let job = Value::Object(job);
+                let job = JobDefinition { disabled: (action == "off").into(), ..chronos.get(&path).await? }
+                    .to_json();
                 chronos.change(Method::POST, save_path(&job), Some(&job)).await
             }
             _ => Err(RequestError::unknown_action()),
@@ -100,41 +100,32 @@ pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) ->
 
 impl JobPage {
     pub fn new(frame: Frame, job: &Value, history: JobHistory, framework: &str, now: f64) -> JobPage {
+        let job = &JobDefinition::from_json(job);
         JobPage {
-            may_edit: frame.roles.may_edit(&format!("{}/{}", text(job, "/group"), text(job, "/name"))),
+            may_edit: frame.roles.may_edit(&format!("{}/{}", job.group.text(), job.name.text())),
             frame,
-            edit: job_link(&text(job, "/name")).replacen("/ui/job/", "/ui/edit-job/", 1),
-            name: text(job, "/name"),
+            edit: job_link(&job.name.text()).replacen("/ui/job/", "/ui/edit-job/", 1),
+            name: job.name.text(),
             history,
             framework: framework.to_owned(),
             now,
             facts: facts(job),
-            is_off: job["disabled"] == true,
+            is_off: job.disabled.get() == Some(&true),
         }
     }
 }
 
-fn text(job: &Value, path: &str) -> String {
-    match job.pointer(path) {
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Null) | None => String::new(),
-        Some(other) => other.to_string(),
-    }
-}
-
-fn facts(job: &Value) -> Vec<(&'static str, String)> {
-    let parents = job["parents"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let parents: Vec<String> = parents.map(str::to_owned).collect();
+fn facts(job: &JobDefinition) -> Vec<(&'static str, String)> {
     let all = [
-        ("Starts", starts(&text(job, "/schedule"), &text(job, "/scheduleTimeZone"), &parents)),
-        ("Command", text(job, "/command")),
-        ("Image", text(job, "/container/image")),
-        ("Cpus", text(job, "/cpus")),
-        ("Memory, MiB", text(job, "/mem")),
-        ("Retries", text(job, "/retries")),
-        ("Group", text(job, "/group")),
-        ("Owner", text(job, "/owner")),
-        ("Description", text(job, "/description")),
+        ("Starts", starts(&job.schedule.text(), &job.time_zone.text(), job.parents.items())),
+        ("Command", job.command.text()),
+        ("Image", job.image().to_owned()),
+        ("Cpus", job.cpus.text()),
+        ("Memory, MiB", job.mem.text()),
+        ("Retries", job.retries.text()),
+        ("Group", job.group.text()),
+        ("Owner", job.owner.text()),
+        ("Description", job.description.text()),
     ];
     all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }

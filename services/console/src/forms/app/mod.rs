@@ -1,9 +1,10 @@
-//! Form fields of an app, and their conversion from and to Marathon's JSON.
+//! Form fields of an app, and their conversion from and to its definition.
 
-use serde_json::{Value, json};
+use api::Count;
+use api::definition::{self, AppDefinition, CheckCommand, HealthCheck, Network, Port};
 
 use super::fields::{Field, Kind, Section};
-use super::values::{self, Reader, Typed, Values, env_text, list, number, object, port, set, text, word};
+use super::values::{self, Typed, Values, env_text, number, port};
 use super::{secrets, volumes};
 
 const PROTOCOLS: Kind = Kind::Choice(&[
@@ -87,215 +88,186 @@ pub const SECTIONS: &[Section] = &[
 const HOSTS_LABEL: &str = "HAPROXY_0_VHOST";
 const GROUP_LABEL: &str = "HAPROXY_GROUP";
 
-/// Inputs that each correspond to one field.
-const SIMPLE: [(&str, Reader); 5] =
-    [("id", word), ("cmd", word), ("instances", instances), ("cpus", number), ("mem", number)];
-
-/// Parses a number, or `all` for one instance on each agent.
-fn instances(text: &str) -> Result<Option<Value>, String> {
-    match text {
-        "" | "all" => word(text),
-        number => number
-            .parse::<u32>()
-            .map(|count| Some(count.into()))
-            .map_err(|_| format!("expected a whole number, not {text}")),
-    }
-}
-
-pub fn read(app: &Value) -> Values {
-    let mut values = values::read_fields(app, &SIMPLE);
-    values.set("image", text(app, "/container/docker/image"));
-    let networks: Vec<String> = named_networks(app).map(|network| text(network, "/name")).collect();
-    values.set("networks", networks.join(", "));
-    for (at, port) in list(app, ports_of(app)).iter().enumerate() {
-        let filled = |name: &str| Some(text(port, name)).filter(|text| text != "0").unwrap_or_default();
+pub fn read(app: &AppDefinition) -> Values {
+    let mut values = Values::default();
+    values.set("id", app.id.text());
+    values.set("cmd", app.cmd.text());
+    values.set("instances", app.instances.text());
+    values.set("cpus", app.cpus.text());
+    values.set("mem", app.mem.text());
+    values.set("image", app.docker().map_or("", |docker| docker.image.as_str()));
+    values.set("networks", app.networks.names().join(", "));
+    for (at, port) in ports_of(app).iter().enumerate() {
+        let filled = |text: String| if text == "0" { String::new() } else { text };
         // Without `requirePorts`, a port in the definition is only a service port for load balancers.
-        let is_fixed = !is_on_host(app) || app["requirePorts"] == true;
-        values.set(format!("ports.{at}.name"), text(port, "/name"));
-        values.set(format!("ports.{at}.inside"), filled("/containerPort"));
-        let host = if is_on_host(app) { "/port" } else { "/hostPort" };
-        values.set(format!("ports.{at}.host"), if is_fixed { filled(host) } else { String::new() });
+        let is_fixed = !is_on_host(app) || app.require_ports.get() == Some(&true);
+        values.set(format!("ports.{at}.name"), port.name.text());
+        values.set(format!("ports.{at}.inside"), filled(port.container_port.text()));
+        let host = if is_on_host(app) { &port.port } else { &port.host_port };
+        values.set(format!("ports.{at}.host"), if is_fixed { filled(host.text()) } else { String::new() });
     }
-    values.set("hosts", text(&app["labels"], &format!("/{HOSTS_LABEL}")));
-    volumes::read(app, &mut values);
+    values.set("hosts", app.labels.get().and_then(|labels| labels.get(HOSTS_LABEL)?.as_str()).unwrap_or(""));
+    volumes::read(app.container.volumes(), &mut values);
     secrets::read_app(app, &mut values);
-    if let Some(check) = list(app, "/healthChecks").first() {
-        let protocol = text(check, "/protocol");
-        let target = if protocol == "COMMAND" { "/command/value" } else { "/path" };
+    if let Some(check) = app.health_checks.items().first() {
+        let protocol = check.protocol.as_str();
+        let command = check.command.get().filter(|_| protocol == "COMMAND");
         // Marathon: HTTP is the default.
-        values.set("check", if protocol.is_empty() { "HTTP".to_owned() } else { protocol });
-        values.set("target", text(check, target));
-        values.set("interval", text(check, "/intervalSeconds"));
-        values.set("grace", text(check, "/gracePeriodSeconds"));
+        values.set("check", if protocol.is_empty() { "HTTP" } else { protocol });
+        values.set("target", command.map_or(&check.path, |command| &command.value).text());
+        values.set("interval", check.interval.text());
+        values.set("grace", check.grace_period.text());
     }
-    let env = app["env"].as_object().into_iter().flatten();
+    let env = app.env.get().into_iter().flatten();
     values.set("env", env_text(env.map(|(name, value)| (name.as_str(), value))));
     values
 }
 
 /// Whether the instances use the host's network, which is the default.
-fn is_on_host(app: &Value) -> bool {
-    list(app, "/networks").iter().all(|network| network["mode"] == "host")
+fn is_on_host(app: &AppDefinition) -> bool {
+    app.networks.items().iter().all(Network::is_host)
 }
 
-/// The app's overlay and CNI networks. Host and bridge networking have no name.
-fn named_networks(app: &Value) -> impl Iterator<Item = &Value> {
-    list(app, "/networks").iter().filter(|network| network["name"].is_string())
+fn ports_of(app: &AppDefinition) -> &[Port] {
+    if is_on_host(app) { app.port_definitions.items() } else { app.port_mappings() }
 }
 
-/// JSON pointer of the app's ports.
-fn ports_of(app: &Value) -> &'static str {
-    if is_on_host(app) { "/portDefinitions" } else { "/container/portMappings" }
-}
-
-/// Applies the form's changes to an app. Returns an error message for each invalid input.
-pub fn write(app: &mut Value, typed: &Typed<'_>) -> Vec<String> {
-    let mut errors = values::write_fields(app, typed, &SIMPLE, SECTIONS);
-    if text(app, "/id").is_empty() {
+/// Applies the form's changes to an app. Adds an error message for each invalid input.
+pub fn write(mut app: AppDefinition, typed: &Typed<'_>, errors: &mut Vec<String>) -> AppDefinition {
+    typed.write_text("id", &mut app.id);
+    typed.write_text("cmd", &mut app.cmd);
+    match typed.changed("instances").map(|text| (text, text.parse::<Count>())) {
+        None => {}
+        Some(("", _)) => app.instances.clear(),
+        Some((_, Ok(count))) => app.instances = count.into(),
+        Some((text, Err(_))) => errors.push(format!("Instances: expected a whole number, not {text}")),
+    }
+    errors.extend(typed.write_number("cpus", &mut app.cpus, SECTIONS).err());
+    errors.extend(typed.write_number("mem", &mut app.mem, SECTIONS).err());
+    if app.id.text().is_empty() {
         errors.push("Path: give the app a path such as /shop/web".to_owned());
     }
     if typed.changed("cmd").is_some_and(|text| !text.is_empty()) {
         // Marathon: an app has either `cmd` or `args`.
-        set(app, "args", None);
+        app.args.clear();
     }
-    if let Some(image) = typed.changed("image") {
-        let container = object(app, "container");
-        match image {
-            "" => set(container, "docker", None),
-            image => object(container, "docker")["image"] = image.into(),
+    match typed.changed("image") {
+        None => {}
+        Some("") => app.container.edit().docker.clear(),
+        Some(image) => app.container.edit().docker.edit().image = image.into(),
+    }
+    write_networks(&mut app, typed);
+    errors.extend(write_ports(&mut app, typed).err().map(|why| format!("Ports: {why}")));
+    match typed.changed("hosts") {
+        None => {}
+        Some("") => drop(app.labels.edit().remove(HOSTS_LABEL)),
+        Some(hosts) => {
+            app.labels.edit().insert(HOSTS_LABEL.to_owned(), hosts.into());
+            app.labels.edit().entry(GROUP_LABEL.to_owned()).or_insert_with(|| "external".into());
         }
     }
-    write_networks(app, typed);
-    if let Err(why) = write_ports(app, typed) {
-        errors.push(format!("Ports: {why}"));
-    }
-    if let Some(hosts) = typed.changed("hosts") {
-        let labels = object(app, "labels");
-        set(labels, HOSTS_LABEL, (!hosts.is_empty()).then(|| hosts.into()));
-        if !hosts.is_empty() && labels.get(GROUP_LABEL).is_none() {
-            labels[GROUP_LABEL] = "external".into();
-        }
-    }
-    errors.extend(volumes::write(app, typed).err());
-    if let Err(why) = write_check(app, typed) {
-        errors.push(format!("Health check: {why}"));
-    }
+    errors.extend(volumes::write(&mut app.container, typed).err());
+    errors.extend(write_check(&mut app, typed).err().map(|why| format!("Health check: {why}")));
     if let Some(text) = typed.changed("env") {
-        let old = app["env"].as_object().cloned().unwrap_or_default();
-        match values::read_env(text, old.into_iter().collect()) {
-            Ok(env) => app["env"] = Value::Object(env.into_iter().collect()),
+        match values::read_env(text, app.env.edit().clone().into_iter().collect()) {
+            Ok(env) => app.env = env.into_iter().collect(),
             Err(why) => errors.push(format!("Variables: {why}")),
         }
     }
-    if let Err(why) = secrets::write_app(app, typed) {
-        errors.push(format!("Secrets: {why}"));
-    }
+    errors.extend(secrets::write_app(&mut app, typed).err().map(|why| format!("Secrets: {why}")));
     // Only containers of type MESOS need no image.
-    if let Some(container) = app.get_mut("container").filter(|container| container.is_object())
-        && container.get("docker").is_none()
-    {
-        container["type"] = "MESOS".into();
+    if let Some(container) = app.container.get_mut().filter(|container| !container.docker.is_set()) {
+        container.kind = "MESOS".into();
     }
-    errors
+    app
 }
 
 /// Writes the network names. Without any, an app with port mappings uses the bridge network.
-fn write_networks(app: &mut Value, typed: &Typed<'_>) {
+fn write_networks(app: &mut AppDefinition, typed: &Typed<'_>) {
     let Some(text) = typed.changed("networks") else { return };
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
     let networks = names.map(|name| {
-        let known = named_networks(app).find(|network| network["name"] == name);
-        known.cloned().unwrap_or_else(|| json!({"mode": "container", "name": name}))
+        let known = app.networks.items().iter().find(|network| network.name.as_str() == name);
+        known.cloned().unwrap_or_else(|| Network::overlay(name))
     });
-    let networks: Vec<Value> = networks.collect();
+    let mut networks: Vec<Network> = networks.collect();
     if networks.is_empty() {
-        let is_mapped = !list(app, "/container/portMappings").is_empty();
-        app["networks"] = json!([{"mode": if is_mapped { "container/bridge" } else { "host" }}]);
-        return;
+        networks.push(if app.port_mappings().is_empty() { Network::host() } else { Network::bridge() });
+    } else {
+        app.clear_host_ports();
     }
-    app["networks"] = networks.into();
-    for name in ["portDefinitions", "requirePorts"] {
-        set(app, name, None);
-    }
+    app.set_networks(networks);
 }
 
 /// Writes the ports. They become port mappings once one of them has a container port.
-fn write_ports(app: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
+fn write_ports(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String> {
     const NAMES: [&str; 3] = ["name", "inside", "host"];
     if !typed.is_changed("ports", NAMES) {
         return Ok(());
     }
-    let (items, old) = (typed.items("ports", NAMES), list(app, ports_of(app)).to_vec());
-    let (was_on_host, is_named) = (is_on_host(app), named_networks(app).next().is_some());
-    let is_mapped = !was_on_host || items.iter().any(|item| !item.texts[1].is_empty());
+    let items = typed.items("ports", NAMES);
+    let is_mapped = !is_on_host(app) || items.iter().any(|item| !item.texts[1].is_empty());
     let is_fixed = items.iter().any(|item| !item.texts[2].is_empty());
     let ports = items.iter().map(|item| {
         let [name, inside, host] = item.texts;
-        let (inside, host) = (port(inside)?, port(host)?);
-        let known = old.get(item.at).filter(|port| port.is_object());
-        let mut fields = known.cloned().unwrap_or_else(|| json!({}));
-        set(&mut fields, "name", word(name)?);
+        let inside = port(inside)?;
+        let host = port(host)?;
+        let mut entry = ports_of(app).get(item.at).cloned().unwrap_or_default();
+        entry.name = definition::Field::non_empty(name);
         if is_mapped {
-            set(&mut fields, "port", None);
-            fields["containerPort"] = inside.into();
+            entry.port.clear();
+            entry.container_port = inside.into();
             // On an overlay network, a port without a host port is reachable only from that network.
-            if host > 0 || !is_named {
-                fields["hostPort"] = host.into();
-            } else if fields["hostPort"] != 0 {
-                set(&mut fields, "hostPort", None);
-            }
-        } else if is_fixed || fields.get("port").is_none() {
-            fields["port"] = host.into();
+            let is_published =
+                host > 0 || app.networks.names().is_empty() || entry.host_port.get() == Some(&0);
+            entry.host_port = is_published.then_some(host).into();
+        } else if is_fixed || !entry.port.is_set() {
+            entry.port = host.into();
         }
-        Ok(fields)
+        Ok(entry)
     });
-    let ports = ports.collect::<Result<Value, String>>()?;
+    let ports = ports.collect::<Result<_, String>>()?;
     if !is_mapped {
-        app["portDefinitions"] = ports;
-        app["requirePorts"] = is_fixed.into();
+        app.port_definitions = ports;
+        app.require_ports = is_fixed.into();
         return Ok(());
     }
-    object(app, "container")["portMappings"] = ports;
-    if was_on_host {
-        app["networks"] = json!([{"mode": "container/bridge"}]);
-        for name in ["portDefinitions", "requirePorts"] {
-            set(app, name, None);
-        }
+    app.container.edit().port_mappings = ports;
+    if is_on_host(app) {
+        app.set_networks(vec![Network::bridge()]);
+        app.clear_host_ports();
     }
     Ok(())
 }
 
 /// Changes the first health check. Others stay unchanged.
-fn write_check(app: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
+fn write_check(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String> {
     if ["check", "target", "interval", "grace"].iter().all(|name| typed.changed(name).is_none()) {
         return Ok(());
     }
-    let mut checks = list(app, "/healthChecks").to_vec();
-    let mut check = if checks.is_empty() { json!({}) } else { checks.remove(0) };
-    if !check.is_object() {
-        check = json!({});
+    let checks = app.health_checks.edit();
+    let mut check = if checks.is_empty() { HealthCheck::default() } else { checks.remove(0) };
+    if typed.changed("check").is_some() {
+        check.path.clear();
+        check.command.clear();
+        check.port_index.clear();
     }
-    let (protocol, target) = (typed.text("check"), typed.text("target"));
-    if !protocol.is_empty() {
-        if typed.changed("check").is_some() {
-            ["path", "command", "portIndex"].iter().for_each(|name| set(&mut check, name, None));
-        }
-        check["protocol"] = protocol.into();
-        match protocol {
-            // The form doesn't show the arguments of a command that runs without a shell.
-            "COMMAND" if typed.changed("target").is_none() && check["command"].is_object() => {}
-            "COMMAND" => check["command"] = json!({ "value": target }),
-            _ if protocol.ends_with("TCP") => {}
-            _ => set(&mut check, "path", word(target)?),
-        }
-        if protocol != "COMMAND" && check.get("port").is_none() && check.get("portIndex").is_none() {
-            check["portIndex"] = 0.into();
-        }
-        set(&mut check, "intervalSeconds", number(typed.text("interval"))?);
-        set(&mut check, "gracePeriodSeconds", number(typed.text("grace"))?);
-        checks.insert(0, check);
+    let protocol = typed.text("check");
+    check.protocol = protocol.into();
+    match protocol {
+        "" => return Ok(()),
+        // The form doesn't show the arguments of a command that runs without a shell.
+        "COMMAND" if typed.changed("target").is_none() && check.command.get().is_some() => {}
+        "COMMAND" => check.command = CheckCommand::new(typed.text("target")).into(),
+        _ if protocol.ends_with("TCP") => {}
+        _ => check.path = definition::Field::non_empty(typed.text("target")),
     }
-    app["healthChecks"] = checks.into();
+    if protocol != "COMMAND" && !check.port.is_set() && !check.port_index.is_set() {
+        check.port_index = 0.into();
+    }
+    check.interval = number(typed.text("interval"))?.into();
+    check.grace_period = number(typed.text("grace"))?.into();
+    checks.insert(0, check);
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the app form: inputs and the resulting definitions.
 
+use serde_json::{Value, json};
 use wire::query::Query;
 
 use super::*;
@@ -167,7 +168,10 @@ fn each_kind_of_volume_has_its_own_inputs() {
         {"containerPath": "/var/lib/db", "mode": "RW", "hostPath": "data"},
     ]);
     assert_eq!(app["container"]["volumes"], volumes);
-    assert_eq!((sent_back(&app, &[]), read(&app).items("volumes")), (app.clone(), 0));
+    assert_eq!(
+        (sent_back(&app, &[]), read(&AppDefinition::from_json(&app)).items("volumes")),
+        (app.clone(), 0)
+    );
     let changed =
         sent_back(&app, &[("persistent.0.size", "200"), ("named.0.name", ""), ("named.0.inside", "")]);
     volumes[2]["persistent"]["size"] = 200.into();

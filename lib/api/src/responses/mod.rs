@@ -1,25 +1,30 @@
-//! Reads JSON responses into types, and writes JSON requests.
+//! Types of responses, reduced to the fields that clients use.
+
+mod apps;
+mod jobs;
 
 use std::ops::Deref;
 
-use http_client::HttpRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
+pub use apps::*;
+pub use jobs::*;
+
 /// Declares response types with public fields. The server may be an older tepui, Mesos, Marathon or Chronos, so unknown
 /// keys are ignored, and a key that is missing, null or of another type gets its default value.
+#[macro_export]
 macro_rules! responses {
     ($($(#[$attribute:meta])* struct $name:ident { $($(#[$key:meta])* $field:ident: $type:ty),* $(,)? })*) => {$(
         #[derive(Clone, Debug, Default, serde::Deserialize)]
         #[serde(default)]
         $(#[$attribute])*
         pub struct $name {
-            $($(#[$key])* #[serde(deserialize_with = "crate::json::lenient")] pub $field: $type,)*
+            $($(#[$key])* #[serde(deserialize_with = "api::responses::lenient")] pub $field: $type,)*
         }
     )*};
 }
-pub(super) use responses;
 
 responses! {
     struct IdOnly { id: String }
@@ -45,11 +50,6 @@ pub fn view<T: Response>(json: &Value) -> T {
 /// conclude from a missing entry that it is gone.
 pub fn parse<T: Response>(body: &[u8]) -> serde_json::Result<T> {
     serde_json::from_value(serde_json::from_slice(body)?)
-}
-
-/// A POST request.
-pub fn json_request(path: &str, body: &Value) -> HttpRequest {
-    HttpRequest::post(path, wire::media::JSON, body.to_string().into())
 }
 
 /// A value with the JSON that it was read from: for `--json`, and for definitions that are sent back.
@@ -79,14 +79,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::Agent;
 
     #[test]
     fn unexpected_keys_are_tolerated_and_kept_for_json_output() {
-        let json = json!({"id": {"value": "S0"}, "hostname": "a1", "pid": null, "resources": [], "new": 1});
-        let agent: WithJson<Agent> = view(&json);
-        assert_eq!((agent.id.as_str(), agent.hostname.as_str(), agent.port), ("", "a1", None));
-        assert_eq!(agent.json, json);
+        let json = json!({"id": {"value": "t"}, "host": "a1", "state": null, "ports": {}, "new": 1});
+        let instance: WithJson<Instance> = view(&json);
+        assert_eq!((instance.id.as_str(), instance.host.as_str(), instance.ports.len()), ("", "a1", 0));
+        assert_eq!(instance.json, json);
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! The parts of Chronos' responses that commands use.
+//! The parts of Chronos' responses that clients use.
 
-use super::json::{WithJson, responses};
+use super::WithJson;
 
-responses! {
+crate::responses! {
     /// A definition, or an entry of `/jobs/summary`. Only the latter has `state`, `last` and `next`.
     #[serde(rename_all = "camelCase")]
     struct Job {

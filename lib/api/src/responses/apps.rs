@@ -1,17 +1,16 @@
-//! The parts of Marathon's responses that commands use.
+//! The parts of Marathon's responses that clients use.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use api::explanation::Explanation;
-use model::image_pull::PullSummary;
-use model::overview::{AppRow, EndedInstance, ExpectedPorts, FieldChange, VolumeRow};
+use model::overview::{FieldChange, VolumeRow};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::json::{IdOnly, NameOnly, WithJson, responses};
+use super::{IdOnly, NameOnly, WithJson};
+use crate::definition::{Container, PodContainer, PodDefinition, Volume};
 
-responses! {
+crate::responses! {
     struct AppList { apps: Vec<App> }
     struct SingleApp { app: Option<WithJson<App>> }
     /// An app with its instances. Marathon presents pods in the same form, with their definition in `pod`.
@@ -30,8 +29,8 @@ responses! {
         constraints: Vec<Vec<String>>,
         networks: Vec<NameOnly>,
         health_checks: Vec<IgnoredAny>,
-        container: AppContainer,
-        pod: Option<Pod>,
+        container: Box<Container>,
+        pod: Option<PodDefinition>,
         /// Only in the entries of `/v2/pods`.
         volumes: Vec<Volume>,
         version: String,
@@ -43,11 +42,6 @@ responses! {
         tasks_unhealthy: u64,
         last_task_failure: Option<Failure>,
     }
-    struct AppContainer  { docker: Docker, volumes: Vec<Volume> }
-    struct Docker { image: Option<String> }
-    struct Volume { persistent: Option<IgnoredAny> }
-    struct Pod { containers: Vec<PodContainer> }
-    struct PodContainer { name: String, image: Option<IdOnly> }
     #[serde(rename_all = "camelCase")]
     struct VersionInfo { last_config_change_at: Option<String> }
 
@@ -57,6 +51,8 @@ responses! {
     #[serde(rename_all = "camelCase")]
     struct Instance {
         id: String,
+        /// Only a container has one.
+        name: String,
         app_id: String,
         slave_id: String,
         host: String,
@@ -64,6 +60,7 @@ responses! {
         ip_addresses: Vec<IpAddress>,
         state: String,
         version: String,
+        staged_at: String,
         started_at: String,
         health_check_results: Vec<HealthResult>,
         containers: Vec<Instance>,
@@ -149,15 +146,6 @@ responses! {
         volumes: Vec<VolumeRow>,
     }
 
-    /// `/overview/apps?id=…`.
-    struct Details {
-        apps: Vec<AppRow>,
-        explanation: Option<Explanation>,
-        volumes: Vec<VolumeRow>,
-        ended: Vec<EndedInstance>,
-        expected_ports: Option<ExpectedPorts>,
-        pull: Option<PullSummary>,
-    }
     /// `/overview/addresses`.
     struct AddressList { addresses: Vec<Address>, names: Vec<String> }
     struct Address {
@@ -188,8 +176,12 @@ impl App {
         (self.new_instances().filter(|task| task.is_running()).count() as u64) < self.instances
     }
 
+    pub fn image(&self) -> Option<&str> {
+        self.container.docker.get()?.image.get().map(String::as_str)
+    }
+
     pub fn pod_containers(&self) -> impl Iterator<Item = &PodContainer> {
-        self.pod.iter().flat_map(|pod| &pod.containers)
+        self.pod.iter().flat_map(|pod| pod.containers.items())
     }
 
     /// The last failure of an instance, if it happened after `version`, the time of a change.
@@ -245,7 +237,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::view;
+    use crate::responses::view;
 
     #[test]
     fn instances_of_pods_have_several_tasks() {

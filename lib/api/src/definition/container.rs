@@ -1,0 +1,139 @@
+//! The container of an app or a job. Both define volumes and ports in the same way.
+
+use model::named_volumes::DRIVER;
+use serde_json::{Number, Value};
+
+use super::field::objects;
+use super::{Field, Network, Scalars, SecretName};
+
+objects! {
+    struct Container {
+        /// `DOCKER` or `MESOS`.
+        kind as "type": String,
+        volumes: Vec<Volume>,
+        // Only in apps:
+        docker: Docker,
+        port_mappings as "portMappings": Vec<Port>,
+        // Only in jobs, though Marathon 0.6 had `image` here too:
+        image: String,
+        force_pull_image as "forcePullImage": bool,
+        parameters: Vec<Parameter>,
+        network: String,
+        network_name as "networkName": String,
+        network_infos as "networkInfos": Vec<Network>,
+    }
+    struct Docker {
+        image: String,
+        force_pull_image as "forcePullImage": bool,
+        pull_config as "pullConfig": SecretName,
+        privileged: bool,
+        parameters: Vec<Parameter>,
+        // The format before Marathon 1.5:
+        network: String,
+        port_mappings as "portMappings": Vec<Port>,
+    }
+    /// An option of `docker run`.
+    struct Parameter { key: String, value: String }
+    /// Each is a number or `"unlimited"`.
+    struct ResourceLimits { cpus: Value, mem: Value }
+
+    /// A port definition, which has `port`, or a port mapping.
+    struct Port {
+        name: String,
+        protocol: String,
+        port: u16,
+        container_port as "containerPort": u16,
+        host_port as "hostPort": u16,
+        network_names as "networkNames": Vec<String>,
+    }
+
+    struct Volume {
+        container_path as "containerPath": String,
+        mode: String,
+        host_path as "hostPath": String,
+        external: External,
+        persistent: Persistent,
+        image: String,
+        secret: String,
+        file_mode as "fileMode": String,
+    }
+    /// A named volume.
+    struct External { name: String, provider: String, options: Scalars, shared: bool }
+    struct Persistent { size: Number }
+}
+
+impl Container {
+    /// The container in the definition of an app or a job; empty if it has none.
+    pub fn of(definition: &Value) -> Container {
+        definition.get("container").map(Container::from_json).unwrap_or_default()
+    }
+
+    /// Gives a container without an image and a type the type MESOS, the only one that needs no image.
+    pub fn default_to_mesos(&mut self) {
+        if !self.docker.is_set() && !self.image.is_set() && !self.kind.is_set() {
+            self.kind = "MESOS".into();
+        }
+    }
+
+    /// Sets the networks of a job. `mode` is `HOST`, `BRIDGE` or `USER`.
+    pub fn set_job_networks(&mut self, mode: &str, names: &[impl AsRef<str>]) {
+        self.network_name.clear();
+        self.network = mode.into();
+        self.network_infos =
+            names.iter().map(|name| Network { name: name.as_ref().into(), ..Network::default() }).collect();
+    }
+}
+
+impl Field<Container> {
+    pub fn volumes(&self) -> &[Volume] {
+        self.get().map_or(&[], |container| container.volumes.items())
+    }
+}
+
+impl Port {
+    /// A port definition; 0 means any port.
+    pub fn on_host(port: u16) -> Port {
+        Port { port: port.into(), ..Port::default() }
+    }
+
+    /// A port mapping of an app in these overlay networks. Marathon: with several networks, it must name one.
+    pub fn mapped(host: Option<u16>, container: u16, networks: &[String]) -> Port {
+        let network_names = (networks.len() > 1).then(|| networks[..1].to_vec()).into();
+        Port { host_port: host.into(), container_port: container.into(), network_names, ..Port::default() }
+    }
+}
+
+impl Volume {
+    /// A mount point whose source is yet to be set.
+    pub fn at(path: &str, is_writable: bool) -> Volume {
+        let mode = if is_writable { "RW" } else { "RO" };
+        Volume { container_path: path.into(), mode: mode.into(), ..Volume::default() }
+    }
+
+    /// A file with the value of an entry of `secrets`.
+    pub fn secret_file(path: &str, secret: &str) -> Volume {
+        Volume { container_path: path.into(), secret: secret.into(), ..Volume::default() }
+    }
+
+    /// Its name if it is a persistent volume.
+    pub fn persistent_name(&self) -> Option<&str> {
+        self.persistent.get().map(|_| self.container_path.as_str())
+    }
+
+    /// Its name if it is a named volume.
+    pub fn external_name(&self) -> Option<&str> {
+        self.external.get().map(|external| external.name.as_str())
+    }
+}
+
+impl External {
+    pub fn new(name: &str) -> External {
+        let options = Scalars::from([("dvdi/driver".to_owned(), DRIVER.into())]);
+        External {
+            name: name.into(),
+            provider: "dvdi".into(),
+            options: options.into(),
+            ..External::default()
+        }
+    }
+}
