@@ -29,7 +29,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 fn send(flags: &Flags, request: &HttpRequest) -> Result<HttpResponse, CommandError> {
-    with_master(flags, async |master| master.send(request, "claims").await)
+    with_master(flags, async |master| Ok(master.send(request, "claims").await?))
 }
 
 fn name_argument() -> Arg {

@@ -24,7 +24,8 @@ fn describe_list(command: Command) -> Command {
 }
 
 fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let all: WithJson<FrameworkList> = with_master(flags, async |master| master.get("/frameworks").await)?;
+    let all: WithJson<FrameworkList> =
+        with_master(flags, async |master| Ok(master.get("/frameworks").await?))?;
     finish(if flags.json()? { print::json(&all.json) } else { table(&all).print() })
 }
 

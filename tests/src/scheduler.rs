@@ -193,7 +193,9 @@ impl World {
                 offers.into_iter().for_each(|offer| self.on_inverse_offer(index, offer));
             }
             SchedulerEvent::Update(status, _) => self.on_update(index, instance, &status),
-            SchedulerEvent::Error(why) if why.contains("removed") => self.on_removed(index, instance),
+            SchedulerEvent::Error(why) if why.to_string().contains("removed") => {
+                self.on_removed(index, instance)
+            }
             SchedulerEvent::UpdateOperation(status) => self.on_operation_status(index, &status),
             SchedulerEvent::Error(_)
             | SchedulerEvent::RescindInverseOffer(_)

@@ -98,7 +98,7 @@ async fn call(
 ) -> anyhow::Result<HttpResponse> {
     fields["agent_id"] = json!({"value": agent.id});
     let body = json!({"type": kind, kind.to_ascii_lowercase(): fields});
-    master.request(&json_request(&format!("/api/v1{query}"), &body)).await
+    Ok(master.request(&json_request(&format!("/api/v1{query}"), &body)).await?)
 }
 
 fn check(answer: &HttpResponse) -> anyhow::Result<()> {

@@ -138,7 +138,8 @@ async fn fetch_volumes(
 ) -> anyhow::Result<Vec<Volume>> {
     let known = match marathon.get::<Volumes>("/v2/volumes").await {
         Err(error) if agent.registration.is_none() && !is_forced => {
-            bail!("the volumes of this lost agent are unknown ({error:#}); give --force to remove it anyway")
+            let why = model::error_chain(&error);
+            bail!("the volumes of this lost agent are unknown ({why}); give --force to remove it anyway")
         }
         known => known.unwrap_or_default(),
     };

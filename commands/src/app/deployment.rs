@@ -253,14 +253,14 @@ impl Change {
             for id in waits {
                 let queued = offers::queued(&queue, &id).map(|entry| &entry.typed);
                 // Offers don't show that an instance waits for its quota, or for the agent with its volumes.
-                let explained = match queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
-                    true => marathon.details(&id).await.explanation,
-                    false => None,
+                let details = match queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
+                    true => marathon.details(&id).await,
+                    false => Default::default(),
                 };
-                let is_hidden =
-                    |why: &String| ["for quota", "volumes"].iter().any(|cause| why.contains(cause));
-                let why = explained.map(|explained| explained.headline).filter(is_hidden);
-                if let Some(why) = why.or_else(|| queued.and_then(offers::summary)) {
+                let by_offers = queued.and_then(offers::summary);
+                let is_hidden = details.waits_for_quota_or_volumes.unwrap_or(by_offers.is_none());
+                let why = details.explanation.filter(|_| is_hidden).map(|explained| explained.headline);
+                if let Some(why) = why.or(by_offers) {
                     let text = format!("{why}; `tepui app explain {id}` says more");
                     notes.print_new(NoteKind::Reason, &id, text);
                 }

@@ -26,7 +26,7 @@ async fn test(marathon: &Marathon, expected: &ExpectedPorts) -> anyhow::Result<C
     let task = find_running(&marathon.registration(None).await?.master, &expected.task).await?;
     let ports: Vec<String> = expected.ports.iter().take(MAX_PORTS).map(u16::to_string).collect();
     let container = escape(&task.container.value);
-    task.agent.get(&format!("/network?container_id={container}&ports={}", ports.join(","))).await
+    Ok(task.agent.get(&format!("/network?container_id={container}&ports={}", ports.join(","))).await?)
 }
 
 /// Adds closed ports to an explanation. The first becomes its headline if the app has no other problem.

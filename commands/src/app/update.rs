@@ -252,8 +252,8 @@ impl Update {
 impl ChangeRequest {
     async fn preview(&self, marathon: &Marathon, id: &PathId) -> anyhow::Result<Option<WithJson<Diff>>> {
         match self {
-            ChangeRequest::Put(app, query) => marathon.dry_run(&app_path(id), app, query).await,
-            ChangeRequest::PutPod(pod, query) => marathon.dry_run(&pod_path(id), pod, query).await,
+            ChangeRequest::Put(app, query) => Ok(marathon.dry_run(&app_path(id), app, query).await?),
+            ChangeRequest::PutPod(pod, query) => Ok(marathon.dry_run(&pod_path(id), pod, query).await?),
             ChangeRequest::Undo(_) => {
                 let volumes = marathon.details(id).await.volumes;
                 let warning = match volumes.iter().any(|one| one.state != "being created") {
@@ -267,7 +267,7 @@ impl ChangeRequest {
         }
     }
 
-    async fn send(&self, marathon: &Marathon, id: &PathId) -> anyhow::Result<Accepted> {
+    async fn send(&self, marathon: &Marathon, id: &PathId) -> client::Result<Accepted> {
         match self {
             ChangeRequest::Put(app, query) => {
                 let to = format!("{}?{}", app_path(id), query.trim_start_matches('&'));

@@ -41,7 +41,9 @@ struct TemporaryRefusal(String, String);
 
 /// Whether an error is temporary, so that the same request may work later.
 pub fn is_temporary(error: &anyhow::Error) -> bool {
-    error.is::<HttpError>() || error.is::<TemporaryRefusal>()
+    error.is::<HttpError>()
+        || error.downcast_ref().is_some_and(client::Error::is_temporary)
+        || error.is::<TemporaryRefusal>()
 }
 
 /// How a container exited.

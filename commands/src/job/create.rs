@@ -88,8 +88,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             let path = if is_dependent { "/dependency" } else { "/iso8601" };
             let replacement = describe_replacement(&chronos, &name, path, job).await;
             chronos.send(Method::POST, path, Some(job)).await.map_err(|error| match &jobs[..] {
-                [_] => error,
-                _ => error.context(format!("job '{name}'")),
+                [_] => error.into(),
+                _ => anyhow::Error::new(error).context(format!("job '{name}'")),
             })?;
             replacement.iter().for_each(print::note);
             let Ok(name) = JobName::new(&name) else { continue };

@@ -131,7 +131,7 @@ async fn wait_for_end(chronos: &Chronos, job: &JobName, before: &str) -> anyhow:
             _ => Some(run.clone()),
         }
     };
-    chronos.follow(job, find).await
+    Ok(chronos.follow(job, find).await?)
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let definition = definition(&flags.typed(), network_of(matches))?;
     let as_json = flags.json()?;
-    let network = with_master(flags, async |master| master.create_network(&definition).await)?;
+    let network = with_master(flags, async |master| Ok(master.create_network(&definition).await?))?;
     finish(print::result(as_json, &network.json, &summary(&network)))
 }
 

@@ -20,6 +20,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if name.is_empty() {
         return Err(usage("the name of the network is empty"));
     }
-    with_master(flags, async |master| master.remove_network(name).await)?;
+    with_master(flags, async |master| Ok(master.remove_network(name).await?))?;
     finish(print::result(as_json, &json!({"removed": name}), &format!("{name}: removed")))
 }

@@ -19,7 +19,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let networks: WithJson<Networks> = with_master(flags, async |master| master.networks().await)?;
+    let networks: WithJson<Networks> = with_master(flags, async |master| Ok(master.networks().await?))?;
     finish(if as_json { print::json(&networks.json) } else { table(&networks).print() })
 }
 

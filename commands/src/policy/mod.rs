@@ -7,6 +7,7 @@ mod set;
 pub(super) mod workloads;
 
 use anyhow::Context as _;
+use api::ErrorCode;
 use clap::{Arg, ArgMatches, Command};
 use client::{Master, json_request};
 use command_line::group::{self, Member, members};
@@ -42,11 +43,11 @@ pub(super) async fn change(
     force: bool,
 ) -> anyhow::Result<AccessRecord> {
     let sent = send(master, &json_request(&format!("/access?force={force}"), &json!(change))).await;
-    sent.map_err(|error| match error.to_string().contains("unknown variant `policy`") {
-        true => {
+    sent.map_err(|error| match error.downcast_ref().and_then(client::Error::code) {
+        Some(ErrorCode::PoliciesUnsupported) => {
             anyhow::anyhow!("the master is older than this command and has no workload policies; upgrade it")
         }
-        false => error,
+        _ => error,
     })
 }
 

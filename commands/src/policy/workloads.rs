@@ -24,7 +24,7 @@ pub struct PlacedTask<'a> {
 
 impl Workloads {
     pub async fn fetch(master: &Master) -> anyhow::Result<Workloads> {
-        master.state().await.map(Workloads)
+        Ok(master.state().await.map(Workloads)?)
     }
 
     pub fn frameworks(&self) -> impl Iterator<Item = &get_frameworks::Framework> {

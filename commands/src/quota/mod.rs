@@ -5,6 +5,7 @@ mod list;
 mod set;
 
 use anyhow::bail;
+use api::ErrorCode;
 use clap::{Arg, ArgMatches, Command};
 use client::{Master, json_request};
 use command_line::group::{self, Member, members};
@@ -42,7 +43,7 @@ async fn call(master: &Master, call: &Value) -> anyhow::Result<()> {
     let message = visible(&answer.message());
     match answer.status {
         status if status.is_success() => Ok(()),
-        StatusCode::BAD_REQUEST if message.contains("on nested role") => {
+        _ if client::error_code(&answer) == Some(ErrorCode::SubroleQuotaDisabled) => {
             bail!("a subrole can have quota only if the master runs with --quota_for_subroles")
         }
         StatusCode::BAD_REQUEST => {

@@ -33,5 +33,5 @@ fn path_of(matches: &ArgMatches) -> Result<SecretPath, CommandError> {
 }
 
 fn send(flags: &Flags, request: &HttpRequest) -> Result<HttpResponse, CommandError> {
-    with_master(flags, async |master| master.send(request, "secrets").await)
+    with_master(flags, async |master| Ok(master.send(request, "secrets").await?))
 }

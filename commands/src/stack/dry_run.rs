@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use api::ErrorCode;
 use api::definition::Container;
+use api::fields::{APP, JOB, POD};
 use client::{Diff, Rejected, StackDiff};
 use compose::stack::{Kind, Object, Stack};
 use compose::{Location, Node, Problem};
@@ -54,8 +56,15 @@ impl Located<'_> {
 
     /// Records the warnings of a dry run, and returns its changes.
     fn accept(self, index: usize, diff: Diff, findings: &mut Findings) -> Vec<FieldChange> {
-        // Unknown fields have been reported as errors.
-        let warnings = diff.warnings.iter().filter(|warning| !warning.starts_with("unknown field"));
+        let object = &self.stack.objects[index];
+        let table = match object.kind {
+            Kind::Pod => &POD,
+            Kind::Job => &JOB,
+            _ => &APP,
+        };
+        // Unknown fields have been reported as errors. The other warnings appear once they are fixed.
+        let is_known = table.unknown_fields(&object.definition).is_empty();
+        let warnings = diff.warnings.iter().filter(|_| is_known);
         findings.warnings.extend(warnings.map(|warning| self.problem(index, "", warning)));
         let obstacle = diff.obstacle.filter(|_| findings.errors.is_empty());
         findings.notes.extend(obstacle.map(|obstacle| self.problem(index, "", &obstacle)));
@@ -99,8 +108,10 @@ pub(super) async fn compare(
             Err(errors) => {
                 // Marathon's message about persistent volumes names no app.
                 let resident = stack.objects.iter().position(|object| changes_volumes(object, snapshot));
-                findings.errors.extend(errors.iter().map(|Rejected { path, text }| match resident {
-                    Some(index) if text.starts_with("Persistent volumes") => located.problem(index, "", text),
+                findings.errors.extend(errors.iter().map(|Rejected { path, text, code }| match resident {
+                    Some(index) if *code == Some(ErrorCode::VolumesChanged) => {
+                        located.problem(index, "", text)
+                    }
                     _ => located.locate(path, text),
                 }));
             }
@@ -116,7 +127,7 @@ pub(super) async fn compare(
             match result? {
                 Ok(diff) => changes[index] = located.accept(index, diff, findings),
                 Err(errors) => {
-                    let locate = |Rejected { path, text }: &Rejected| located.problem(index, path, text);
+                    let locate = |Rejected { path, text, .. }: &Rejected| located.problem(index, path, text);
                     findings.errors.extend(errors.iter().map(locate));
                 }
             }

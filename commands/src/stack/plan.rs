@@ -7,7 +7,7 @@ use client::Deployment;
 use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
 use model::overview::FieldChange;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Findings;
 use super::placement::PlacedVolume;
@@ -263,6 +263,7 @@ pub(super) fn check_deployments(plan: &Plan, snapshot: &Snapshot, findings: &mut
 #[cfg(test)]
 mod tests {
     use client::view;
+    use serde_json::json;
 
     use super::*;
     use crate::stack::fixtures::{snapshot, stack};

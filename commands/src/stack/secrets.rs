@@ -82,7 +82,8 @@ async fn digests(master: &Master, stack: &Stack) -> anyhow::Result<Vec<String>> 
 pub(super) async fn create(master: &Master, path: &str, content: &[u8]) -> anyhow::Result<()> {
     let path = format!("{PATH}{}?allow_empty=true", escape(path));
     let request = HttpRequest::post(path, "application/octet-stream", content.to_vec().into());
-    master.send(&HttpRequest { method: Method::PUT, ..request }, FEATURE).await.map(drop)
+    master.send(&HttpRequest { method: Method::PUT, ..request }, FEATURE).await?;
+    Ok(())
 }
 
 /// Deletes the stack's entries that no job and no stored version of an app or pod uses.

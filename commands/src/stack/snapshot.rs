@@ -99,7 +99,7 @@ impl Snapshot {
         }
         let jobs = match jobs {
             Err(error) if clients.is_chronos_optional => {
-                snapshot.chronos_error = Some(format!("{error:#}"));
+                snapshot.chronos_error = Some(model::error_chain(&error));
                 Vec::new()
             }
             jobs => jobs?,

@@ -11,7 +11,6 @@ use client::{Accepted, Marathon, app_path, escape, pod_path};
 use command_line::print::{self, visible};
 use compose::stack::Kind;
 use http::Method;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Clients;
@@ -68,7 +67,7 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
     for key in removal.deleted.iter().filter(|key| key.kind == Kind::Network) {
         if master.remove_network(&key.id).await.is_err() {
             print::note(format_args!("{key}: waits until the agents have released its addresses"));
-            retry(async || master.remove_network(&key.id).await)
+            retry(async || Ok(master.remove_network(&key.id).await?))
                 .await
                 .with_context(|| format!("failed to delete {key}"))?;
         }
@@ -107,7 +106,7 @@ pub(super) async fn stop(marathon: &Marathon, Stop { key, count }: &Stop) -> any
         let change = AppDefinition { instances: 0.into(), labels: labels.into(), ..AppDefinition::default() };
         (app_path(&id), change.to_json())
     };
-    marathon.send(Method::PUT, &format!("{path}?force=true"), Some(&body)).await
+    Ok(marathon.send(Method::PUT, &format!("{path}?force=true"), Some(&body)).await?)
 }
 
 async fn retry(request: impl AsyncFn() -> anyhow::Result<()>) -> anyhow::Result<()> {

@@ -95,7 +95,7 @@ async fn agent_of_active(master: &Master, task: &Task) -> anyhow::Result<AgentCl
     if task.is_terminal() {
         bail!("task {} has ended: {}", task.id, task.state);
     }
-    master.agent(&task.slave_id).await
+    Ok(master.agent(&task.slave_id).await?)
 }
 
 impl RunningTask {

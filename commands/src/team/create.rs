@@ -129,7 +129,8 @@ async fn create_network(master: &Master, name: &str, subnet: Option<Subnet>) -> 
         None if networks.networks.iter().any(|network| network.name == name) => return Ok(()),
         None => subnet::choose(master, &networks).await?,
     };
-    master.create_network(&json!({"name": name, "subnet": subnet.to_string()})).await.map(drop)
+    master.create_network(&json!({"name": name, "subnet": subnet.to_string()})).await?;
+    Ok(())
 }
 
 /// Adds the members, and gives the team the role `edit` unless it has a higher one. Returns the new grants.

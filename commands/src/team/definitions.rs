@@ -23,8 +23,8 @@ pub(super) struct Definition {
 impl Definition {
     /// Reads an app or a pod.
     fn of_app(app: &App) -> Definition {
-        let mut volumes = app.container.volumes.iter().chain(&app.volumes);
-        let is_resident = volumes.any(|volume| volume.persistent.is_some());
+        let mut volumes = app.container.volumes.items().iter().chain(&app.volumes);
+        let is_resident = volumes.any(|volume| volume.persistent.is_set());
         let volume_role = is_resident.then(|| app.role.clone());
         Definition { kind: "app", path: Path::of(&app.id), volume_role }
     }

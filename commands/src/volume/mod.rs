@@ -162,7 +162,9 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
                     frameworks = master.frameworks().await?;
                 }
             }
-            Err(error) => print::note(format_args!("the apps of volumes are unknown: {error:#}")),
+            Err(error) => {
+                print::note(format_args!("the apps of volumes are unknown: {}", model::error_chain(&error)))
+            }
         }
     }
     let mut volumes: Vec<Volume> =

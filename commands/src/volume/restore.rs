@@ -113,7 +113,8 @@ impl Restore<'_> {
             None if volume.state == TRASHED => self.recreate(all, volume).await?,
             None => bail!("{} belongs to another framework", visible(&volume.volume)),
         };
-        self.marathon.send(Method::PUT, "/v2/volumes", Some(&self.body(&reservation, volume))).await.map(drop)
+        self.marathon.send(Method::PUT, "/v2/volumes", Some(&self.body(&reservation, volume))).await?;
+        Ok(())
     }
 
     fn body(&self, reservation: &str, volume: &Volume) -> Value {

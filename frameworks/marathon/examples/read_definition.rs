@@ -23,7 +23,7 @@ fn main() -> ExitCode {
     for file in files {
         let answer = match std::fs::read(file) {
             Ok(body) => answer(&body, is_group).unwrap_or_else(
-                |Refusal { status, body }| json!({"file": file, "status": status, "answer": body}),
+                |Refusal { status, body, .. }| json!({"file": file, "status": status, "answer": body}),
             ),
             Err(error) => json!({"file": file, "error": error.to_string()}),
         };

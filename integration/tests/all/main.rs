@@ -24,6 +24,7 @@ mod docker_commands;
 mod docs;
 mod endpoints_page;
 mod ensemble;
+mod error_codes;
 mod executors;
 mod failures;
 mod faults;

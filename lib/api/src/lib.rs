@@ -8,6 +8,7 @@ extern crate self as api;
 mod body;
 mod count;
 pub mod definition;
+mod error;
 pub mod explanation;
 pub mod fields;
 mod ids;
@@ -19,5 +20,6 @@ pub mod responses;
 
 pub use body::{SyntaxError, read_body, read_values};
 pub use count::Count;
+pub use error::{ErrorBody, ErrorCode, ErrorDetail};
 pub use ids::{BadId, DeploymentId, InstanceId, PathId, ReservationId, Uuid, Version};
 pub use job_name::{BadJobName, JobName};

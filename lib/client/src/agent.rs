@@ -4,7 +4,6 @@
 use std::fmt;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
 use coordination::{HostPort, Leader, LeaderDetector as _, Standalone};
 use http::StatusCode;
 use http::header::ACCEPT;
@@ -17,6 +16,7 @@ use wire::media::{self, ContentType, FROM_AGENT};
 use wire::v1::agent::Call;
 
 use super::{Response, escape, parse};
+use crate::error::{Error, Result};
 
 /// Timeout for the master to find out whether it reaches an agent. The master waits 10 s for the agent itself.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -57,7 +57,7 @@ impl AgentClient {
     }
 
     /// Sends a request and reads the whole response.
-    pub async fn send(&self, request: &HttpRequest) -> anyhow::Result<HttpResponse> {
+    pub async fn send(&self, request: &HttpRequest) -> Result<HttpResponse> {
         let Some(master) = self.master() else { return Ok(self.http.forward(&self.address, request).await?) };
         let answer = self.http.send_request(&master, &with_prefix(&self.path_at_master(), request)).await;
         if answer.as_ref().is_ok_and(|reply| !is_from_master(reply)) {
@@ -66,20 +66,21 @@ impl AgentClient {
         match self.http.forward(&self.address, request).await {
             Ok(reply) if reply.status != StatusCode::UNAUTHORIZED => Ok(reply),
             // The master's response explains more than the agent's.
-            _ => Err(answer.map_or_else(Into::into, |reply| anyhow!(refusal(&reply)))),
+            _ => Err(answer.map_or_else(Into::into, |reply| Error::refused(&reply, refusal(&reply)))),
         }
     }
 
-    pub async fn get<T: Response>(&self, path: &str) -> anyhow::Result<T> {
+    pub async fn get<T: Response>(&self, path: &str) -> Result<T> {
         let reply = self.send(&HttpRequest::get(path)).await?;
         if !reply.status.is_success() {
-            bail!("{path} at agent {self}: {} {}", reply.status, reply.message());
+            let message = format!("{path} at agent {self}: {} {}", reply.status, reply.message());
+            return Err(Error::refused(&reply, message));
         }
-        parse(&reply.body).with_context(|| format!("{path} at agent {self}: unexpected response"))
+        parse(&reply.body).map_err(|why| Error::unexpected(format_args!("{path} at agent {self}"), why))
     }
 
     /// Sends a request and returns its response as soon as the headers have arrived.
-    pub async fn open(&self, request: &HttpRequest) -> anyhow::Result<StreamingResponse> {
+    pub async fn open(&self, request: &HttpRequest) -> Result<StreamingResponse> {
         let route = self.find_route().await;
         let response = route.http.open(&route.to, &with_prefix(&route.path, request)).await;
         route.with_refusal(response)
@@ -90,7 +91,7 @@ impl AgentClient {
         &self,
         request: &HttpRequest,
         pieces: mpsc::Receiver<Bytes>,
-    ) -> anyhow::Result<StreamingResponse> {
+    ) -> Result<StreamingResponse> {
         let route = self.find_route().await;
         let response = route.http.upload(&route.to, &with_prefix(&route.path, request), pieces).await;
         route.with_refusal(response)
@@ -136,13 +137,12 @@ struct Route {
 
 impl Route {
     /// Reports the master's refusal if the agent can't be reached directly either, because it explains more.
-    fn with_refusal(
-        self,
-        response: Result<StreamingResponse, HttpError>,
-    ) -> anyhow::Result<StreamingResponse> {
+    fn with_refusal(self, response: Result<StreamingResponse, HttpError>) -> Result<StreamingResponse> {
         match (response, self.refusal) {
-            (Ok(response), Some(why)) if response.status == StatusCode::UNAUTHORIZED => Err(anyhow!(why)),
-            (Err(error), Some(why)) => Err(anyhow::Error::new(error).context(why)),
+            (Ok(response), Some(why)) if response.status == StatusCode::UNAUTHORIZED => {
+                Err(Error::NotForwarded { why, source: None })
+            }
+            (Err(error), Some(why)) => Err(Error::NotForwarded { why, source: Some(error.into()) }),
             (response, _) => Ok(response?),
         }
     }
@@ -235,7 +235,7 @@ mod tests {
             let error = client.open(&HttpRequest::get("/api/v1")).await.unwrap_err();
             assert!(error.to_string().contains("why?"), "{error:#}");
             // An error of the connection is temporary.
-            assert_eq!(error.is::<HttpError>(), is_away);
+            assert_eq!(error.is_temporary(), is_away);
             let error = client.send(&HttpRequest::get("/state")).await.unwrap_err();
             assert!(error.to_string().contains("why?"), "{error:#}");
         }

@@ -7,6 +7,7 @@
 mod agent;
 mod chronos;
 pub mod context;
+mod error;
 mod identify;
 mod marathon;
 mod master;
@@ -27,6 +28,7 @@ use tokio::time::Instant;
 
 pub use self::agent::{AgentClient, call_request};
 pub use self::chronos::Chronos;
+pub use self::error::{Error, Result, error_code};
 pub use self::marathon::{Details, Marathon, app_path, group_path, pod_path};
 pub use self::master::{Master, Masters};
 pub use self::mesos::*;
@@ -48,7 +50,7 @@ pub struct Outage(Option<Instant>);
 
 impl Outage {
     /// Turns an error into `None`, until requests have failed continuously for [`MAX_OUTAGE`].
-    pub fn tolerate<T>(&mut self, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    pub fn tolerate<T, E>(&mut self, result: Result<T, E>) -> Result<Option<T>, E> {
         if result.is_ok() {
             self.0 = None;
         } else if self.0.get_or_insert_with(Instant::now).elapsed() <= MAX_OUTAGE {
@@ -86,11 +88,11 @@ mod tests {
 
     #[test]
     fn errors_are_tolerated_until_the_outage_is_too_long() {
-        let failure = || Err::<(), _>(anyhow::anyhow!("down"));
+        let failure = || Err::<(), _>("down");
         assert!(Outage::default().tolerate(failure()).unwrap().is_none());
         let mut outage = Outage(Some(Instant::now() - 2 * MAX_OUTAGE));
         assert!(outage.tolerate(failure()).is_err());
-        assert!(outage.tolerate(Ok(())).unwrap().is_some());
+        assert!(outage.tolerate(Ok::<_, ()>(())).unwrap().is_some());
         assert!(outage.tolerate(failure()).unwrap().is_none());
     }
 }

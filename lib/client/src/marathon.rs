@@ -1,17 +1,18 @@
 //! Client for Marathon's HTTP API.
 
-use anyhow::{Context as _, ensure};
 use api::PathId;
 use api::explanation::Explanation;
 use api::responses::{Accepted, AddressList, App, Diff, SingleApp, StackDiff, Versions, Volumes};
+use api::{ErrorBody, ErrorDetail};
 use http::{Method, StatusCode};
 use http_client::HttpResponse;
 use model::image_pull::PullSummary;
 use model::overview::{AppRow, EndedInstance, ExpectedPorts, VolumeRow};
 use serde_json::Value;
 
-use super::scheduler::{ErrorBody, ErrorDetail, Info, Rejected, SchedulerClient, is_rejection};
+use super::scheduler::{Info, Rejected, SchedulerClient, is_rejection};
 use super::{Masters, Registration, Response, WithJson, escape, needs_credentials, parse, view};
+use crate::error::{Error, Result};
 use crate::text::visible;
 
 /// Response header with the deployment of a change. For pods it is the only source.
@@ -35,58 +36,39 @@ api::responses! {
 pub struct Marathon(pub SchedulerClient);
 
 impl Marathon {
-    pub async fn get<T: Response>(&self, path: &str) -> anyhow::Result<T> {
+    pub async fn get<T: Response>(&self, path: &str) -> Result<T> {
         self.read(&self.0.send(Method::GET, path, None).await?)
     }
 
     /// Sends a change, and fills in `deployment_id` from wherever the response has it.
-    pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Accepted> {
+    pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Accepted> {
         let response = self.0.send(method, path, body).await?;
         let header = response.headers.get(DEPLOYMENT).and_then(|id| id.to_str().ok());
         Ok(with_deployment(self.read(&response)?, header))
     }
 
     /// The changes that a PUT of `body` to `path` with `query` would make. None if this Marathon has no dry runs.
-    pub async fn dry_run(
-        &self,
-        path: &str,
-        body: &Value,
-        query: &str,
-    ) -> anyhow::Result<Option<WithJson<Diff>>> {
+    pub async fn dry_run(&self, path: &str, body: &Value, query: &str) -> Result<Option<WithJson<Diff>>> {
         // Not PUT, which a Marathon that ignores `dryRun` would apply.
         let response = self.0.send(Method::POST, &format!("{path}?dryRun=true{query}"), Some(body)).await?;
         (response.status != StatusCode::METHOD_NOT_ALLOWED).then(|| self.read(&response)).transpose()
     }
 
     /// The changes that sending all definitions of `body` would make, or the reasons why they would be refused.
-    pub async fn dry_run_all(
-        &self,
-        body: &Value,
-        force: bool,
-    ) -> anyhow::Result<Result<StackDiff, Vec<Rejected>>> {
+    pub async fn dry_run_all(&self, body: &Value, force: bool) -> Result<Result<StackDiff, Vec<Rejected>>> {
         let path = format!("/v2/apps?dryRun=true&partialUpdate=false&force={force}");
         let response = self.0.send(Method::POST, &path, Some(body)).await?;
         if !is_rejection(response.status) {
             return self.read(&response).map(Ok);
         }
-        let details: Vec<ErrorDetail> = view(&parse::<ErrorBody>(&response.body).unwrap_or_default().details);
-        if details.is_empty() {
-            return Ok(Err(vec![Rejected {
-                path: String::new(),
-                text: refusal(response.status, &response.body),
-            }]));
-        }
-        Ok(Err(details
-            .iter()
-            .map(|one| Rejected { path: one.path.clone(), text: detail_text(one) })
-            .collect()))
+        Ok(Err(Rejected::all(&response, refusal(response.status, &response.body))))
     }
 
-    pub async fn app(&self, id: &PathId) -> anyhow::Result<WithJson<App>> {
-        self.find_app(id).await?.with_context(|| format!("there is no app {id}; `tepui app list` shows all"))
+    pub async fn app(&self, id: &PathId) -> Result<WithJson<App>> {
+        self.find_app(id).await?.ok_or_else(|| Error::NoApp(id.clone()))
     }
 
-    pub async fn find_app(&self, id: &PathId) -> anyhow::Result<Option<WithJson<App>>> {
+    pub async fn find_app(&self, id: &PathId) -> Result<Option<WithJson<App>>> {
         let response = self.0.send(Method::GET, &app_path(id), None).await?;
         if response.status == StatusCode::NOT_FOUND {
             return Ok(None);
@@ -101,7 +83,7 @@ impl Marathon {
         apps.flat_map(|app| app.volumes).collect()
     }
 
-    pub async fn versions(&self, id: &PathId) -> anyhow::Result<Versions> {
+    pub async fn versions(&self, id: &PathId) -> Result<Versions> {
         self.get(&format!("{}/versions?embed=changes", app_path(id))).await
     }
 
@@ -122,7 +104,7 @@ impl Marathon {
     }
 
     /// `masters` overrides those that Marathon reports.
-    pub async fn registration(&self, masters: Option<Masters>) -> anyhow::Result<Registration> {
+    pub async fn registration(&self, masters: Option<Masters>) -> Result<Registration> {
         let info: Info = self.get("/v2/info").await?;
         self.0.registration(info.framework_id, &info.marathon_config.master, masters).await
     }
@@ -131,8 +113,10 @@ impl Marathon {
         self.0.problem().await
     }
 
-    fn read<T: Response>(&self, response: &HttpResponse) -> anyhow::Result<T> {
-        ensure!(response.status.is_success(), refusal(response.status, &response.body));
+    fn read<T: Response>(&self, response: &HttpResponse) -> Result<T> {
+        if !response.status.is_success() {
+            return Err(Error::refused(response, refusal(response.status, &response.body)));
+        }
         self.0.parse(response)
     }
 }
@@ -185,15 +169,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
 }
 
 fn describe_detail(detail: &ErrorDetail) -> String {
-    format!("{}: {}", detail.path, detail_text(detail))
-}
-
-fn detail_text(detail: &ErrorDetail) -> String {
-    // Codes such as `error.expected.jsstring` precede a text with the same meaning.
-    let texts: Vec<String> =
-        detail.errors.iter().filter(|error| !error.starts_with("error.")).cloned().collect();
-    let shown = if texts.is_empty() { &detail.errors } else { &texts };
-    shown.join("; ")
+    format!("{}: {}", detail.path, detail.texts().join("; "))
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Client for the HTTP API of the leading master.
 
-use anyhow::{Context as _, anyhow, bail};
 use coordination::{HostPort, MasterLocator};
 use http::{Method, StatusCode};
 use http_client::operator::OperatorClient;
@@ -13,6 +12,7 @@ use wire::v1::master::response::GetState;
 use super::identify::wrong_server;
 use super::mesos::{Agent, AgentList, Framework, FrameworkList, Task, TaskList};
 use super::{AgentClient, LEADER_TIMEOUT, Response, WithJson, escape, json_request, parse};
+use crate::error::{Error, Result};
 use crate::text::visible;
 
 const NETWORKS: &str = "overlay networks";
@@ -24,8 +24,9 @@ pub struct Masters {
 }
 
 impl Masters {
-    pub async fn leader(&self) -> anyhow::Result<Master> {
-        Ok(Master::new(&self.http, self.locator.find(LEADER_TIMEOUT).await?))
+    pub async fn leader(&self) -> Result<Master> {
+        let leader = self.locator.find(LEADER_TIMEOUT).await;
+        Ok(Master::new(&self.http, leader.map_err(|why| Error::NoLeadingMaster(why.into()))?))
     }
 }
 
@@ -48,32 +49,33 @@ impl Master {
     }
 
     /// Sends a request and returns the response, whatever its status.
-    pub async fn request(&self, request: &HttpRequest) -> anyhow::Result<HttpResponse> {
+    pub async fn request(&self, request: &HttpRequest) -> Result<HttpResponse> {
         let master = &self.address;
         let reply = self.http.send_request(master, request).await.map_err(|error| match error {
-            HttpError::Connect { source, .. } => anyhow!(
-                "no master at {master}: {source}; log in with `tepui login --join`, start one with `tepui master` or `tepui dev`, or name it with --master"
-            ),
-            other => anyhow!("the master at {master} does not answer: {}", model::error_chain(&other)),
+            HttpError::Connect { source, .. } => {
+                Error::NoServer { server: "master", attempts: vec![(master.clone(), source)] }
+            }
+            other => Error::NoResponse { server: "the master", address: master.clone(), error: other.into() },
         })?;
         if reply.status == StatusCode::NOT_FOUND
             && let Some(why) = wrong_server(&self.http, master, "master").await
         {
-            bail!(why);
+            return Err(Error::WrongServer(why));
         }
         Ok(reply)
     }
 
-    pub async fn get<T: Response>(&self, path: &str) -> anyhow::Result<T> {
+    pub async fn get<T: Response>(&self, path: &str) -> Result<T> {
         let reply = self.request(&HttpRequest::get(path)).await?;
         if !reply.status.is_success() {
-            bail!("{path} at {}: {} {}", reply.from, reply.status, reason(&reply));
+            let message = format!("{path} at {}: {} {}", reply.from, reply.status, reason(&reply));
+            return Err(Error::refused(&reply, message));
         }
-        parse(&reply.body).with_context(|| format!("{path} at {}: unexpected response", reply.from))
+        parse(&reply.body).map_err(|why| Error::unexpected(format_args!("{path} at {}", reply.from), why))
     }
 
     /// Sends a request for a feature that older masters lack. A refusal becomes an error with the master's message.
-    pub async fn send(&self, request: &HttpRequest, feature: &str) -> anyhow::Result<HttpResponse> {
+    pub async fn send(&self, request: &HttpRequest, feature: &str) -> Result<HttpResponse> {
         let reply = self.request(request).await?;
         if reply.status.is_success() {
             return Ok(reply);
@@ -82,61 +84,63 @@ impl Master {
         let message = visible(&reason(&reply));
         match reply.status {
             StatusCode::NOT_FOUND if message.is_empty() => {
-                bail!("the master at {from} is older than this command and has no {feature}; upgrade it")
+                Err(Error::OldMaster { address: from.clone(), feature: feature.to_owned() })
             }
-            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::CONFLICT => bail!("{message}"),
-            status => bail!("{} at {from}: {status} {message}", request.path),
+            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::CONFLICT => {
+                Err(Error::refused(&reply, message))
+            }
+            status => Err(Error::refused(&reply, format!("{} at {from}: {status} {message}", request.path))),
         }
     }
 
-    pub async fn networks<T: Response>(&self) -> anyhow::Result<T> {
+    pub async fn networks<T: Response>(&self) -> Result<T> {
         self.send_to_networks(&HttpRequest::get("/networks")).await
     }
 
-    pub async fn create_network(&self, definition: &Value) -> anyhow::Result<WithJson<NamedNetwork>> {
+    pub async fn create_network(&self, definition: &Value) -> Result<WithJson<NamedNetwork>> {
         self.send_to_networks(&json_request("/networks", definition)).await
     }
 
-    pub async fn remove_network(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn remove_network(&self, name: &str) -> Result<()> {
         let request = HttpRequest::get(format!("/networks/{}", escape(name)));
         self.send(&HttpRequest { method: Method::DELETE, ..request }, NETWORKS).await.map(drop)
     }
 
-    async fn send_to_networks<T: Response>(&self, request: &HttpRequest) -> anyhow::Result<T> {
+    async fn send_to_networks<T: Response>(&self, request: &HttpRequest) -> Result<T> {
         let reply = self.send(request, NETWORKS).await?;
-        parse(&reply.body).with_context(|| format!("/networks at {}: unexpected response", reply.from))
+        parse(&reply.body).map_err(|why| Error::unexpected(format_args!("/networks at {}", reply.from), why))
     }
 
-    pub async fn state(&self) -> anyhow::Result<GetState> {
-        let response = OperatorClient::new(self.http.clone()).call(&self.address, Type::GetState).await?;
-        Ok(response.get_state.unwrap_or_default())
+    pub async fn state(&self) -> Result<GetState> {
+        let response = OperatorClient::new(self.http.clone()).call(&self.address, Type::GetState).await;
+        Ok(response.map_err(|why| Error::OperatorCall(why.into()))?.get_state.unwrap_or_default())
     }
 
     /// All tasks, oldest first.
-    pub async fn tasks(&self) -> anyhow::Result<Vec<Task>> {
+    pub async fn tasks(&self) -> Result<Vec<Task>> {
         Ok(self.get::<TaskList>(TaskList::PATH).await?.tasks)
     }
 
-    pub async fn frameworks(&self) -> anyhow::Result<Vec<Framework>> {
+    pub async fn frameworks(&self) -> Result<Vec<Framework>> {
         Ok(self.get::<FrameworkList>("/frameworks").await?.frameworks)
     }
 
     /// The registered agents.
-    pub async fn agents(&self) -> anyhow::Result<Vec<Agent>> {
+    pub async fn agents(&self) -> Result<Vec<Agent>> {
         Ok(self.get::<AgentList>("/slaves").await?.slaves)
     }
 
-    pub async fn agent(&self, id: &str) -> anyhow::Result<AgentClient> {
+    pub async fn agent(&self, id: &str) -> Result<AgentClient> {
         let found: AgentList = self.get(&format!("/slaves?slave_id={}", escape(id))).await?;
         match found.slaves.iter().find(|agent| agent.id == id) {
             Some(agent) => self.client_for(agent),
-            None => bail!("agent {id}, which has the task, is not registered at the moment"),
+            None => Err(Error::AgentNotRegistered(id.to_owned())),
         }
     }
 
     /// The agent with a terminated task's sandbox: the one with this id, or else the one on its host. An agent that has
     /// left and joined again has a new id, and serves the sandboxes of the former one.
-    pub async fn agent_with_sandbox(&self, id: &str, host: &str) -> anyhow::Result<AgentClient> {
+    pub async fn agent_with_sandbox(&self, id: &str, host: &str) -> Result<AgentClient> {
         let error = match self.agent(id).await {
             Ok(agent) => return Ok(agent),
             Err(error) => error,
@@ -149,7 +153,7 @@ impl Master {
         }
     }
 
-    pub fn client_for(&self, agent: &Agent) -> anyhow::Result<AgentClient> {
+    pub fn client_for(&self, agent: &Agent) -> Result<AgentClient> {
         Ok(AgentClient::of_master(self.http.clone(), self.address.clone(), &agent.id, agent.endpoint()?))
     }
 }

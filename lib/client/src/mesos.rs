@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use anyhow::bail;
 use api::responses::{NameOnly, WithJson};
 use coordination::HostPort;
 use model::overview::NamedNetwork;
@@ -14,6 +13,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
+use crate::error::{Error, Result};
 use crate::text::plain;
 
 api::responses! {
@@ -164,13 +164,13 @@ api::responses! {
 
 impl Agent {
     /// The address in the pid, or else the hostname and port.
-    pub fn endpoint(&self) -> anyhow::Result<HostPort> {
+    pub fn endpoint(&self) -> Result<HostPort> {
         if let Some(address) = self.pid.rsplit_once('@').and_then(|(_, address)| address.parse().ok()) {
             return Ok(address);
         }
         match self.port {
             Some(port) if !self.hostname.is_empty() => Ok(HostPort { host: self.hostname.clone(), port }),
-            _ => bail!("the master knows no address of agent {}", self.id),
+            _ => Err(Error::NoAgentAddress(self.id.clone())),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Progress of the image pulls that tasks wait for, from an agent's `/containerizer/debug`.
 
 use super::{AgentClient, Master, escape};
+use crate::error::Result;
 use crate::text::visible;
 
 api::responses! {
@@ -33,13 +34,13 @@ impl PendingOperations {
 }
 
 impl AgentClient {
-    pub async fn pending_operations(&self) -> anyhow::Result<PendingOperations> {
+    pub async fn pending_operations(&self) -> Result<PendingOperations> {
         self.get("/containerizer/debug").await
     }
 }
 
 impl Master {
-    pub async fn pending_operations(&self, agent: &str) -> anyhow::Result<PendingOperations> {
+    pub async fn pending_operations(&self, agent: &str) -> Result<PendingOperations> {
         self.get(&format!("/agent/{}/containerizer/debug", escape(agent))).await
     }
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
 use api::responses::parse;
 use http::StatusCode;
 use http_client::HttpRequest;
@@ -12,6 +11,7 @@ use wire::v1::agent::response::ReadFile;
 use wire::v1::agent::{Call, Response, call};
 
 use super::{AgentClient, call_request, escape};
+use crate::error::{Error, Result};
 
 /// Mesos returns at most 16 pages per read.
 pub const CHUNK: u64 = 64 << 10;
@@ -45,13 +45,13 @@ impl Sandbox {
     }
 
     /// None if there is no such file.
-    pub async fn size(&self, file: &str) -> anyhow::Result<Option<u64>> {
+    pub async fn size(&self, file: &str) -> Result<Option<u64>> {
         Ok(self.read_text(file, "").await?.and_then(|chunk| chunk.offset))
     }
 
     /// Reads a chunk, which is empty if there is no such file. READ_FILE returns exact bytes; agents without it only
     /// have `/files/read`, which returns text.
-    pub async fn read(&self, file: &str, offset: u64) -> anyhow::Result<FileChunk> {
+    pub async fn read(&self, file: &str, offset: u64) -> Result<FileChunk> {
         let path = format!("{}/{file}", self.path);
         let call = Call {
             r#type: Some(call::Type::ReadFile.into()),
@@ -63,7 +63,8 @@ impl Sandbox {
         let reply = self.agent.send(&request).await?;
         match reply.status {
             StatusCode::OK => {
-                let response: Response = media::decode_body(ContentType::Protobuf, &reply.body)?;
+                let response: Response = media::decode_body(ContentType::Protobuf, &reply.body)
+                    .map_err(|why| Error::unexpected(file, why))?;
                 let chunk = |read: ReadFile| FileChunk {
                     data: read.data.to_vec(),
                     size: Some(read.size),
@@ -85,13 +86,16 @@ impl Sandbox {
         }
     }
 
-    async fn read_text(&self, file: &str, query: &str) -> anyhow::Result<Option<TextChunk>> {
+    async fn read_text(&self, file: &str, query: &str) -> Result<Option<TextChunk>> {
         let path = escape(&format!("{}/{file}", self.path));
         let reply = self.agent.send(&HttpRequest::get(format!("/files/read?path={path}{query}"))).await?;
         match reply.status {
-            StatusCode::OK => Ok(Some(parse(&reply.body)?)),
+            StatusCode::OK => parse(&reply.body).map(Some).map_err(|why| Error::unexpected(file, why)),
             StatusCode::NOT_FOUND => Ok(None),
-            status => bail!("{file} at agent {}: {status} {}", self.agent, reply.message()),
+            status => Err(Error::refused(
+                &reply,
+                format!("{file} at agent {}: {status} {}", self.agent, reply.message()),
+            )),
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use anyhow::{Context as _, anyhow};
-use api::responses::{IdOnly, Response, parse};
+use api::responses::{Response, parse};
+use api::{ErrorBody, ErrorCode};
 use coordination::{HostPort, MasterLocator};
 use http::header::WARNING;
 use http::{HeaderName, Method, StatusCode};
@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use super::identify::wrong_server;
 use super::{LEADER_TIMEOUT, MASTER_PREFIX, Master, Masters, json_request};
+use crate::error::{Error, Result, error_code};
 use crate::text::visible;
 
 api::responses! {
@@ -29,10 +30,6 @@ api::responses! {
     }
     struct MarathonConfig { master: String }
     struct Policy { networks: Vec<IgnoredAny> }
-
-    /// `details` is a text or a list of [`ErrorDetail`].
-    struct ErrorBody { message: String, deployments: Vec<IdOnly>, details: Value }
-    struct ErrorDetail { path: String, errors: Vec<String> }
 }
 
 /// A reason why a scheduler refuses a definition.
@@ -41,6 +38,22 @@ pub struct Rejected {
     /// The path of the field in the request; empty or `/` if the reason isn't about one.
     pub path: String,
     pub text: String,
+    pub code: Option<ErrorCode>,
+}
+
+impl Rejected {
+    /// The reasons in an error response; only `message` if it has none by field.
+    pub(super) fn all(response: &HttpResponse, message: String) -> Vec<Rejected> {
+        let code = error_code(response);
+        let details = parse::<ErrorBody>(&response.body).unwrap_or_default().by_field();
+        if details.is_empty() {
+            return vec![Rejected { path: String::new(), text: message, code }];
+        }
+        details
+            .into_iter()
+            .map(|one| Rejected { text: visible(&one.texts().join("; ")), path: one.path, code })
+            .collect()
+    }
 }
 
 /// Whether a status means that the request's content is refused, and not that the server is unavailable.
@@ -101,12 +114,7 @@ impl SchedulerClient {
     }
 
     /// Sends a request, and prints the warnings in its response.
-    pub async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> anyhow::Result<HttpResponse> {
+    pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<HttpResponse> {
         let request = body.map_or_else(|| HttpRequest::get(path), |body| json_request(path, body));
         // Only Marathon knows this header.
         let (name, value) = PODS_AS_APPS;
@@ -120,7 +128,7 @@ impl SchedulerClient {
                         && answer.status == StatusCode::NOT_FOUND
                         && let Some(why) = wrong_server(&self.http, &address, self.name).await
                     {
-                        return Err(anyhow!(why));
+                        return Err(Error::WrongServer(why));
                     }
                     if self.last_address().replace(address).is_none() {
                         self.warning.iter().for_each(|warning| (self.warn)(warning));
@@ -129,18 +137,14 @@ impl SchedulerClient {
                     return Ok(answer);
                 }
                 // The request was not sent, so the next address can get it.
-                Err(HttpError::Connect { source, .. }) => refusals.push(format!("{address}: {source}")),
+                Err(HttpError::Connect { source, .. }) => refusals.push((address, source)),
                 Err(error) => {
-                    let why = model::error_chain(&error);
-                    return Err(anyhow!("{} at {address} does not answer: {why}", self.name));
+                    return Err(Error::NoResponse { server: self.name, address, error: error.into() });
                 }
             }
         }
         *self.last_address() = None;
-        let (name, command, refusals) = (self.name, self.name.to_lowercase(), refusals.join("; "));
-        Err(anyhow!(
-            "no {name} at {refusals}; log in with `tepui login --join`, start one with `tepui {command}` or `tepui dev`, or name it with --{command}"
-        ))
+        Err(Error::NoServer { server: self.name, attempts: refusals })
     }
 
     fn last_address(&self) -> MutexGuard<'_, Option<HostPort>> {
@@ -148,7 +152,7 @@ impl SchedulerClient {
     }
 
     /// Addresses to try, beginning with the one that responded last.
-    async fn addresses(&self) -> anyhow::Result<Vec<HostPort>> {
+    async fn addresses(&self) -> Result<Vec<HostPort>> {
         let last_address = self.last_address().clone();
         match &self.locator {
             SchedulerLocator::At(all) => {
@@ -157,12 +161,9 @@ impl SchedulerClient {
             }
             SchedulerLocator::Ensemble(_) if last_address.is_some() => Ok(last_address.into_iter().collect()),
             SchedulerLocator::Ensemble(ensemble) => {
-                let name = self.name;
-                let leader = ensemble.find(LEADER_TIMEOUT).await.map_err(|_| {
-                    anyhow!(
-                        "{ensemble} names no leading {name}; check that a majority of its servers is running, and a {name} \
-                         with this --zk"
-                    )
+                let leader = ensemble.find(LEADER_TIMEOUT).await.map_err(|_| Error::NoLeadingScheduler {
+                    server: self.name,
+                    ensemble: ensemble.to_string(),
                 });
                 Ok(vec![leader?])
             }
@@ -183,13 +184,11 @@ impl SchedulerClient {
         framework: String,
         reported: &str,
         masters: Option<Masters>,
-    ) -> anyhow::Result<Registration> {
+    ) -> Result<Registration> {
         let reported = || {
             let locator = match self.http.gateway() {
                 Some(gateway) => Ok(MasterLocator::At(gateway.clone())),
-                None => {
-                    reported.parse().context("the scheduler doesn't say where its master is; give --master")
-                }
+                None => reported.parse::<MasterLocator>().map_err(|why| Error::UnknownMaster(why.into())),
             };
             locator.map(|locator| Masters { http: self.http.with_prefix(MASTER_PREFIX), locator })
         };
@@ -197,9 +196,10 @@ impl SchedulerClient {
         Ok(Registration { master: masters.leader().await?, framework })
     }
 
-    pub fn parse<T: Response>(&self, answer: &HttpResponse) -> anyhow::Result<T> {
-        parse(&answer.body)
-            .with_context(|| format!("{} is not a {} server: unexpected response", answer.from, self.name))
+    pub fn parse<T: Response>(&self, answer: &HttpResponse) -> Result<T> {
+        parse(&answer.body).map_err(|why| {
+            Error::unexpected(format_args!("{} is not a {} server", answer.from, self.name), why)
+        })
     }
 }
 

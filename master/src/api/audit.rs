@@ -11,7 +11,7 @@ use wire::v1::master::call::Type;
 use wire::v1::task_status::Reason;
 
 use super::routes::Route;
-use crate::logic::{SchedulerAction, SchedulerEvent};
+use crate::logic::{SchedulerAction, SchedulerEvent, SubscriptionError};
 
 /// Marks the routes whose method doesn't show whether they change something. Mesos: pages accept any method.
 pub fn describe_route(route: Option<Route>, uri: &Uri) {
@@ -125,7 +125,7 @@ impl SubscriptionAudit {
             SchedulerEvent::Subscribed { framework } => {
                 drop(begin("SUBSCRIBE", &[framework.as_str(), &self.name]));
             }
-            SchedulerEvent::Error(why) if why.starts_with("Not authorized") => {
+            SchedulerEvent::Error(SubscriptionError::Unauthorized(_)) => {
                 begin("SUBSCRIBE", &[&self.name]).refuse();
             }
             SchedulerEvent::Update(status, _)

@@ -35,6 +35,7 @@ mod vips;
 
 use std::sync::Arc;
 
+use api::ErrorCode;
 use coordination::Leader;
 use http::header::{ACCEPT, ALLOW, HeaderValue, LOCATION, RETRY_AFTER};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
@@ -406,5 +407,9 @@ fn call_error(error: &CallError) -> ErrorResponse {
         return refusals::forbidden(denied);
     }
     let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    ErrorResponse::new(status, &error.to_string())
+    let mut response = Response::from(ErrorResponse::new(status, &error.to_string()));
+    if let Some(code) = error.code() {
+        response.headers_mut().insert(ErrorCode::HEADER, http::HeaderValue::from_static(code.name()));
+    }
+    response.into()
 }

@@ -50,7 +50,9 @@ pub(super) fn message(event: SchedulerEvent, about: &ServerInfo) -> Event {
             let failure = Failure { agent_id: Some((&agent).into()), executor_id, status };
             Event { failure: Some(failure), ..of(Type::Failure) }
         }
-        SchedulerEvent::Error(message) => Event { error: Some(Error { message }), ..of(Type::Error) },
+        SchedulerEvent::Error(why) => {
+            Event { error: Some(Error { message: why.to_string() }), ..of(Type::Error) }
+        }
         SchedulerEvent::Heartbeat => of(Type::Heartbeat),
     }
 }

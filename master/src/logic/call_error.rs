@@ -1,5 +1,6 @@
 //! Errors of schedulers' and operators' calls, with their HTTP status codes and messages.
 
+use api::ErrorCode;
 use model::{AgentId, FrameworkId};
 use security::access::Denied;
 
@@ -34,16 +35,34 @@ pub enum CallError {
     Conflict(String),
     #[error("{0}")]
     Invalid(String),
+    #[error("{verb} quota on nested role '{role}' is not supported yet")]
+    SubroleQuota { verb: &'static str, role: String },
     #[error(transparent)]
     Denied(#[from] Denied),
 }
 
+/// Why a subscription is refused or closed. The text is the message of the ERROR event.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SubscriptionError {
+    #[error("Framework failed over")]
+    FailedOver,
+    #[error("{0}")]
+    Unauthorized(String),
+    #[error("{0}")]
+    Invalid(String),
+}
+
 impl CallError {
+    pub fn code(&self) -> Option<ErrorCode> {
+        matches!(self, CallError::SubroleQuota { .. }).then_some(ErrorCode::SubroleQuotaDisabled)
+    }
+
     /// The HTTP status code, as in Mesos.
     pub fn status(&self) -> u16 {
         match self {
             CallError::UnknownFramework | CallError::NothingToTearDown | CallError::Invalid(_) => 400,
             CallError::OtherPrincipal { .. } | CallError::NoStreamId | CallError::OtherStreamId(..) => 400,
+            CallError::SubroleQuota { .. } => 400,
             CallError::NotSubscribed | CallError::Denied(_) => 403,
             CallError::UnknownAgent(_) | CallError::UnknownNetwork(_) | CallError::UnknownSecret(_) => 404,
             CallError::Conflict(_) => 409,

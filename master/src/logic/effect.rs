@@ -7,6 +7,7 @@ use security::Caller;
 use wire::v1::scheduler::event::Type;
 use wire::{link, v1};
 
+use super::SubscriptionError;
 use super::call_error::CallError;
 use super::ids::{CallId, LinkId, StreamId, WriteId};
 use super::maintenance::InverseOffer;
@@ -90,7 +91,7 @@ pub enum SchedulerEvent {
         executor: Option<(ExecutorId, i32)>,
     },
     /// The subscription is refused or closed.
-    Error(String),
+    Error(SubscriptionError),
     Heartbeat,
 }
 

@@ -11,6 +11,7 @@ use wire::v1;
 use wire::v1::scheduler::call;
 use wire::v1::task_status::Reason;
 
+use super::SubscriptionError;
 use super::counters::CounterName;
 use super::effect::{Effect, SchedulerEvent};
 use super::event::Subscription;
@@ -34,16 +35,19 @@ pub(super) fn subscribe(
     caller: &Caller,
     request: Subscription,
 ) {
-    let valid = subscription::check(state, *request.info, &request.suppressed_roles);
+    let valid = subscription::check(state, *request.info, &request.suppressed_roles)
+        .map_err(SubscriptionError::Invalid);
     let valid = valid.and_then(|valid| permissions::check_subscription(state, caller, valid));
-    let valid =
-        match valid.and_then(|valid| subscription::with_constraints(state, valid, request.constraints)) {
-            Ok(valid) => valid,
-            Err(why) => {
-                tracing::info!("subscription of {} refused: {why}", caller.name);
-                return close_stream(state, stream, why);
-            }
-        };
+    let valid = valid.and_then(|valid| {
+        subscription::with_constraints(state, valid, request.constraints).map_err(SubscriptionError::Invalid)
+    });
+    let valid = match valid {
+        Ok(valid) => valid,
+        Err(why) => {
+            tracing::info!("subscription of {} refused: {why}", caller.name);
+            return close_stream(state, stream, why);
+        }
+    };
     let id = match &valid.info.id {
         Some(id) => FrameworkId::from(id),
         None => state.next_framework_id(),
@@ -81,7 +85,7 @@ fn update(state: &mut State, id: &FrameworkId, mut valid: FrameworkSpec) {
     offers::drop_of_framework(state, id);
     state.allocator.deactivate_framework(id);
     if let Some(before) = state.frameworks.disconnect(id) {
-        close_stream(state, before, "Framework failed over".to_owned());
+        close_stream(state, before, SubscriptionError::FailedOver);
     }
     let Some(old) = state.frameworks.get(id).map(|row| row.info.clone()) else { return };
     // Mesos: user and checkpoint keep their old values silently.
@@ -243,8 +247,8 @@ pub(super) fn recover_framework(state: &mut State, agent: &AgentId, info: &v1::F
 }
 
 /// Sends an ERROR event and closes the stream.
-fn close_stream(state: &mut State, stream: StreamId, message: String) {
-    state.effects.push(Effect::ToFramework { stream, event: SchedulerEvent::Error(message) });
+fn close_stream(state: &mut State, stream: StreamId, error: SubscriptionError) {
+    state.effects.push(Effect::ToFramework { stream, event: SchedulerEvent::Error(error) });
     state.effects.push(Effect::CloseStream { stream });
 }
 

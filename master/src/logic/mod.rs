@@ -63,7 +63,7 @@ mod watch;
 
 use model::Timestamp;
 
-pub use call_error::CallError;
+pub use call_error::{CallError, SubscriptionError};
 pub use claims::{ClaimAction, ClaimChanges, ClaimRecords, ClaimRow, ClaimTable};
 pub use counters::{CounterName, FrameworkCounters, MasterCounters};
 pub use effect::{Effect, OfferOut, SchedulerEvent};

@@ -5,6 +5,7 @@ use security::Caller;
 use security::access::{Action, Denied, Object, Path, Rights, Subject};
 use wire::v1;
 
+use super::SubscriptionError;
 use super::event::OperatorAction;
 use super::maintenance::MaintenanceAction;
 use super::state::State;
@@ -64,24 +65,27 @@ pub(super) fn require_control(state: &State, rights: &Rights, framework: &Framew
         .map_err(Denied::without_path)
 }
 
-/// Checks a SUBSCRIBE. The error is the message of the ERROR event.
+/// Checks a SUBSCRIBE.
 pub(super) fn check_subscription(
     state: &State,
     caller: &Caller,
     valid: FrameworkSpec,
-) -> Result<FrameworkSpec, String> {
+) -> Result<FrameworkSpec, SubscriptionError> {
     let subject = scheduler_subject(caller, &valid.info);
     let known = state.frameworks.named_in(&valid.info);
     let checked = require_roles(state, &subject, &valid).and_then(|()| {
         known.map_or(Ok(()), |known| require_control(state, &state.policy.rights(subject.clone()), known))
     });
     let Err(denied) = checked else {
-        return super::team_limits::check_frameworks(state, &subject, &valid).map(|()| valid);
+        return super::team_limits::check_frameworks(state, &subject, &valid)
+            .map(|()| valid)
+            .map_err(SubscriptionError::Invalid);
     };
     // Mesos: same message.
     let id = valid.info.id.as_ref().map_or("", |id| &id.value);
     let roles = valid.roles.iter().map(Role::as_str).collect::<Vec<_>>().join(", ");
-    Err(explained(format!("Not authorized to register framework {id} with roles {{ {roles} }}"), &denied))
+    let message = format!("Not authorized to register framework {id} with roles {{ {roles} }}");
+    Err(SubscriptionError::Unauthorized(explained(message, &denied)))
 }
 
 /// Requires that a framework may have its roles. Mesos: each one is decided by itself.

@@ -149,7 +149,7 @@ impl MemorySize for SchedulerEvent {
             SchedulerEvent::Update(status, _) => size_of_val(&**status) + status.encoded_len(),
             SchedulerEvent::UpdateOperation(status) => size_of_val(&**status) + status.encoded_len(),
             SchedulerEvent::Message(message) => size_of_val(&**message) + message.data.len(),
-            SchedulerEvent::Error(message) => message.len(),
+            SchedulerEvent::Error(why) => why.to_string().len(),
             _ => 64,
         }
     }

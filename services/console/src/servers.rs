@@ -3,6 +3,8 @@
 use std::error::Error as _;
 use std::time::Duration;
 
+use api::ErrorBody;
+use api::responses::parse;
 use bytes::Bytes;
 use coordination::{HostPort, Leader};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WARNING};
@@ -178,19 +180,17 @@ impl Server {
 }
 
 /// The message of an error response. Marathon's errors are JSON; if they have details by field, only these are
-/// returned, without the codes that begin with `error.`.
+/// returned.
 fn message(answer: &HttpResponse) -> String {
-    let Ok(json) = serde_json::from_slice::<Value>(&answer.body) else { return answer.message() };
-    let Some(message) = json.get("message").and_then(Value::as_str) else { return answer.message() };
-    let details = json.get("details").and_then(Value::as_array).into_iter().flatten();
-    let details = details.map(|detail| {
-        let path = detail.get("path").and_then(Value::as_str).unwrap_or_default();
-        let errors = detail.get("errors").and_then(Value::as_array).into_iter().flatten();
-        let errors = errors.filter_map(Value::as_str).filter(|error| !error.starts_with("error."));
-        format!("{}: {}", path.trim_start_matches('/'), errors.collect::<Vec<_>>().join(", "))
-    });
+    let error: ErrorBody = parse(&answer.body).unwrap_or_default();
+    if error.message.is_empty() {
+        return answer.message();
+    }
+    let details = error.by_field().into_iter();
+    let details =
+        details.map(|one| format!("{}: {}", one.path.trim_start_matches('/'), one.texts().join(", ")));
     let details: Vec<String> = details.collect();
-    if details.is_empty() { message.to_owned() } else { details.join("; ") }
+    if details.is_empty() { error.message } else { details.join("; ") }
 }
 
 /// The text of a header such as `Warning: 299 - "text"`, which Marathon adds to some successful responses.

@@ -235,7 +235,7 @@ impl Simulation {
                 process.connection.iter_mut().for_each(|connection| connection.is_subscribed = true);
             }
             // Another process has subscribed for the framework.
-            SchedulerEvent::Error(why) if why.contains("failed over") && id != self.store.epoch => {
+            SchedulerEvent::Error(master::logic::SubscriptionError::FailedOver) if id != self.store.epoch => {
                 return self.end_process(id);
             }
             SchedulerEvent::Error(why) => {

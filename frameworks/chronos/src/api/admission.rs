@@ -120,7 +120,8 @@ impl Admission<'_> {
         if spec.about.owner.split(',').count() > MAX_OWNERS
             && known.is_none_or(|job| job.spec.about != spec.about)
         {
-            return Err(Refusal::bad(format!("owner: a job has at most {MAX_OWNERS} owners")));
+            let why = format!("a job has at most {MAX_OWNERS} owners");
+            return Err(Refusal::of_fields(vec![("owner".to_owned(), why)]));
         }
         let size = encode(spec).len();
         if known.is_some_and(|job| size <= encode(&*job.spec).len()) {

@@ -26,12 +26,8 @@ fn no_method() -> Refusal {
     Refusal::new(405, "this method is not allowed here")
 }
 
-fn unknown_job(name: &str) -> Refusal {
-    Refusal::bad(format!("Job '{name}' not found"))
-}
-
 fn job_name(name: &str) -> Result<JobName, Refusal> {
-    JobName::new(name).map_err(|_| unknown_job(name))
+    JobName::new(name).map_err(|_| Refusal::unknown_job(name))
 }
 
 impl Api {
@@ -43,7 +39,10 @@ impl Api {
             return Err(Refusal::bad("dryRun must be true or false; nothing was changed"));
         }
         match (request.method.as_str(), &route) {
-            ("POST" | "PUT", Route::Create) => return self.put_job(request, is_dry_run).await,
+            ("POST" | "PUT", Route::Create) => {
+                let response = self.put_job(request, is_dry_run).await;
+                return if is_dry_run { response.map_err(Refusal::with_details) } else { response };
+            }
             _ if is_dry_run => return Err(Refusal::bad("this request has no dry run; nothing was changed")),
             ("DELETE", Route::Job(name)) => request.submit(Request::Delete(job_name(name)?)).await?,
             ("PUT" | "POST", Route::Job(name)) => {
@@ -159,7 +158,7 @@ impl ApiRequest {
         let view = self.view();
         let one = |name: &str, show: fn(&View, &JobName, &JobState) -> Value| {
             let known = job_name(name)?;
-            let job = view.jobs.get(&known).ok_or_else(|| unknown_job(name))?;
+            let job = view.jobs.get(&known).ok_or_else(|| Refusal::unknown_job(name))?;
             Ok(ok(&show(&view, &known, job)))
         };
         match route {

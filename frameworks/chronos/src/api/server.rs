@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::ErrorCode;
 use axum::Router;
 use axum::extract::{Request, State as Shared};
 use axum::response::{IntoResponse, Response};
@@ -132,6 +133,9 @@ impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut response = json_response(status, &self.body());
+        if let Some(code) = self.code {
+            response.headers_mut().insert(ErrorCode::HEADER, HeaderValue::from_static(code.name()));
+        }
         if status == StatusCode::SERVICE_UNAVAILABLE {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("5"));
         }

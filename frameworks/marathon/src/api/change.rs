@@ -6,7 +6,6 @@
 
 use serde_json::{Value, json};
 
-use super::refusal::INVALID_JSON;
 use super::schema::{
     Adjustment, Cluster, Definition, GroupDefinition, read_adjustment, read_app, read_group, read_pod,
 };
@@ -108,7 +107,7 @@ fn requested_version(body: &Value, current: Version) -> Result<Option<Version>, 
 
 /// The error for a value of the wrong type.
 fn invalid(path: &str, code: &str, why: &str) -> Refusal {
-    Refusal::invalid(INVALID_JSON, &[(path.to_owned(), vec![code.to_owned(), why.to_owned()])])
+    scheduling::json::Invalid::Types(vec![(path.to_owned(), vec![code.to_owned(), why.to_owned()])]).into()
 }
 
 /// `PUT` and `PATCH /v2/apps` with a list of apps. Fails with the first error of [`update_app`].

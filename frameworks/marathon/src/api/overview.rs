@@ -43,7 +43,11 @@ impl ApiRequest {
         if let (Some(id), Some(details)) = (&id, &mut overview.details) {
             details.explanation = self.explanation(id);
         }
-        ok(&json!(overview))
+        let mut body = json!(overview);
+        if let Some(id) = id.filter(|_| overview.details.is_some()) {
+            body["waits_for_quota_or_volumes"] = self.view().waits_for_quota_or_volumes(self.now, &id).into();
+        }
+        ok(&body)
     }
 
     /// Why the master refuses to launch an app that is older than its workload policy.

@@ -1,5 +1,6 @@
 //! Marathon's error responses: a status and a JSON body that clients parse.
 
+use api::ErrorCode;
 use scheduling::json::Invalid;
 use scheduling::{ApiError, NoLongerLeading};
 use serde_json::{Value, json};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use crate::logic::{PathId, RequestError, Version, View};
 
 /// Message for values of the wrong type or out of range.
-pub(crate) const INVALID_JSON: &str = "Invalid JSON";
+const INVALID_JSON: &str = "Invalid JSON";
 /// Message for a body that breaks a rule.
 pub(crate) const INVALID_OBJECT: &str = "Object is not valid";
 
@@ -15,22 +16,29 @@ pub(crate) const INVALID_OBJECT: &str = "Object is not valid";
 pub struct Refusal {
     pub status: u16,
     pub body: Value,
+    pub code: Option<ErrorCode>,
+    /// Whether the details are about types and ranges, and not about rules.
+    has_type_errors: bool,
 }
 
 impl Refusal {
+    pub(super) fn with_body(status: u16, body: Value) -> Refusal {
+        Refusal { status, body, code: None, has_type_errors: false }
+    }
+
     pub fn new(status: u16, message: impl Into<String>) -> Refusal {
-        Refusal { status, body: json!({"message": message.into()}) }
+        Refusal::with_body(status, json!({"message": message.into()}))
     }
 
     pub fn no_json(why: &str) -> Refusal {
-        Refusal { status: 400, body: json!({"message": INVALID_JSON, "details": why}) }
+        Refusal::with_body(400, json!({"message": INVALID_JSON, "details": why}))
     }
 
     /// Parts of the body have the wrong type, or break a rule: their paths, each with its errors.
     pub fn invalid(message: &str, details: &[(String, Vec<String>)]) -> Refusal {
         let details = details.iter().map(|(path, errors)| json!({"path": path, "errors": errors}));
         let details: Vec<Value> = details.collect();
-        Refusal { status: 422, body: json!({"message": message, "details": details}) }
+        Refusal::with_body(422, json!({"message": message, "details": details}))
     }
 
     /// One part of the body breaks a rule.
@@ -45,7 +53,7 @@ impl Refusal {
 
     /// Adds the item's index to the paths of type errors, for a body that is a list.
     pub(super) fn in_item(mut self, item: usize) -> Refusal {
-        if self.body["message"] == INVALID_JSON
+        if self.has_type_errors
             && let Some(details) = self.body["details"].as_array_mut()
         {
             for detail in details {
@@ -84,7 +92,9 @@ impl View {
 impl From<Invalid> for Refusal {
     fn from(invalid: Invalid) -> Refusal {
         match invalid {
-            Invalid::Types(types) => Refusal::invalid(INVALID_JSON, &types),
+            Invalid::Types(types) => {
+                Refusal { has_type_errors: true, ..Refusal::invalid(INVALID_JSON, &types) }
+            }
             Invalid::Rules(rules) => Refusal::invalid(INVALID_OBJECT, &rules),
         }
     }
@@ -110,7 +120,7 @@ impl From<RequestError> for Refusal {
                 // Marathon sends the placeholder literally.
                 let message = "App is locked by one or more deployments. Override with the option '?force=true'. View \
                                details at '/v2/deployments/<DEPLOYMENT_ID>'.";
-                Refusal { status: 409, body: json!({"message": message, "deployments": ids}) }
+                Refusal::with_body(409, json!({"message": message, "deployments": ids}))
             }
             RequestError::NoSuchDeployment(id) => {
                 Refusal::new(404, format!("DeploymentPlan {id} does not exist"))
@@ -136,6 +146,15 @@ impl From<RequestError> for Refusal {
                 Refusal::rule("/role", format!("'{role}' is not the role of all apps in the group {group}"))
             }
             RequestError::Resident { path, rule } => Refusal::rule(&path, rule),
+            RequestError::VolumesChanged { is_pod } => {
+                // Marathon's messages.
+                let rule = if is_pod {
+                    "persistent volumes cannot be updated"
+                } else {
+                    "Persistent volumes can not be changed!"
+                };
+                Refusal { code: Some(ErrorCode::VolumesChanged), ..Refusal::rule("/", rule) }
+            }
             RequestError::NoServicePort => Refusal::rule("/", "all service ports are already in use"),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::ErrorCode;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -141,7 +142,11 @@ async fn handle(State(api): State<Arc<Api>>, client: ConnectionHandle, request: 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        json_response(status, &self.body)
+        let mut response = json_response(status, &self.body);
+        if let Some(code) = self.code {
+            response.headers_mut().insert(ErrorCode::HEADER, HeaderValue::from_static(code.name()));
+        }
+        response
     }
 }
 

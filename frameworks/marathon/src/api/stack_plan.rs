@@ -79,7 +79,7 @@ impl Stack {
         if details.is_empty() {
             return Ok(change);
         }
-        Err(Refusal { status: 422, body: json!({"message": INVALID_OBJECT, "details": details}) })
+        Err(Refusal::with_body(422, json!({"message": INVALID_OBJECT, "details": details})))
     }
 }
 

@@ -60,5 +60,9 @@ pub enum RequestError {
         path: String,
         rule: String,
     },
+    /// The change adds, removes or renames persistent volumes.
+    VolumesChanged {
+        is_pod: bool,
+    },
     NoServicePort,
 }

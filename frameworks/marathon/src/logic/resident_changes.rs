@@ -18,13 +18,7 @@ pub(super) fn check_change(
     let refuse = |rule: String| Err(RequestError::Resident { path: "/".to_owned(), rule });
     let volumes = old.persistent_volumes().map(|(name, volume)| (name.clone(), volume.clone())).collect();
     if !new.has_volumes(&volumes) {
-        // Marathon's messages.
-        let rule = if new.is_pod() {
-            "persistent volumes cannot be updated"
-        } else {
-            "Persistent volumes can not be changed!"
-        };
-        return refuse(rule.to_owned());
+        return Err(RequestError::VolumesChanged { is_pod: new.is_pod() });
     }
     // A rollback may name a smaller size. The volumes keep theirs.
     let is_rollback = || app.specs.values().any(|earlier| **earlier == *new);

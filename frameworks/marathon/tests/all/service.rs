@@ -172,6 +172,7 @@ async fn a_new_quota_is_known_before_the_first_instance_is_placed() {
     let overview = client.send_request(&api, &HttpRequest::get("/overview/apps?id=/shop/web")).await.unwrap();
     let overview = String::from_utf8_lossy(&overview.body);
     assert!(overview.contains("waits for quota"), "{overview}");
+    assert!(overview.contains(r#""waits_for_quota_or_volumes":true"#), "{overview}");
     marathon.stop().await.unwrap();
     std::fs::remove_dir_all(directory).unwrap();
 }

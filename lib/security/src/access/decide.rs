@@ -121,13 +121,15 @@ pub struct Denied {
     /// Whether authenticating might help: a role is missing, and the client has no name.
     pub needs_login: bool,
     text: String,
+    /// The length of the object's path, if the text ends with it.
+    path_length: Option<usize>,
 }
 
 impl Denied {
     /// The refusal without the path of its object, for a client that hasn't named this path and may not view it.
     pub fn without_path(mut self) -> Denied {
-        if let Some((beginning, _)) = self.text.split_once(" at /") {
-            self.text = format!("{beginning} at another path");
+        if let Some(length) = self.path_length.take() {
+            self.text.replace_range(self.text.len() - length.., "another path");
         }
         self
     }
@@ -161,7 +163,17 @@ impl<G: AsRef<Grants>> PolicyOf<G> {
         let client = subject.name.as_deref().unwrap_or("An unauthenticated client").escape_debug();
         let (name, why) = (action.row().name, self.explain(reason, action, object));
         let needs_login = subject.name.is_none() && matches!(reason, Reason::NoGrant(_));
-        Err(Denied { action, reason, needs_login, text: format!("{client} is not allowed to {name}: {why}") })
+        let names_path = matches!(reason, Reason::NoGrant(_) | Reason::Token(_))
+            && matches!(action.row().needs, Needs::AtPath(_))
+            && !object.path.is_root();
+        let path_length = names_path.then(|| object.path.to_string().len());
+        Err(Denied {
+            action,
+            reason,
+            needs_login,
+            path_length,
+            text: format!("{client} is not allowed to {name}: {why}"),
+        })
     }
 
     /// Requires what a route or call needs before its handler runs. `endpoint` is its name in `get_endpoints`, if any.

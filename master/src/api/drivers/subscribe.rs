@@ -157,7 +157,7 @@ async fn open_stream(
     };
     match first.inspect(|first| audit.observe(first)) {
         Some(SchedulerEvent::Subscribed { framework }) => Ok((token, framework, events)),
-        Some(SchedulerEvent::Error(why)) => Err(Some(why)),
+        Some(SchedulerEvent::Error(why)) => Err(Some(why.to_string())),
         _ => Err(None),
     }
 }

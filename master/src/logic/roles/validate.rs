@@ -28,9 +28,7 @@ type Table = CowMap<Role, RoleConfig>;
 /// Validates a call, and returns its changes.
 pub(super) fn changes(state: &State, action: RoleAction) -> Result<Vec<RoleChange>, CallError> {
     let changes = match action {
-        RoleAction::UpdateQuota { configs, force } => {
-            update_quota(state, &configs, force).map_err(CallError::Invalid)?
-        }
+        RoleAction::UpdateQuota { configs, force } => update_quota(state, &configs, force)?,
         RoleAction::SetQuota(request) => set_quota(state, &request)?,
         RoleAction::RemoveQuota { role, path } => remove_quota(state, &role).map_err(|why| {
             let path = path.map(|path| format!(" for path '{path}'")).unwrap_or_default();
@@ -79,9 +77,9 @@ pub(super) fn with_weight(state: &State, role: Role, weight: f64) -> RoleChange 
     (role, config)
 }
 
-fn update_quota(state: &State, configs: &[QuotaConfig], force: bool) -> Result<Vec<RoleChange>, String> {
+fn update_quota(state: &State, configs: &[QuotaConfig], force: bool) -> Result<Vec<RoleChange>, CallError> {
     const HINT: &str = "(use 'force' flag to bypass this check)";
-    let invalid = |why: String| format!("Invalid QuotaConfig: {why}");
+    let invalid = |why: String| CallError::Invalid(format!("Invalid QuotaConfig: {why}"));
     let settings = &state.settings.sharing;
     let mut changes = Vec::new();
     let mut usage = None;
@@ -91,7 +89,7 @@ fn update_quota(state: &State, configs: &[QuotaConfig], force: bool) -> Result<V
             return Err(invalid(format!("'{name}' is not on the roles whitelist")));
         }
         if config.role.contains('/') && !settings.quota_for_subroles {
-            return Err(format!("Updating quota on nested role '{name}' is not supported yet"));
+            return Err(CallError::SubroleQuota { verb: "Updating", role: name.to_string() });
         }
         let role =
             Role::new(&config.role).map_err(|bad| invalid(format!("Invalid 'QuotaConfig.role': {bad}")))?;
@@ -207,9 +205,7 @@ fn set_quota(state: &State, request: &QuotaRequest) -> Result<Vec<RoleChange>, C
     let changes = vec![with_quota(state, role.clone(), Some(quota))];
     let guaranteed = check_nesting(&changed(state, &changes)).map_err(invalid)?;
     if role.parent().is_some() && !state.settings.sharing.quota_for_subroles {
-        return Err(CallError::Invalid(format!(
-            "Setting quota on nested role '{role}' is not supported yet"
-        )));
+        return Err(CallError::SubroleQuota { verb: "Setting", role: role.to_string() });
     }
     let capacity = state.allocator.capacity();
     if !request.force() && !guaranteed.fits_in(capacity) {

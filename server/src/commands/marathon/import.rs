@@ -171,7 +171,7 @@ async fn import(marathon: &Marathon, exported: Exported, is_dry: bool) -> anyhow
         } else {
             marathon.send(Method::POST, path, Some(&definition)).await.map(|_| "created")
         };
-        outcomes.push(Outcome::new(id.to_string(), result));
+        outcomes.push(Outcome::new(id.to_string(), result.map_err(Into::into)));
     }
     let refused = exported.refused.into_iter().map(|(what, why)| Outcome::new(what, Err(anyhow!(why))));
     outcomes.extend(refused);

@@ -81,6 +81,18 @@ impl View {
         avoided.texts(id).fold(explained, Explanation::with_remedy)
     }
 
+    /// Whether instances wait for their role's quota or for persistent volumes, which declined offers don't show.
+    pub fn waits_for_quota_or_volumes(&self, now: Timestamp, id: &PathId) -> bool {
+        let Some((app, goal)) = self.run_spec(id) else { return false };
+        let spec = &app.record.active.as_ref().unwrap_or(goal).spec;
+        let is_due = |(count, _): &(u32, Timestamp)| *count > 0 && app.backoff.until <= now;
+        self.without_agent(now, id, spec).is_some()
+            || app.missing.filter(is_due).is_some_and(|(count, _)| {
+                self.awaited_reservations(id, spec).count() >= count as usize
+                    || self.quota_obstacle(spec).is_some()
+            })
+    }
+
     /// Explains why instances have no agent yet.
     fn unplaced(
         &self,

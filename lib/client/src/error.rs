@@ -1,0 +1,82 @@
+//! Errors of requests. Callers decide by the variant and by [`ErrorCode`], never by the message.
+
+use std::fmt;
+
+use api::{ErrorCode, PathId};
+use coordination::HostPort;
+use http::StatusCode;
+use http_client::{HttpError, HttpResponse};
+
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// An error response.
+    #[error("{message}")]
+    Refused { status: StatusCode, code: Option<ErrorCode>, message: String },
+    #[error("{what}: unexpected response")]
+    Unexpected { what: String, source: Cause },
+    /// No address accepted a connection. `server` in lower case is also its command and its flag.
+    #[error(
+        "no {server} at {}; log in with `tepui login --join`, start one with `tepui {command}` or `tepui dev`, or name it with --{command}",
+        attempts.iter().map(|(address, why)| format!("{address}: {why}")).collect::<Vec<_>>().join("; "),
+        command = server.to_lowercase()
+    )]
+    NoServer { server: &'static str, attempts: Vec<(HostPort, Cause)> },
+    #[error("{server} at {address} does not answer: {}", model::error_chain(&**error))]
+    NoResponse { server: &'static str, address: HostPort, error: Box<HttpError> },
+    /// Another kind of server listens at the address.
+    #[error("{0}")]
+    WrongServer(String),
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    /// The master doesn't forward a request to an agent, which refuses or doesn't get a direct one.
+    #[error("{why}")]
+    NotForwarded { why: String, source: Option<Box<HttpError>> },
+    #[error(transparent)]
+    OperatorCall(Cause),
+    #[error(transparent)]
+    NoLeadingMaster(Cause),
+    #[error(
+        "{ensemble} names no leading {server}; check that a majority of its servers is running, and a {server} with this --zk"
+    )]
+    NoLeadingScheduler { server: &'static str, ensemble: String },
+    #[error("the scheduler doesn't say where its master is; give --master")]
+    UnknownMaster(#[source] Cause),
+    #[error("the master at {address} is older than this command and has no {feature}; upgrade it")]
+    OldMaster { address: HostPort, feature: String },
+    #[error("this Chronos has no dry runs")]
+    NoDryRuns(#[source] Box<Error>),
+    #[error("there is no app {0}; `tepui app list` shows all")]
+    NoApp(PathId),
+    #[error("agent {0}, which has the task, is not registered at the moment")]
+    AgentNotRegistered(String),
+    #[error("the master knows no address of agent {0}")]
+    NoAgentAddress(String),
+}
+
+impl Error {
+    pub(crate) fn refused(response: &HttpResponse, message: String) -> Error {
+        Error::Refused { status: response.status, code: error_code(response), message }
+    }
+
+    pub(crate) fn unexpected(what: impl fmt::Display, source: impl Into<Cause>) -> Error {
+        Error::Unexpected { what: what.to_string(), source: source.into() }
+    }
+
+    pub fn code(&self) -> Option<ErrorCode> {
+        if let Error::Refused { code, .. } = self { *code } else { None }
+    }
+
+    /// Whether the connection to an agent failed, so that the same request may work later.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Error::Http(_) | Error::NotForwarded { source: Some(_), .. })
+    }
+}
+
+/// The code of an error response.
+pub fn error_code(response: &HttpResponse) -> Option<ErrorCode> {
+    ErrorCode::read(response.headers.get(ErrorCode::HEADER).map(|name| name.as_bytes()), &response.body)
+}
