@@ -7,6 +7,7 @@
 mod agent;
 mod chronos;
 pub mod context;
+pub mod delegated;
 mod error;
 mod identify;
 mod marathon;
@@ -33,7 +34,9 @@ pub use self::marathon::{Details, Marathon, app_path, group_path, pod_path};
 pub use self::master::{Master, Masters};
 pub use self::mesos::*;
 pub use self::sandbox::{CHUNK, Sandbox};
-pub use self::scheduler::{Registration, Rejected, SchedulerClient, SchedulerLocator};
+pub use self::scheduler::{
+    Info as SchedulerInfo, Registration, Rejected, SchedulerClient, SchedulerLocator, VersionHistory,
+};
 
 /// Timeout for looking up a leader in ZooKeeper.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(15);

@@ -78,7 +78,9 @@ api::responses! {
         statuses: Vec<TaskStatus>,
     }
     struct TaskStatus { timestamp: Option<f64>, healthy: Option<bool>, container_status: ContainerStatus }
-    struct ContainerStatus { container_id: ContainerId }
+    struct ContainerStatus { container_id: ContainerId, network_infos: Vec<NetworkAddresses> }
+    struct NetworkAddresses { name: String, ip_addresses: Vec<IpAddress> }
+    struct IpAddress { ip_address: String }
     struct ContainerId { value: String }
     struct Container {
         docker: Network,
@@ -133,16 +135,32 @@ api::responses! {
         default_container_dns: String,
     }
 
-    /// An entry of an agent's `/monitor/statistics`. `source` is the task's id.
-    struct ExecutorUsage { framework_id: String, source: String, statistics: Statistics }
+    /// An entry of an agent's `/monitor/statistics` or `/containers`. `source` is the task's id.
+    struct ExecutorUsage {
+        framework_id: String,
+        source: String,
+        statistics: Statistics,
+        tepui_pressure: BTreeMap<String, Pressure>,
+        status: ContainerStatus,
+    }
+    /// Pressure stall information: percentage of time in which tasks waited for a resource.
+    struct Pressure { some: PressureLine }
+    struct PressureLine { avg10: f64, avg60: f64, avg300: f64 }
     struct Statistics {
         timestamp: Option<f64>,
         cpus_user_time_secs: Option<f64>,
         cpus_system_time_secs: f64,
         mem_rss_bytes: Option<u64>,
-        mem_total_bytes: u64,
+        mem_total_bytes: Option<u64>,
         mem_limit_bytes: Option<u64>,
+        cpus_limit: Option<f64>,
+        disk_used_bytes: Option<f64>,
     }
+
+    /// A row of `/files/browse`.
+    struct File { path: String, size: f64, mtime: f64, mode: String }
+    /// `/files/read`.
+    struct Chunk { offset: u64, data: String }
 
     /// An agent's `/trash`.
     struct Trash { volumes: Vec<TrashEntry> }

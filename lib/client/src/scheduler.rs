@@ -28,6 +28,8 @@ api::responses! {
         problem: String,
         policy: Policy,
     }
+    /// Marathon's `/v2/apps/{id}/versions?embed=changes`.
+    struct VersionHistory { changes: Vec<model::overview::VersionChanges> }
     struct MarathonConfig { master: String }
     struct Policy { networks: Vec<IgnoredAny> }
 }
@@ -210,7 +212,7 @@ fn report_warnings(answer: &HttpResponse, warn: fn(&str)) {
 }
 
 /// The text in a header such as `299 - "text"`.
-fn warning_text(header: &str) -> &str {
+pub(crate) fn warning_text(header: &str) -> &str {
     let quoted = header.split_once('"').and_then(|(_, rest)| rest.rsplit_once('"'));
     quoted.map_or(header, |(text, _)| text)
 }

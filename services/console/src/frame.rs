@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use askama::Template;
 use axum::response::{IntoResponse, Response};
+use client::delegated::RequestError;
 use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION, REFERRER_POLICY,
     X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderMap, StatusCode};
+use model::overview::{Apps, Jobs};
 
-use crate::data::{Apps, Jobs};
 use crate::pages::link;
 use crate::roles::Roles;
-use crate::servers::RequestError;
 use crate::session::PageRequest;
 use crate::time;
 

@@ -10,14 +10,12 @@
 #![forbid(unsafe_code)]
 
 mod amounts;
-mod data;
 mod forms;
 mod frame;
 mod pages;
 mod parts;
 mod roles;
 mod screen;
-mod servers;
 mod session;
 mod time;
 mod websocket;
@@ -29,7 +27,7 @@ use axum::routing::{get, post};
 use security::BrowserSessions;
 use serving::Pages;
 
-pub use servers::Server;
+pub use client::delegated::Server;
 
 /// Maximum size of a submitted form in bytes, enough for a long app definition.
 const MAX_FORM: usize = 1 << 20;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse as _, Response};
+use client::delegated::{RequestError, Server};
 use http::header::{ACCEPT, AUTHORIZATION, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, Uri};
@@ -15,7 +16,6 @@ use wire::query::Query;
 
 use crate::Console;
 use crate::frame::{NavItem, plain_error, session_ended, sign_in};
-use crate::servers::{RequestError, Server};
 
 /// A user's `Authorization` headers. Each server may need different credentials.
 #[derive(Clone, Default, Serialize, Deserialize)]

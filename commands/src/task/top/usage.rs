@@ -102,7 +102,7 @@ fn sample(of: &ExecutorUsage) -> Option<(TaskName, Sample)> {
     let task = TaskName { framework: of.framework_id.clone(), id: of.source.clone() };
     let figures = &of.statistics;
     let cpu = figures.cpus_user_time_secs? + figures.cpus_system_time_secs;
-    let memory = figures.mem_rss_bytes.unwrap_or(figures.mem_total_bytes);
+    let memory = figures.mem_rss_bytes.or(figures.mem_total_bytes).unwrap_or_default();
     Some((task, Sample { at: figures.timestamp?, cpu, memory, limit: figures.mem_limit_bytes }))
 }
 

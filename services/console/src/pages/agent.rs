@@ -5,19 +5,18 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
+use client::delegated::RequestError;
+use client::{ExecutorUsage, NamedVolumeRow, NamedVolumes, Pressure};
 use http::StatusCode;
+use model::overview::{Agent, AgentMoves, Agents, InstanceMove, Reservations, Tasks};
 use sdk::http::HttpResponse;
+use wire::query::encode;
 
 use super::task::{STATISTICS_TIMEOUT, TaskRow, memory_use};
 use super::{Pager, agent_link, agents, link};
 use crate::amounts::number;
-use crate::data::{
-    Agent, AgentMoves, Agents, Container, InstanceMove, NamedVolume, NamedVolumes, Pressure, Reservations,
-    Tasks,
-};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Status, Time, UsageBar};
-use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 use crate::time;
 
@@ -42,7 +41,7 @@ pub struct AgentPage {
     pager: Pager,
     pressure: Vec<PressureRow>,
     reserved: Reservations,
-    volumes: Vec<NamedVolume>,
+    volumes: Vec<NamedVolumeRow>,
     /// `deactivated`, the phase of a drain, or empty.
     maintenance: String,
     /// App instances that a drain is moving away.
@@ -63,7 +62,7 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
         master.get::<Reservations>(&of_reservations),
         master.get::<Agents>(&of_agent),
         master.get::<Tasks>(&of_tasks),
-        master.get_within::<Vec<Container>>(&containers, STATISTICS_TIMEOUT),
+        master.get_within::<Vec<ExecutorUsage>>(&containers, STATISTICS_TIMEOUT),
         master.get_within::<NamedVolumes>(&volumes, STATISTICS_TIMEOUT),
     );
     let found = agent.and_then(|found| found.agents.into_iter().next().ok_or_else(unknown));
@@ -113,14 +112,14 @@ impl AgentPage {
         mut frame: Frame,
         agent: Agent,
         tasks: &Tasks,
-        containers: Result<Vec<Container>, RequestError>,
+        containers: Result<Vec<ExecutorUsage>, RequestError>,
         now: f64,
     ) -> AgentPage {
         let containers = containers.unwrap_or_else(|why| {
             frame.add_missing("The agent did not report its tasks' resource usage", &why);
             Vec::new()
         });
-        let used: BTreeMap<&str, &Container> =
+        let used: BTreeMap<&str, &ExecutorUsage> =
             containers.iter().map(|container| (container.source.as_str(), container)).collect();
         let rows = tasks.tasks.iter().map(|task| {
             let row = TaskRow::new(task, now);
@@ -152,7 +151,7 @@ impl AgentPage {
 }
 
 /// The task with the highest pressure for each resource.
-fn pressure(containers: &[Container]) -> Vec<PressureRow> {
+fn pressure(containers: &[ExecutorUsage]) -> Vec<PressureRow> {
     let kinds = [("cpu", "Cpu"), ("memory", "Memory"), ("io", "Disk")];
     let row = |(key, what): (&str, &'static str)| {
         let all = containers.iter().filter_map(|container| container.tepui_pressure.get(key));

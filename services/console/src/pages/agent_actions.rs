@@ -3,13 +3,13 @@
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::response::Response;
+use client::delegated::RequestError;
 use http::Method;
 use serde_json::{Value, json};
 use wire::query::Query;
 
 use super::agent_link;
 use crate::frame::{NavItem, change_error, go_to};
-use crate::servers::RequestError;
 use crate::session::PageRequest;
 
 /// The path and body of the master's call for a button.
@@ -19,7 +19,7 @@ fn api_request(id: &str, action: &str) -> Result<(&'static str, Value), RequestE
         "kill" => ("DRAIN_AGENT", "/api/v1"),
         "deactivate" => ("DEACTIVATE_AGENT", "/api/v1"),
         "reactivate" => ("REACTIVATE_AGENT", "/api/v1"),
-        _ => return Err(RequestError::unknown_action()),
+        _ => return Err(super::unknown_action()),
     };
     Ok((path, json!({"type": kind, kind.to_ascii_lowercase(): {"agent_id": {"value": id}}})))
 }

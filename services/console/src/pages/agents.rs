@@ -3,10 +3,10 @@
 use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
+use model::overview::{Agent, AgentCounts, Agents, Named};
 
 use super::{Pager, Search, agent_link, chips, link};
 use crate::amounts::{count, counted};
-use crate::data::{Agent, AgentCounts, Agents, Named};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Time, UsageBar};
 use crate::session::PageRequest;

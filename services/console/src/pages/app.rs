@@ -8,22 +8,20 @@ use api::responses::WithJson;
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
+use client::delegated::RequestError;
+use client::{AddressList, App, Instance, SingleApp, VersionHistory};
 use http::StatusCode;
-use model::overview::VolumeRow;
+use model::overview::{AppRow, Apps, Deployment, EndedInstance, Explanation, VersionChanges, VolumeRow};
 use serde_json::Value;
+use wire::query::encode;
 
 use super::app_log::{self, MergedLog};
 use super::app_state::{self, ticks};
 use super::app_usage::{self, Usage};
 use super::{agent_link, edit_link, is_web_url, link, review, short_id, shortened, stack_link, task_link};
 use crate::amounts::{count, counted, megabytes, number};
-use crate::data::{
-    AddressList, App, AppRow, Apps, Deployment, EndedInstance, Explanation, Instance, SingleApp,
-    VersionChanges, Versions,
-};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Time};
-use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 use crate::time;
 
@@ -47,7 +45,7 @@ pub struct AppPage {
     deployment: Option<Deployment>,
     why: Option<Explanation>,
     volumes: Vec<VolumeRow>,
-    versions: Versions,
+    versions: VersionHistory,
     addresses: AddressList,
     ended: Vec<EndedInstance>,
     log: MergedLog,
@@ -59,7 +57,7 @@ pub struct AppPage {
 pub struct AppData {
     pub app: App,
     pub overview: Apps,
-    pub versions: Versions,
+    pub versions: VersionHistory,
     pub addresses: AddressList,
 }
 
@@ -112,7 +110,7 @@ async fn read(request: &PageRequest, id: &str) -> Result<AppData, RequestError> 
     let addresses = link("/overview/addresses", &filter);
     let (app, versions, overview, addresses) = tokio::join!(
         marathon.get::<SingleApp>(&path),
-        marathon.get::<Versions>(&versions),
+        marathon.get::<VersionHistory>(&versions),
         app_state::read(request, &filter),
         marathon.get_within::<WithJson<AddressList>>(&addresses, ADDRESSES_TIMEOUT),
     );
@@ -320,7 +318,7 @@ mod tests {
         let data = AppData {
             app: serde_json::from_value(app).unwrap(),
             overview: serde_json::from_value(json!({"framework_id": "F"})).unwrap(),
-            versions: Versions::default(),
+            versions: VersionHistory::default(),
             addresses: AddressList::default(),
         };
         let html = AppPage::new(frame(), data, 0.0).render().unwrap();

@@ -3,14 +3,14 @@
 use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
+use client::delegated::RequestError;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
-use wire::query::Query;
+use wire::query::{Query, encode};
 
 use super::app::{api_path, id_of};
 use super::app_link;
 use crate::frame::{NavItem, change_error, go_to};
-use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 
 /// The request to Marathon for an action.
@@ -40,7 +40,7 @@ fn api_request(id: &str, form: &Query) -> Result<(Method, String, Option<Value>)
             let deployment = given("deployment").ok_or_else(|| bad("No deployment was named."))?;
             (Method::DELETE, format!("/v2/deployments/{}", encode(deployment)), None)
         }
-        _ => return Err(RequestError::unknown_action()),
+        _ => return Err(super::unknown_action()),
     })
 }
 

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use client::delegated::RequestError;
+use client::{App, Chunk};
 use futures_util::future::join_all;
+use model::overview::{AppDetails, Task, TaskDetails};
 use model::sandbox::{FILES, Mark, OUTPUT_TIMES};
 
 use super::files::{self, level};
 use super::{short_id, shortened};
 use crate::amounts::count;
-use crate::data::{App, AppDetails, Chunk, Task, TaskDetails};
-use crate::servers::RequestError;
 use crate::session::PageRequest;
 use crate::time;
 

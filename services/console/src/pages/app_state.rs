@@ -1,12 +1,12 @@
 //! The status badge of an app. Marathon provides the sentence that explains it.
 
+use client::delegated::RequestError;
 use http::StatusCode;
+use model::overview::{AppRow, Apps};
 
 use super::link;
 use crate::amounts::count;
-use crate::data::{AppRow, Apps};
 use crate::parts::{Look, Status, Ticks};
-use crate::servers::RequestError;
 use crate::session::PageRequest;
 use crate::time;
 

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use client::App;
 use futures_util::future::join_all;
+use model::overview::{HISTORY_POINTS, HISTORY_STEP, Tasks, UsageHistory, UsagePoint};
+use wire::query::encode;
 
 use super::link;
 use super::task::STATISTICS_TIMEOUT;
 use crate::amounts::{counted, megabytes, number};
-use crate::data::{App, HISTORY_POINTS, HISTORY_STEP, Tasks, UsageHistory, UsagePoint};
-use crate::servers::encode;
 use crate::session::PageRequest;
 use crate::time;
 

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
+use model::overview::{AppRow, Apps};
 
 use super::app_state::{self, ticks};
 use super::{Pager, Search, app_link, chips, link};
 use crate::amounts::{count, counted, megabytes, number};
-use crate::data::{AppRow, Apps};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::Time;
 use crate::session::PageRequest;

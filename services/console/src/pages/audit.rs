@@ -3,12 +3,12 @@
 use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
+use model::overview::{AuditEntries, AuditEntry};
+use wire::query::encode;
 
 use super::{Chip, Pager, ROWS, Search, link};
-use crate::data::{AuditEntries, AuditEntry};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Time};
-use crate::servers::encode;
 use crate::session::PageRequest;
 use crate::time;
 

@@ -9,15 +9,15 @@ use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
+use client::delegated::{RequestError, warning_of};
 use http::{Method, StatusCode};
 use serde_json::Value;
-use wire::query::Query;
+use wire::query::{Query, encode};
 
 use super::app::{api_path, definition_path, id_of, pod_path};
 use super::{app_link, job, job_link, link, review};
 use crate::forms::{Group, Kind, Subject};
 use crate::frame::{Frame, NavItem, error_page, go_to, page, warning};
-use crate::servers::{RequestError, encode, warning_of};
 use crate::session::PageRequest;
 
 /// The app or job that is created or edited.

@@ -3,18 +3,20 @@
 use axum::body::Body;
 use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
+use client::delegated::RequestError;
+use client::{Chunk, File};
 use futures_util::stream::unfold;
 use http::StatusCode;
 use http::header::{CONTENT_DISPOSITION, HeaderValue};
+use model::overview::{Task, TaskDetails};
 use sdk::http::HttpRequest;
 use serde_json::json;
+use wire::query::encode;
 
 use super::{link, task, task_link};
 use crate::amounts::bytes;
-use crate::data::{Chunk, File, Task, TaskDetails};
 use crate::frame::{NavItem, error_page, headers, plain_error};
 use crate::parts::Time;
-use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 use crate::time;
 

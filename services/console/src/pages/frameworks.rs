@@ -3,11 +3,11 @@
 use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
+use model::overview::{Amounts, Framework, Frameworks, Tasks};
 
 use super::task::TaskRow;
 use super::{Pager, agent_link, framework_link, is_web_url, link};
 use crate::amounts::{count, counted, megabytes, number, width};
-use crate::data::{Amounts, Framework, Frameworks, Tasks};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Time};
 use crate::session::PageRequest;

@@ -5,17 +5,18 @@ use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
+use client::SchedulerInfo;
+use client::delegated::RequestError;
 use http::{Method, StatusCode};
+use model::overview::{JobHistory, JobRun};
 use serde_json::Value;
-use wire::query::Query;
+use wire::query::{Query, encode};
 
 use super::jobs::starts;
 use super::{job_link, task_link};
 use crate::amounts::count;
-use crate::data::{JobHistory, JobRun, SchedulerInfo};
 use crate::frame::{Frame, NavItem, change_error, error_page, go_to, page};
 use crate::parts::{Look, Status, Time};
-use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 use crate::time;
 
@@ -88,7 +89,7 @@ pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) ->
                     .to_json();
                 chronos.change(Method::POST, save_path(&job), Some(&job)).await
             }
-            _ => Err(RequestError::unknown_action()),
+            _ => Err(super::unknown_action()),
         }
     };
     match done.await {

@@ -2,14 +2,14 @@
 
 use askama::Template;
 use axum::response::Response;
+use client::delegated::RequestError;
 use http::StatusCode;
+use model::overview::{ChainedJob, JobRow, Jobs};
 
 use super::{Pager, Search, chips, job_link, link, task_link};
 use crate::amounts::{count, counted, share, width};
-use crate::data::{ChainedJob, JobRow, Jobs};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Ticks, Time};
-use crate::servers::RequestError;
 use crate::session::PageRequest;
 use crate::time;
 

@@ -28,13 +28,14 @@ pub mod task;
 pub mod terminal;
 
 use axum::response::Response;
+use client::delegated::RequestError;
 use http::StatusCode;
+use model::overview::Task;
 use model::random::parse_uuid;
+use wire::query::encode;
 
 use crate::amounts::count;
-use crate::data::Task;
 use crate::frame::{NavItem, error_page, go_to};
-use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 
 /// Redirects to the start page.
@@ -180,6 +181,10 @@ pub fn task_name(task: &Task) -> String {
 pub fn app_of(task: &str) -> Option<String> {
     let (app, _) = task.split_once(".instance-").or_else(|| task.rsplit_once('.'))?;
     Some(format!("/{}", app.replace('_', "/")))
+}
+
+fn unknown_action() -> RequestError {
+    RequestError::Refused(http::StatusCode::BAD_REQUEST, "This page has no such button.".to_owned())
 }
 
 #[cfg(test)]

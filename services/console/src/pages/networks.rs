@@ -3,9 +3,9 @@
 use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
+use model::overview::{NamedNetwork, NetworkAgent, Networks};
 
 use super::agent_link;
-use crate::data::{NamedNetwork, NetworkAgent, Networks};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::session::PageRequest;
 

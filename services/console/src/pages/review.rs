@@ -2,15 +2,15 @@
 
 use askama::Template;
 use axum::response::Response;
+use client::delegated::RequestError;
 use http::{Method, StatusCode};
+use model::overview::FieldChange;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::app::definition_path;
 use super::{app_link, edit_link, link};
-use crate::data::FieldChange;
 use crate::frame::{Frame, NavItem, page};
-use crate::servers::RequestError;
 use crate::session::PageRequest;
 
 /// Marathon's response to a dry run.

@@ -2,13 +2,13 @@
 
 use askama::Template;
 use axum::response::Response;
+use client::delegated::RequestError;
 use http::StatusCode;
+use model::overview::{NamedAmounts, OfferExplanation, RoleList, RoleRow, amounts_text};
 
 use super::{Pager, ROWS, agent_link, framework_link, link};
 use crate::amounts::width;
-use crate::data::{NamedAmounts, OfferExplanation, RoleList, RoleRow, amounts_text};
 use crate::frame::{Frame, NavItem, error_page, page};
-use crate::servers::RequestError;
 use crate::session::PageRequest;
 
 #[derive(Template)]

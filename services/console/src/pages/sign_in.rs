@@ -4,6 +4,7 @@
 use askama::Template;
 use axum::response::Response;
 use bytes::Bytes;
+use client::delegated::{RequestError, Server};
 use http::StatusCode;
 use http::header::{HeaderValue, SET_COOKIE};
 use security::credentials::Credential;
@@ -13,7 +14,6 @@ use sso::{BrowserSignIn, Redirect, SIGN_IN_PATH};
 use wire::query::{Query, encode};
 
 use crate::frame::{Frame, NavItem, go_to, page};
-use crate::servers::{RequestError, Server};
 use crate::session::{Logins, PageRequest, UncheckedRequest};
 
 #[derive(Template)]

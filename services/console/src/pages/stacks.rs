@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
+use client::delegated::RequestError;
 use http::StatusCode;
+use model::overview::{ALL_STACKS, Apps, Jobs, NamedNetwork, Networks, STACK_LABEL, StackCounts};
 
 use super::app_state::{self, ticks};
 use super::{Pager, ROWS, app_link, job_link, jobs, link, stack_link};
 use crate::amounts::{count, counted, megabytes, number};
-use crate::data::{ALL_STACKS, Apps, Jobs, NamedNetwork, Networks, STACK_LABEL, StackCounts};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Ticks, Time};
-use crate::servers::RequestError;
 use crate::session::PageRequest;
 use crate::time;
 

@@ -5,18 +5,19 @@ use std::time::Duration;
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
+use client::delegated::RequestError;
+use client::{ExecutorUsage, Statistics};
 use http::StatusCode;
+use model::overview::Task;
 use model::text::shell_word;
+use security::access::PATH_LABEL;
+use wire::query::encode;
 
 use super::files::{self, Files, Log};
 use super::{agent_link, app_link, app_of, framework_link, job_link, link, task_link, task_name};
-use security::access::PATH_LABEL;
-
 use crate::amounts::{megabytes, number};
-use crate::data::{Container, Statistics, Task};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Status, Time, UsageBar};
-use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 use crate::time;
 
@@ -64,7 +65,7 @@ impl TaskRow {
 /// Memory in use and its limit, in MB.
 pub fn memory_use(statistics: &Statistics) -> Option<(f64, f64)> {
     const MB: f64 = 1024.0 * 1024.0;
-    Some((statistics.mem_total_bytes? / MB, statistics.mem_limit_bytes? / MB))
+    Some((statistics.mem_total_bytes? as f64 / MB, statistics.mem_limit_bytes? as f64 / MB))
 }
 
 #[derive(Template)]
@@ -119,10 +120,10 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
 }
 
 /// Requests the task's container from its agent; none after a timeout.
-async fn container(request: &PageRequest, task: &Task) -> Option<Container> {
+async fn container(request: &PageRequest, task: &Task) -> Option<ExecutorUsage> {
     let (agent, container) = (encode(&task.agent_id), encode(container_id(task)));
     let path = format!("/agent/{agent}/containers?container_id={container}");
-    let all = request.master().get_within::<Vec<Container>>(&path, STATISTICS_TIMEOUT).await;
+    let all = request.master().get_within::<Vec<ExecutorUsage>>(&path, STATISTICS_TIMEOUT).await;
     all.ok()?.into_iter().next()
 }
 
@@ -133,7 +134,7 @@ pub struct AgentData {
     pub file: String,
     pub logs: Result<Vec<Log>, RequestError>,
     pub files: Result<Files, RequestError>,
-    pub container: Option<Container>,
+    pub container: Option<ExecutorUsage>,
 }
 
 impl TaskPage {
@@ -194,7 +195,7 @@ fn breadcrumbs([apps, jobs]: &[String; 2], task: &Task) -> (NavItem, [(String, S
 }
 
 /// The task's addresses. Only its agent knows the names of their networks.
-fn addresses(task: &Task, container: Option<&Container>) -> Vec<(String, String)> {
+fn addresses(task: &Task, container: Option<&ExecutorUsage>) -> Vec<(String, String)> {
     let networks = container.into_iter().flat_map(|container| &container.status.network_infos);
     let named = networks.flat_map(|network| {
         network.ip_addresses.iter().map(|address| (address.ip_address.clone(), network.name.clone()))
@@ -235,7 +236,7 @@ fn uses(used: &Statistics, task: &Task, now: f64) -> Vec<(&'static str, UsageBar
         all.push(("Memory", UsageBar::limited_megabytes(mem, limit)));
     }
     let running = (now - task.began).max(1.0);
-    let cpus = (used.cpus_user_time_secs + used.cpus_system_time_secs) / running;
+    let cpus = (used.cpus_user_time_secs.unwrap_or_default() + used.cpus_system_time_secs) / running;
     let limit = used.cpus_limit.unwrap_or(task.resources.cpus);
     all.push(("Cpus, on average", UsageBar::cpus((cpus * 100.0).round() / 100.0, limit)));
     if let Some(disk) = used.disk_used_bytes.map(|bytes| bytes / 1024.0 / 1024.0) {
@@ -246,10 +247,10 @@ fn uses(used: &Statistics, task: &Task, now: f64) -> Vec<(&'static str, UsageBar
 
 #[cfg(test)]
 mod tests {
+    use client::{Chunk, File};
     use serde_json::json;
 
     use super::*;
-    use crate::data::{Chunk, File};
     use crate::frame::tests::frame;
     use crate::pages::files::FileRow;
 
@@ -290,7 +291,7 @@ mod tests {
             |name: &str, address: &str| json!({"name": name, "ip_addresses": [{"ip_address": address}]});
         let networks = [network("vnet1", "10.0.0.5"), network("vnet2", "10.0.1.5")];
         let container = json!({"status": {"network_infos": networks}});
-        let container: Container = serde_json::from_value(container).unwrap();
+        let container: ExecutorUsage = serde_json::from_value(container).unwrap();
         assert_eq!(
             addresses(&task, Some(&container)),
             [pair("10.0.0.5", "vnet1"), pair("10.0.1.5", "vnet2")]

@@ -15,6 +15,7 @@ use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use client::delegated::{RequestError, Server};
 use futures_util::stream::unfold;
 use futures_util::{SinkExt as _, StreamExt as _};
 use http::StatusCode;
@@ -28,12 +29,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until};
 use tokio_tungstenite::tungstenite::Message;
 use wire::media::{self, ContentType, MESSAGE_CONTENT_TYPE};
+use wire::query::encode;
 use wire::recordio::{self, Decoder};
 use wire::v1::agent::ProcessIo;
 
 use crate::frame::{headers, plain_error};
 use crate::screen::{Screen, Size};
-use crate::servers::{RequestError, Server, encode};
 use crate::session::PageRequest;
 use crate::websocket::{WebSocket, WebSocketRequest};
 

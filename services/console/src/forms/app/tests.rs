@@ -36,7 +36,7 @@ fn sent_back(app: &Value, changes: &[(&str, &str)]) -> Value {
         let pair = pairs.iter_mut().find(|(known, _)| known == name);
         *pair.map(|(_, value)| value).unwrap() = (*text).to_owned();
     }
-    let encoded = |(name, value): &(String, String)| format!("{name}={}", crate::servers::encode(value));
+    let encoded = |(name, value): &(String, String)| format!("{name}={}", wire::query::encode(value));
     written(app, &pairs.iter().map(encoded).collect::<Vec<_>>().join("&"))
 }
 

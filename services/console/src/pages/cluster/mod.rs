@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use askama::Template;
 use axum::response::Response;
+use client::delegated::RequestError;
 use http::StatusCode;
+use model::overview::{Amounts, AppRow, Apps, Cluster, FilledAgent, JobRow, Jobs, Task};
 
 use super::app_state::{self, ticks};
 use super::{agent_link, app_link, job_link, link, task_link, task_name};
 use crate::amounts::{count, count_share, counted, megabytes, megabytes_of, number, number_of, share, width};
-use crate::data::{Amounts, AppRow, Apps, Cluster, FilledAgent, JobRow, Jobs, Task};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Time, UsageBar};
 use crate::roles::Roles;
-use crate::servers::RequestError;
 use crate::session::PageRequest;
 use crate::time;
 

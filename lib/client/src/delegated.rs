@@ -1,22 +1,23 @@
-//! HTTP clients for the master, Marathon and Chronos that send the user's credentials.
+//! The client of a service that acts for its users, as the console does: it follows a leader, and sends each user's
+//! own credentials and address.
 
 use std::error::Error as _;
 use std::time::Duration;
 
 use api::ErrorBody;
 use api::responses::parse;
-use bytes::Bytes;
 use coordination::{HostPort, Leader};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WARNING};
 use http::{HeaderName, Method, StatusCode};
+use http_client::streaming::StreamingResponse;
+use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use model::overview::PODS_AS_APPS;
-use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
-use sdk::streaming::StreamingResponse;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use sso::SignInClient;
 use tokio::sync::watch;
-pub use wire::query::encode;
+
+use crate::scheduler::warning_text;
+use crate::sso::SignInClient;
 
 /// Timeout for data that a page requires.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,10 +51,6 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    pub fn unknown_action() -> RequestError {
-        RequestError::Refused(StatusCode::BAD_REQUEST, "This page has no such button.".to_owned())
-    }
-
     /// HTTP status of the console's page about this error.
     pub fn status(&self) -> StatusCode {
         match self {
@@ -158,7 +155,7 @@ impl Server {
         let mut request = HttpRequest { method, ..HttpRequest::get(path) };
         if let Some(body) = body {
             request.headers.push((CONTENT_TYPE, HeaderValue::from_static(wire::media::JSON)));
-            request.body = Bytes::from(body.to_string());
+            request.body = body.to_string().into();
         }
         self.send(request).await
     }
@@ -196,8 +193,7 @@ fn message(answer: &HttpResponse) -> String {
 /// The text of a header such as `Warning: 299 - "text"`, which Marathon adds to some successful responses.
 pub fn warning_of(answer: &HttpResponse) -> Option<String> {
     let header = String::from_utf8_lossy(answer.headers.get(WARNING)?.as_bytes()).into_owned();
-    let quoted = header.split_once('"').and_then(|(_, rest)| rest.rsplit_once('"'));
-    Some(quoted.map_or(header.as_str(), |(text, _)| text).to_owned())
+    Some(warning_text(&header).to_owned())
 }
 
 #[cfg(test)]
