@@ -79,8 +79,8 @@ api::responses! {
     }
     struct TaskStatus { timestamp: Option<f64>, healthy: Option<bool>, container_status: ContainerStatus }
     struct ContainerStatus { container_id: ContainerId, network_infos: Vec<NetworkAddresses> }
-    struct NetworkAddresses { name: String, ip_addresses: Vec<IpAddress> }
-    struct IpAddress { ip_address: String }
+    struct NetworkAddresses { name: String, ip_addresses: Vec<NetworkAddress> }
+    struct NetworkAddress { ip_address: String }
     struct ContainerId { value: String }
     struct Container {
         docker: Network,
