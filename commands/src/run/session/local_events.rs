@@ -198,7 +198,8 @@ impl Run {
             output.raw = None;
         }
         let (detach, failover_timeout) = (true, DETACHED_FAILOVER_TIMEOUT);
-        let framework_info = framework(&RunOptions { detach, failover_timeout, ..self.options.clone() });
+        let framework_info =
+            framework(&RunOptions { detach, failover_timeout, ..self.options.clone() }, &self.user);
         let update = call::UpdateFramework { framework_info, ..call::UpdateFramework::default() };
         let update =
             Call { update_framework: Some(update), ..launch::call_of_type(call::Type::UpdateFramework) };
