@@ -71,8 +71,8 @@ fn name_argument() -> Arg {
     Arg::new("name").required(true).value_name("NAME")
 }
 
-fn invalid_name(why: String) -> CommandError {
-    usage(why)
+fn invalid_name(why: wire::InvalidInput) -> CommandError {
+    usage(why.to_string())
 }
 
 fn name_text(matches: &ArgMatches) -> &str {

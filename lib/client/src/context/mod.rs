@@ -6,7 +6,6 @@ mod store;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use anyhow::Context as _;
 use cluster::{ClusterView, ServerAddress};
 use coordination::HostPort;
 use http_client::HttpClient;
@@ -70,38 +69,43 @@ impl ClusterContext {
     }
 
     /// A client for the gateways. `credentials` replace the stored ones.
-    pub fn client(&self, credentials: Option<AuthHeader>) -> anyhow::Result<HttpClient> {
+    pub fn client(&self, credentials: Option<AuthHeader>) -> Result<HttpClient, ContextError> {
         Ok(self.direct_client(credentials)?.via_gateways(self.profile.gateways()))
     }
 
-    fn direct_client(&self, credentials: Option<AuthHeader>) -> anyhow::Result<HttpClient> {
-        let damaged = || ContextError::Damaged(self.name.clone());
-        let stored = || AuthHeader::of_token("token_file", self.token_file()).with_context(damaged);
+    fn direct_client(&self, credentials: Option<AuthHeader>) -> Result<HttpClient, ContextError> {
+        let damaged = |source| ContextError::Credentials { name: self.name.clone(), source };
+        let stored =
+            || AuthHeader::of_token("token_file", self.token_file()).map_err(|why| damaged(why.into()));
         let credentials = credentials.map_or_else(stored, Ok)?;
         let settings = TlsSettings { ca_file: Some(self.ca_file()), ..TlsSettings::default() };
-        let tls = ClientTls::for_any_server(settings).with_context(damaged)?;
+        let tls = ClientTls::for_any_server(settings).map_err(|why| damaged(why.into()))?;
         Ok(HttpClient::secured(Some(tls), Some(credentials)))
     }
 
     /// Replaces the external addresses, if this cluster answers at one of the new ones.
-    pub async fn set_addresses(&mut self, servers: &[ServerAddress]) -> anyhow::Result<()> {
+    pub async fn set_addresses(&mut self, servers: &[ServerAddress]) -> Result<(), ContextError> {
         let given = ServerAddress::endpoints(servers, self.profile.port());
         let client = self.direct_client(None)?;
         let (gateway, _) = cluster::find_gateway(given.clone(), &client, &self.ca_file()).await?;
         self.profile.external = self.profile.view.external_addresses(&given, self.profile.port());
         self.profile.prefer(gateway);
-        Ok(self.write_profile()?)
+        self.write_profile()
     }
 
     /// Finds a gateway that answers, and stores the cluster's current servers. Every command does this first, so that
     /// the context outlives the servers that it was created with.
-    pub async fn refresh(&mut self, credentials: Option<AuthHeader>) -> anyhow::Result<()> {
-        let source = if credentials.is_some() { " with --credential or --token_file" } else { "" };
+    pub async fn refresh(&mut self, credentials: Option<AuthHeader>) -> Result<(), ContextError> {
+        let has_other_credentials = credentials.is_some();
         let client = self.direct_client(credentials)?;
         let found = cluster::find_gateway(self.profile.gateways(), &client, &self.ca_file()).await;
         let remedy = format!("run `tepui context use {} --server=HOST[:PORT]`", self.name);
         let found = found.map_err(|error| error.suggest_address(&remedy));
-        let (gateway, view) = found.with_context(|| format!("context '{}'{source}", self.name))?;
+        let (gateway, view) = found.map_err(|error| ContextError::Refresh {
+            name: self.name.clone(),
+            has_other_credentials,
+            source: Box::new(error),
+        })?;
         let mut profile = self.profile.clone();
         profile.prefer(gateway);
         if view.is_newer_than(&profile.view) && !view.servers.is_empty() {

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::{fmt, io};
 
+use wire::InvalidInput;
+
 use super::{ClusterContext, LOCAL, Profile};
 
 const PROFILE_FILE: &str = "context.json";
@@ -28,6 +30,13 @@ pub enum ContextError {
     Damaged(ContextName),
     #[error("{} is damaged; select a context with `tepui context use`", .0.display())]
     DamagedSelection(PathBuf),
+    /// The token or the CA certificate is unusable.
+    #[error("{}", ContextError::Damaged(name.clone()))]
+    Credentials { name: ContextName, source: Box<dyn std::error::Error + Send + Sync> },
+    #[error("context '{name}'{}", if *has_other_credentials { " with --credential or --token_file" } else { "" })]
+    Refresh { name: ContextName, has_other_credentials: bool, source: Box<cluster::ClusterError> },
+    #[error(transparent)]
+    Cluster(#[from] cluster::ClusterError),
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ContextError + use<> {
@@ -60,12 +69,12 @@ fn create_dir(path: &Path) -> Result<(), ContextError> {
 pub struct ContextName(String);
 
 impl FromStr for ContextName {
-    type Err = String;
+    type Err = InvalidInput;
 
-    fn from_str(text: &str) -> Result<ContextName, String> {
+    fn from_str(text: &str) -> Result<ContextName, InvalidInput> {
         let text = text.trim();
         if text == LOCAL {
-            return Err(format!("'{LOCAL}' is built in, and stands for a cluster on this host"));
+            return Err(format!("'{LOCAL}' is built in, and stands for a cluster on this host").into());
         }
         let is_valid = text.len() <= MAX_NAME_LENGTH
             && text.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -74,6 +83,7 @@ impl FromStr for ContextName {
             format!(
                 "a context name starts with a letter or digit, and has up to {MAX_NAME_LENGTH} letters, digits and ._-:@"
             )
+            .into()
         })
     }
 }
