@@ -44,6 +44,10 @@ pub(crate) struct MasterLink<L: SchedulerLogic> {
 /// Completes when all calls made so far have been answered.
 type PendingCalls = Pin<Box<dyn Future<Output = ()> + Send>>;
 
+// Mesos: an ERROR event has no code, so these messages are part of the protocol. Others may quote a role or a user.
+const FAILED_OVER: &str = "Framework failed over";
+const REMOVED: &str = "Framework has been removed";
+
 impl<L: SchedulerLogic> MasterLink<L> {
     /// Passes events and calls on until the master removes the framework for good.
     pub(crate) async fn run(mut self, mut effects: mpsc::UnboundedReceiver<EffectOf<L>>) -> TermEnd {
@@ -52,12 +56,12 @@ impl<L: SchedulerLogic> MasterLink<L> {
             let scheduler = Scheduler::start(&*self.detector, self.client.clone(), options);
             let why = self.session(scheduler, &mut effects).await;
             // Mesos: the stream of a scheduler ends with this error when another one subscribes in its place.
-            if why.contains("failed over") {
+            if why == FAILED_OVER {
                 return TermEnd::Lost(why);
             }
             // Mesos: the id of a removed framework is never accepted again. Its tasks were killed, so everything is
             // launched again under another id.
-            let was_removed = why.contains("removed") && self.info.id.take().is_some();
+            let was_removed = why == REMOVED && self.info.id.take().is_some();
             if !was_removed {
                 return TermEnd::Failed(SchedulerError::Framework(why));
             }
