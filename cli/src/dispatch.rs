@@ -2,8 +2,8 @@
 
 use std::ffi::OsString;
 
+use authority::JoinToken;
 use clap::{ArgMatches, Command};
-use cluster::JoinToken;
 use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
 use command_line::names;
 

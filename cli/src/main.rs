@@ -56,7 +56,7 @@ fn report(error: &CommandError) -> ExitCode {
         CommandError::Failed(error) if print::is_closed_pipe(error) => ExitCode::SUCCESS,
         CommandError::Failed(error) => {
             print::note(format_args!("tepui: {error:#}"));
-            let is_removed = error.downcast_ref().is_some_and(cluster::ClusterError::is_removal);
+            let is_removed = error.downcast_ref().is_some_and(authority::ClusterError::is_removal);
             if is_removed { ExitCode::from(3) } else { ExitCode::FAILURE }
         }
     }

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
+use authority::{JoinToken, Login, ServerAddress};
 use clap::{Arg, ArgMatches, Command};
 use client::context::{ClusterContext, ContextError, ContextName, ContextStore, LOCAL, Profile};
-use cluster::{JoinToken, Login, ServerAddress};
 use command_line::context::{ContextFlag, bypassing_address};
 use command_line::flags::{FlagSet, Flags, JsonFlag};
 use command_line::group::{self, Member};
@@ -179,7 +179,7 @@ pub fn log_in(flags: &Flags, token: &str, servers: Option<Vec<ServerAddress>>) -
         token_id: Some(token.id()),
         gateways: token.endpoints(),
     };
-    add(flags, new, async |ca_file| Ok(cluster::login(&token, ca_file).await?))
+    add(flags, new, async |ca_file| Ok(authority::login(&token, ca_file).await?))
 }
 
 /// What is known about a context before the login.

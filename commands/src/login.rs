@@ -9,12 +9,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use authority::{GATEWAY_PORT, Login, ServerAddress};
 use clap::{ArgMatches, Command};
 use client::MASTER_PREFIX;
 use client::context::ContextName;
 use client::sso::messages::SignedIn;
 use client::sso::{DevicePoll, SignInClient};
-use cluster::{GATEWAY_PORT, Login, ServerAddress};
 use command_line::connection::{self, Connection};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, Invocation, block_on, failed, usage};

@@ -1,8 +1,8 @@
 //! `tepui servers …`: lists and removes the servers of a cluster.
 
 use anyhow::bail;
+use authority::{ClusterView, HostInfo, ServerInfo};
 use clap::{Arg, ArgMatches, Command};
-use cluster::{ClusterView, HostInfo, ServerInfo};
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::group::{self, Member};

@@ -4,9 +4,9 @@
 
 use std::process::ExitCode;
 
+use authority::{Ensemble, Storage};
 use clap::{ArgMatches, Command};
 use client::status::{STATUS_PATH, Status, is_serving, span};
-use cluster::{Ensemble, Storage};
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
 use command_line::flags::FlagSet;
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};

@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
+use authority::{CreatedToken, JoinToken, NewToken, ServerAddress, TokenInfo, TokenKind, User};
 use clap::{Arg, ArgMatches, Command};
-use cluster::{CreatedToken, JoinToken, NewToken, ServerAddress, TokenInfo, TokenKind, User};
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::group::{self, Member};

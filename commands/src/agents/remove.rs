@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
+use authority::{HostInfo, HostKind};
 use clap::{ArgMatches, Command};
 use client::{Marathon, Master, Volumes};
-use cluster::{HostInfo, HostKind};
 use command_line::cluster_api::ClusterApi;
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags};

@@ -67,7 +67,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let json = api.send(snapshot_request()).await?.body;
         let summary = Summary::of_snapshot(&json)?;
         archive::write(path, &json, &passphrase)?;
-        let recorded: anyhow::Result<cluster::Backup> = api.post(RECORD_PATH, &()).await;
+        let recorded: anyhow::Result<authority::Backup> = api.post(RECORD_PATH, &()).await;
         if let Err(error) = recorded {
             print::note(format_args!("warning: `tepui status` will not show this backup: {error:#}"));
         }

@@ -61,7 +61,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &["wire", "model", "coordination", "serving", "security", "libmesos", "images", "runtime", "network"],
     ),
     ("cluster", &["wire", "model", "coordination", "sdk", "serving", "security", "authority"]),
-    ("authority", &["model", "coordination", "serving", "security", "http_client"]),
+    ("authority", &["wire", "model", "coordination", "security", "http_client"]),
     ("file_copy", &[]),
     ("http_client", &["wire", "model", "coordination", "security"]),
     ("client", &["wire", "model", "coordination", "security", "api", "http_client", "authority"]),

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use cluster::{Backup, Storage};
+use authority::{Backup, Storage};
 use serde::{Deserialize, Serialize};
 
 pub const STATUS_PATH: &str = "/cluster/status";

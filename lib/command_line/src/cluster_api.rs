@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, bail};
-use cluster::{HostKind, Layout, Membership, SERVER_DIR};
+use authority::{HostKind, Layout, Membership, SERVER_DIR};
 use coordination::HostPort;
 use http::Method;
 use http_client::{HttpClient, HttpRequest, HttpResponse};

@@ -3,7 +3,7 @@
 
 use std::net::TcpStream;
 
-use cluster::{HostKind, Layout, Membership, SERVER_DIR};
+use authority::{HostKind, Layout, Membership, SERVER_DIR};
 use coordination::HostPort;
 use http_client::HttpClient;
 

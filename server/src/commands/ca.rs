@@ -7,8 +7,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use authority::{Authority, Config, HostCertificate, Names, Server, Token};
+use authority::{HostCertificate, JoinToken, Names};
 use clap::{Arg, ArgMatches, Command};
+use cluster::standalone::{Authority, Config, Server};
 use command_line::connection::JsonFlag;
 use command_line::flags::{FlagSet, Flags, all_values};
 use command_line::group::{self, Member};
@@ -192,7 +193,7 @@ fn report(flags: &Flags, value: &Value, text: &str) -> CommandResult {
 }
 
 fn token(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let names = Names::try_from(all_values(matches, "names")).map_err(usage)?;
+    let names = Names::try_from(all_values(matches, "names")).map_err(|why| usage(why.to_string()))?;
     let own: TokenFlags = flags.typed();
     let valid = duration(&own.valid, 1, 30 * DAY)?;
     let authority = Authority::open(&path(&own.work_dir)?).map_err(failed)?;
@@ -209,7 +210,9 @@ fn join(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         Some(text) => text.clone(),
         None => read_token().context("can't read the token from standard input").map_err(failed)?,
     };
-    let token: Token = text.parse().map_err(usage)?;
+    let invalid =
+        |_| usage("the token is invalid or incomplete; pass the line that `tepui ca token` printed");
+    let token: JoinToken = text.parse().map_err(invalid)?;
     let dir = path(&flags.typed::<HostFlags>().ssl_dir)?;
     let certificate = block_on(async { authority::join(&dir, &token).await.map_err(failed) })?;
     let text =

@@ -16,58 +16,33 @@
 //!   therefore starts without a leader, and no request can obtain the marker without the keys.
 //! - After a [`restore`], agents find the cluster at any of its former addresses, or else by a new token. Those that
 //!   joined after the backup are adopted by their certificates.
+//!
+//! [`standalone`] is `tepui ca`: the same ledger of hosts and tokens in a directory, for separate daemons.
 
 #![forbid(unsafe_code)]
 
-mod address;
-mod error;
+mod api_error;
 mod host;
-mod layout;
 mod logic;
 mod master_watch;
-mod messages;
 mod service;
-mod settings;
+pub mod standalone;
 #[cfg(test)]
 mod tests;
-mod token;
-mod view;
 
-use std::net::IpAddr;
-
-use coordination::HostPort;
-
-pub use address::{InvalidAddress, ServerAddress};
-pub use error::{ClusterError, Reason, Refusal};
-pub use host::{
-    Follower, HostOptions, Login, Membership, change_settings, find_gateway, login, open_agent, open_server,
-    restore,
+pub use api_error::ApiError;
+pub use authority::{
+    AGENT_DIR, Backup, CLUSTER_PORT, ClusterError, ClusterView, CreatedToken, Defaults, Ensemble,
+    EnsembleMember, GATEWAY_PORT, HostInfo, HostKind, JoinToken, KeyFile, Keys, Layout, Login, Membership,
+    NewToken, Ports, Reason, Refusal, SERVER_DIR, Server, ServerAddress, ServerInfo, Settings, Storage,
+    TokenInfo, TokenKind, User,
 };
-pub use layout::{KeyFile, Keys, Layout};
-pub use messages::{CreatedToken, HostInfo, HostKind, NewToken, ServerInfo, TokenInfo, User};
+use authority::{DAY, host_port, messages, token};
+pub use host::{Follower, HostOptions, change_settings, open_agent, open_server, restore};
 pub use service::{Backend, Handle, Service, ServiceConfig};
-pub use settings::{Defaults, Ports, Settings};
-pub use token::{JoinToken, TokenKind};
-pub use view::{Backup, ClusterView, Ensemble, EnsembleMember, Server, Storage};
 
-/// Default port of the cluster service. The view has the actual [`Ports`].
-pub const CLUSTER_PORT: u16 = 5055;
-pub const MASTER_PORT: u16 = 5050;
-/// The gateway's default port for operators.
-pub const GATEWAY_PORT: u16 = 8000;
-pub const DNS_PORT: u16 = 53;
-/// Default work directory of a server.
-pub const SERVER_DIR: &str = "/var/lib/tepui/server";
-/// Default work directory of an agent that joins with a token.
-pub const AGENT_DIR: &str = "/var/lib/tepui/agent";
 /// Name of the cluster's records in ZooKeeper.
 pub const STORE_NAME: &str = "tepui_cluster";
 
-/// A day in seconds.
-const DAY: u64 = 86_400;
 /// Lifetime of host certificates in seconds. They are renewed after a third of it.
 const CERTIFICATE_LIFETIME: u64 = 90 * DAY;
-
-fn host_port(address: IpAddr, port: u16) -> HostPort {
-    HostPort { host: address.to_string(), port }
-}

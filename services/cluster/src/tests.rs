@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use authority::login;
 use coordination::{FencedStore as _, FileStore};
 use http::StatusCode;
 use sdk::http::HttpRequest;

@@ -6,7 +6,7 @@ mod store;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use cluster::{ClusterView, ServerAddress};
+use authority::{ClusterView, ServerAddress};
 use coordination::HostPort;
 use http_client::HttpClient;
 use security::{AuthHeader, ClientTls, TlsSettings};
@@ -87,7 +87,7 @@ impl ClusterContext {
     pub async fn set_addresses(&mut self, servers: &[ServerAddress]) -> Result<(), ContextError> {
         let given = ServerAddress::endpoints(servers, self.profile.port());
         let client = self.direct_client(None)?;
-        let (gateway, _) = cluster::find_gateway(given.clone(), &client, &self.ca_file()).await?;
+        let (gateway, _) = authority::find_gateway(given.clone(), &client, &self.ca_file()).await?;
         self.profile.external = self.profile.view.external_addresses(&given, self.profile.port());
         self.profile.prefer(gateway);
         self.write_profile()
@@ -98,7 +98,7 @@ impl ClusterContext {
     pub async fn refresh(&mut self, credentials: Option<AuthHeader>) -> Result<(), ContextError> {
         let has_other_credentials = credentials.is_some();
         let client = self.direct_client(credentials)?;
-        let found = cluster::find_gateway(self.profile.gateways(), &client, &self.ca_file()).await;
+        let found = authority::find_gateway(self.profile.gateways(), &client, &self.ca_file()).await;
         let remedy = format!("run `tepui context use {} --server=HOST[:PORT]`", self.name);
         let found = found.map_err(|error| error.suggest_address(&remedy));
         let (gateway, view) = found.map_err(|error| ContextError::Refresh {

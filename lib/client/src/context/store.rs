@@ -34,9 +34,9 @@ pub enum ContextError {
     #[error("{}", ContextError::Damaged(name.clone()))]
     Credentials { name: ContextName, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("context '{name}'{}", if *has_other_credentials { " with --credential or --token_file" } else { "" })]
-    Refresh { name: ContextName, has_other_credentials: bool, source: Box<cluster::ClusterError> },
+    Refresh { name: ContextName, has_other_credentials: bool, source: Box<authority::ClusterError> },
     #[error(transparent)]
-    Cluster(#[from] cluster::ClusterError),
+    Cluster(#[from] authority::ClusterError),
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ContextError + use<> {
@@ -204,7 +204,7 @@ impl ContextStore {
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
-    use cluster::{ClusterView, Server, Storage};
+    use authority::{ClusterView, Server, Storage};
 
     use super::*;
 
@@ -222,7 +222,7 @@ mod tests {
             servers: vec![server(1), server(2)],
             storage: Storage::Embedded { server: server(1).address },
             last_backup: None,
-            settings: cluster::Settings::default(),
+            settings: authority::Settings::default(),
         };
         let preferred = Some(server(2).address);
         Profile {

@@ -66,7 +66,7 @@ async fn snapshot(
 async fn record(
     Extension(handle): Extension<Handle>,
     Extension(caller): Extension<Caller>,
-) -> Result<Json<Backup>, ErrorResponse> {
+) -> Result<Json<Backup>, cluster::ApiError> {
     handle.require(&caller, Action::ManageServers).await?;
     let backup = Backup { time: authority::now(), server: handle.address(), interval: None };
     handle.record_backup(backup.clone()).await?;

@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use authority::client::Servers;
 use authority::files;
 use model::error_chain;
 use security::tls::CERT_FILE;
 
-use super::client::Servers;
 use super::{check_in, choose_address, join, resolve};
 use crate::messages::Admission;
 use crate::{ClusterError, ClusterView, HostKind, JoinToken, Layout, Membership, Reason, ServerAddress};
@@ -89,7 +89,7 @@ async fn needed_addresses(token: &JoinToken, view: &ClusterView) -> Option<Vec<S
     if external.is_empty() {
         return None;
     }
-    let is_direct = Servers { addresses: view.endpoints(port) }.fetch_ca(&token.fingerprint).await.is_ok();
+    let is_direct = Servers::of_cluster(view.endpoints(port)).fetch_ca(&token.fingerprint).await.is_ok();
     Some(if is_direct { Vec::new() } else { external })
 }
 

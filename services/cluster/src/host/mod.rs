@@ -1,28 +1,24 @@
 //! The client side of the cluster service: how a host joins, and how it follows the cluster from then on.
 
 mod agent;
-mod client;
+mod cached_view;
 mod follower;
-mod login;
-mod membership;
 mod server;
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use authority::{HostKey, files};
+use authority::client::Servers;
+use authority::{Claim, HostKey, JoinRequest, files};
 use security::tls::{CA_FILE, CERT_FILE};
 use serving::address::{is_own, own_addresses, source_for};
 
-use crate::messages::{Admission, Applicant, JOIN_PATH, JoinRequest, join_message};
+use crate::messages::{Admission, Applicant, JOIN_PATH};
 use crate::{ClusterError, HostKind, JoinToken, Layout, Reason};
-use client::Servers;
 
 pub use agent::open_agent;
-pub(crate) use client::{check_in, exchange, json_request};
+pub(crate) use authority::client::{check_in, exchange, json_request};
+pub(crate) use cached_view::CachedView;
 pub use follower::Follower;
-pub use login::{Login, find_gateway, login};
-pub(crate) use membership::CachedView;
-pub use membership::Membership;
 pub(crate) use server::write_server_certificate;
 pub use server::{HostOptions, change_settings, open_server, restore};
 
@@ -74,16 +70,13 @@ async fn join(
 ) -> Result<Admission, ClusterError> {
     token.require_kind(kind.into())?;
     let dir = layout.tls();
-    let mut servers = Servers { addresses: token.endpoints() };
+    let mut servers = Servers::of_cluster(token.endpoints());
     let remedy = "write it into the token as HOST[:PORT], between @ and /";
     let ca = servers.fetch_ca(&token.fingerprint).await.map_err(|error| error.suggest_address(remedy))?;
     files::create_dir(&dir)?;
     files::replace(&dir.join(CA_FILE), &ca, files::PUBLIC)?;
-    let request = |key: HostKey| {
-        let signature = key.sign(&join_message(&token.secret, address))?;
-        let host = applicant(address, kind, &key);
-        Ok::<_, ClusterError>(JoinRequest { secret: token.secret.clone(), host, signature })
-    };
+    let request =
+        |key: HostKey| JoinRequest::signed(token, Claim::Host(applicant(address, kind, &key)), &key);
     let first = request(HostKey::read_or_create(&dir)?)?;
     let mut outcome = servers.post(&dir.join(CA_FILE), JOIN_PATH, &first).await;
     for _ in 0..FAILOVER_RETRIES {

@@ -4,44 +4,24 @@
 use core::net::IpAddr;
 
 use authority::{PublicKey, renew_message};
-use serde::{Deserialize, Serialize};
 
-use super::tokens::MAX_VALIDITY;
+use super::ledger::{Host, MAX_HOSTS};
 use super::{Accepted, State};
 use crate::messages::Applicant;
-use crate::{CERTIFICATE_LIFETIME, DAY, HostInfo, HostKind, Reason, Refusal, Server};
+use crate::{CERTIFICATE_LIFETIME, HostInfo, HostKind, Reason, Refusal, Server};
 
-const MAX_HOSTS: usize = 100_000;
 const MAX_SERVERS: usize = 9;
 /// Maximum length of a host name; longer ones are cut.
 const MAX_NAME_LENGTH: usize = 64;
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Host {
-    info: HostInfo,
-    key: PublicKey,
-    /// Hash of the token with which it joined.
-    token: Option<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct RemovedHost {
-    address: IpAddr,
-    /// The version of the view after the removal.
-    version: u64,
-    /// When its certificates, and the tokens that it may have, have all expired. None for a server, which can sign
-    /// new certificates for its key.
-    keep_until: Option<u64>,
-}
-
-fn remove_command(host: &HostInfo) -> String {
+fn remove_command(host: &HostInfo<String>) -> String {
     match host.kind {
         HostKind::Agent => format!("`tepui agents remove {}`", host.address),
         HostKind::Server => format!("`tepui servers remove {}`", host.address),
     }
 }
 
-fn address_taken(holder: &HostInfo, by: HostKind) -> Refusal {
+fn address_taken(holder: &HostInfo<String>, by: HostKind) -> Refusal {
     let HostInfo { address, name, .. } = holder;
     Reason::Conflict.because(match (holder.kind, by) {
         (HostKind::Server, HostKind::Agent) => format!(
@@ -59,7 +39,7 @@ fn address_taken(holder: &HostInfo, by: HostKind) -> Refusal {
 
 impl State {
     fn host(&self, address: IpAddr) -> Option<&Host> {
-        self.hosts.rows().get(&address.to_string())
+        self.ledger.hosts.rows().get(&address.to_string())
     }
 
     pub(super) fn join(
@@ -72,10 +52,10 @@ impl State {
         let address = new.address;
         let known = self.host(address).filter(|host| host.key == new.key && host.info.kind == new.kind);
         let is_repeated = known.is_some_and(|host| host.token.as_deref() == Some(token));
-        let token_version = self.valid_token(token, new.kind.into(), is_repeated, now)?.version;
+        let token_version = self.ledger.valid_token(token, new.kind.into(), is_repeated, now)?.version;
         let key = new.key.clone();
         if known.is_some() {
-            self.hosts.update(&address.to_string(), |host| host.token = Some(token.to_owned()));
+            self.ledger.hosts.update(&address.to_string(), |host| host.token = Some(token.to_owned()));
             self.extend_certificate(address, now + CERTIFICATE_LIFETIME);
         } else {
             self.check_applicant(&new, token_version)?;
@@ -84,7 +64,7 @@ impl State {
             self.add_host(new, Some(token), now);
         }
         if !is_repeated {
-            self.count_use(token);
+            self.ledger.count_use(token);
         }
         Ok(Accepted { key, view: self.view.clone() })
     }
@@ -100,17 +80,23 @@ impl State {
             return Err(Reason::Invalid.because(why));
         }
         // Otherwise a removed host would return at its next start, with the token in its configuration.
-        if self.removed.rows().values().any(|host| host.address == address && host.version > token_version) {
+        if self
+            .ledger
+            .removed
+            .rows()
+            .values()
+            .any(|host| host.address.parse() == Ok(address) && host.version > token_version)
+        {
             return Err(Reason::Denied.because(format!(
                 "{address} was removed from the cluster after the join token was created; create a new one with `tepui \
                  token create {}`",
                 crate::TokenKind::from(new.kind)
             )));
         }
-        if self.removed.rows().contains_key(&new.key.hash()) {
+        if self.ledger.removed.rows().contains_key(&new.key.hash()) {
             return Err(Reason::NotMember.because("the key of this host was revoked; join with a new key"));
         }
-        match self.hosts.rows().values().find(|host| host.key == new.key) {
+        match self.ledger.hosts.rows().values().find(|host| host.key == new.key) {
             Some(Host { info, .. }) => Err(Reason::Conflict.because(format!(
                 "this host has already joined as {}; give that as --ip, or run {} first",
                 info.address,
@@ -130,7 +116,8 @@ impl State {
             let is_replaced = is_server && is_dead && !has_records;
             return if is_replaced { Ok(()) } else { Err(address_taken(&holder.info, new.kind)) };
         }
-        if self.hosts.rows().len() >= MAX_HOSTS || is_server && self.view.servers.len() >= MAX_SERVERS {
+        if self.ledger.hosts.rows().len() >= MAX_HOSTS || is_server && self.view.servers.len() >= MAX_SERVERS
+        {
             let why = format!(
                 "a cluster has at most {MAX_SERVERS} servers and {MAX_HOSTS} hosts; remove one first"
             );
@@ -151,15 +138,20 @@ impl State {
                 has_started: false,
             });
         }
-        let info =
-            HostInfo { address, name, kind, joined: now, certificate_until: now + CERTIFICATE_LIFETIME };
-        self.hosts.insert(address.to_string(), Host { info, key, token: token.map(str::to_owned) });
+        let info = HostInfo {
+            address: address.to_string(),
+            name,
+            kind,
+            joined: now,
+            certificate_until: now + CERTIFICATE_LIFETIME,
+        };
+        self.ledger
+            .hosts
+            .insert(address.to_string(), Host { info, key, names: None, token: token.map(str::to_owned) });
     }
 
     fn extend_certificate(&mut self, address: IpAddr, until: u64) {
-        if self.host(address).is_some_and(|host| host.info.certificate_until < until) {
-            self.hosts.update(&address.to_string(), |host| host.info.certificate_until = until);
-        }
+        self.ledger.extend_certificate(&address.to_string(), until);
     }
 
     /// The signature proves the key, so this also works after the certificate has expired.
@@ -173,8 +165,8 @@ impl State {
         let has_signed = |key: &PublicKey| key.has_signed(&renew_message(&address.to_string()), signature);
         // An agent that has joined after the backup from which the cluster was restored.
         if self.host(address).is_none()
-            && let Some(key) =
-                certified.filter(|key| has_signed(key) && !self.removed.rows().contains_key(&key.hash()))
+            && let Some(key) = certified
+                .filter(|key| has_signed(key) && !self.ledger.removed.rows().contains_key(&key.hash()))
         {
             self.add_host(
                 Applicant { address, name: address.to_string(), kind: HostKind::Agent, key },
@@ -182,14 +174,14 @@ impl State {
                 now,
             );
         }
-        let Some(key) = self.host(address).map(|host| host.key.clone()).filter(has_signed) else {
+        let Some(host) = self.ledger.renew(&address.to_string(), signature, now + CERTIFICATE_LIFETIME)
+        else {
             return Err(Reason::NotMember.because(format!(
                 "{address} was removed from the cluster; to add it again, move its --work_dir away, and give --join \
                  with a new token from `tepui token create agent`"
             )));
         };
-        self.extend_certificate(address, now + CERTIFICATE_LIFETIME);
-        Ok(Accepted { key, view: self.view.clone() })
+        Ok(Accepted { key: host.key.clone(), view: self.view.clone() })
     }
 
     /// Returns whether the server is still a member.
@@ -204,9 +196,9 @@ impl State {
         true
     }
 
-    pub(super) fn host_infos(&self) -> Vec<&HostInfo> {
-        let mut infos: Vec<_> = self.hosts.rows().values().map(|host| &host.info).collect();
-        infos.sort_by_key(|info| info.address);
+    pub(super) fn host_infos(&self) -> Vec<&HostInfo<String>> {
+        let mut infos: Vec<_> = self.ledger.hosts.rows().values().map(|host| &host.info).collect();
+        infos.sort_by_key(|info| info.address.parse::<IpAddr>().ok());
         infos
     }
 
@@ -215,7 +207,7 @@ impl State {
         address: IpAddr,
         kind: Option<HostKind>,
         now: u64,
-    ) -> Result<HostInfo, Refusal> {
+    ) -> Result<HostInfo<String>, Refusal> {
         let Some(info) = self.host(address).map(|host| host.info.clone()) else {
             return Err(Reason::NotFound.because(format!("no host has joined as {address}")));
         };
@@ -235,20 +227,9 @@ impl State {
 
     /// Removes the host with this address, if there is one, and revokes its key.
     pub(super) fn revoke_host(&mut self, address: IpAddr, now: u64) {
-        let Some(Host { info, key, .. }) = self.hosts.remove(&address.to_string()) else { return };
-        self.change_view().servers.retain(|server| server.address != address);
-        let keep_until =
-            (info.kind == HostKind::Agent).then(|| info.certificate_until.max(now + MAX_VALIDITY) + DAY);
-        // Drop one old entry at most, so that the change stays small enough to be written atomically.
-        let old =
-            self.removed.rows().iter().find(|(_, host)| host.keep_until.is_some_and(|until| until < now));
-        if let Some(hash) = old.map(|(hash, _)| hash.clone()) {
-            self.removed.remove(&hash);
+        if self.host(address).is_some() {
+            self.change_view().servers.retain(|server| server.address != address);
+            self.ledger.revoke_host(&address.to_string(), self.view.version, now);
         }
-        self.removed.insert(key.hash(), RemovedHost { address, version: self.view.version, keep_until });
-    }
-
-    pub(super) fn revoked_keys(&self) -> Vec<&String> {
-        self.removed.rows().keys().collect()
     }
 }

@@ -8,6 +8,8 @@
 //! | `removed/HASH` | a removed host, by the hash of its key |
 
 mod hosts;
+mod ledger;
+pub(crate) mod named;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -25,9 +27,8 @@ use crate::messages::Applicant;
 use crate::{
     Backup, ClusterError, ClusterView, Defaults, HostKind, NewToken, Reason, Refusal, Settings, Storage,
 };
-use hosts::{Host, RemovedHost};
-use table::{Table, put};
-use tokens::Token;
+pub(crate) use ledger::Ledger;
+use table::put;
 
 const VIEW_KEY: &str = "cluster";
 
@@ -101,9 +102,7 @@ impl ClusterView {
 pub(crate) struct State {
     view: ClusterView,
     is_view_changed: bool,
-    hosts: Table<Host>,
-    tokens: Table<Token>,
-    removed: Table<RemovedHost>,
+    ledger: Ledger,
 }
 
 impl State {
@@ -125,21 +124,13 @@ impl State {
     }
 
     fn empty(view: ClusterView) -> State {
-        State {
-            view,
-            is_view_changed: false,
-            hosts: Table::new("host/"),
-            tokens: Table::new("token/"),
-            removed: Table::new("removed/"),
-        }
+        State { view, is_view_changed: false, ledger: Ledger::new() }
     }
 
     pub(crate) fn load(records: &BTreeMap<String, Vec<u8>>) -> Result<State, ClusterError> {
         let view = ClusterView::from_records(records);
         let mut state = State::empty(view.ok_or_else(|| ClusterError::Damaged(VIEW_KEY.to_owned()))?);
-        state.hosts.load(records)?;
-        state.tokens.load(records)?;
-        state.removed.load(records)?;
+        state.ledger.load(records)?;
         Ok(state)
     }
 
@@ -148,7 +139,7 @@ impl State {
         for address in self.view.addresses().into_iter().chain([server.address]) {
             self.revoke_host(address, now);
         }
-        self.tokens.retain(|_| false);
+        self.ledger.tokens.retain(|_| false);
         // The schedule was a setting of a former server.
         self.view.last_backup.iter_mut().for_each(|backup| backup.interval = None);
         // The time orders two restores of the same backup.
@@ -183,8 +174,7 @@ impl State {
     /// The changes since the last call. They must be stored before any result or view is sent.
     pub(crate) fn take_changes(&mut self) -> Vec<RecordChange> {
         let view = std::mem::take(&mut self.is_view_changed).then(|| put(VIEW_KEY.to_owned(), &self.view));
-        let rows = [self.removed.take_changes(), self.hosts.take_changes(), self.tokens.take_changes()];
-        rows.into_iter().flatten().chain(view).collect()
+        self.ledger.take_changes().chain(view).collect()
     }
 
     pub(crate) fn apply(&mut self, call: Call, now: u64) -> Result<Value, Refusal> {
@@ -198,15 +188,15 @@ impl State {
             }
             Call::Hosts => json!(self.host_infos()),
             Call::RemoveHost { address, kind } => json!(self.remove_host(address, kind, now)?),
-            Call::RevokedKeys => json!(self.revoked_keys()),
+            Call::RevokedKeys => json!(self.ledger.revoked_keys(now)),
             Call::CreateToken { hash, token } => {
-                self.create_token(hash, token, now)?;
+                self.ledger.create_token(hash, token, self.view.version, now)?;
                 json!(self.view)
             }
-            Call::Tokens => json!(self.token_infos(now)),
-            Call::RevokeToken { id } => json!(self.revoke_token(&id)?),
-            Call::CheckLogin { token, attempt } => json!(self.check_login(&token, &attempt, now)?),
-            Call::Login { token, attempt } => json!(self.login(&token, attempt, now)?),
+            Call::Tokens => json!(self.ledger.token_infos(now)),
+            Call::RevokeToken { id } => json!(self.ledger.revoke_token(&id)?),
+            Call::CheckLogin { token, attempt } => json!(self.ledger.check_login(&token, &attempt, now)?),
+            Call::Login { token, attempt } => json!(self.ledger.login(&token, attempt, now)?),
             Call::SetStorage { from, to } => json!(self.set_storage(&from, to)?),
             Call::SetDefaults(defaults) => {
                 json!(self.set_settings(Settings { defaults, ..self.view.settings })?)

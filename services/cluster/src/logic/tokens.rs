@@ -1,9 +1,10 @@
 //! Creates, checks and revokes tokens.
 
+use authority::Names;
 use security::access::{SERVER_PRINCIPAL, Who};
 use serde::{Deserialize, Serialize};
 
-use super::State;
+use super::ledger::{Ledger, MAX_HOSTS};
 use crate::token::id_of;
 use crate::{DAY, NewToken, Reason, Refusal, TokenInfo, TokenKind, User};
 
@@ -15,24 +16,58 @@ const MAX_TOKENS: usize = 1000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Token {
-    info: TokenInfo,
+    pub(super) info: TokenInfo,
     /// The version of the view at its creation, which orders it against removals of hosts.
     pub(super) version: u64,
     is_revoked: bool,
-    /// The login that has used it.
-    attempt: Option<String>,
+    /// The login or key that has spent a single-use token.
+    pub(super) attempt: Option<String>,
+    /// The names that its host gets, with `tepui ca`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) names: Option<Names>,
+}
+
+/// Why a token admits no further host or login.
+#[derive(Clone, Copy)]
+enum Problem {
+    Unknown,
+    Revoked,
+    UsedUp,
+    Expired,
+}
+
+impl Problem {
+    fn refusal(self, kind: TokenKind) -> Refusal {
+        let cause = match (self, kind) {
+            (Problem::Unknown, TokenKind::Certificate) => "token is unknown, or was removed",
+            (Problem::UsedUp, TokenKind::Certificate) => "token was used before, and works only once",
+            (Problem::Expired, TokenKind::Certificate) => "token has expired",
+            (Problem::Unknown, _) => "join token is unknown: it was mistyped, or has expired long ago",
+            (Problem::Revoked, _) => "join token was revoked",
+            (Problem::UsedUp, _) => "join token is used up",
+            (Problem::Expired, _) => "join token has expired",
+        };
+        Reason::Denied.because(format!("the {cause}; create a new one with `{}`", kind.creator()))
+    }
 }
 
 impl Token {
-    /// The reason why the token admits no further host or login.
-    fn problem(&self, now: u64) -> Option<&'static str> {
+    pub(super) fn new(info: TokenInfo, version: u64) -> Token {
+        Token { info, version, is_revoked: false, attempt: None, names: None }
+    }
+
+    fn problem(&self, now: u64) -> Option<Problem> {
         if self.is_revoked {
-            Some("was revoked")
+            Some(Problem::Revoked)
         } else if self.info.uses.is_some_and(|uses| self.info.used >= uses) {
-            Some("is used up")
+            Some(Problem::UsedUp)
         } else {
-            (now >= self.info.until).then_some("has expired")
+            (now >= self.info.until).then_some(Problem::Expired)
         }
+    }
+
+    pub(super) fn is_usable(&self, now: u64) -> bool {
+        self.problem(now).is_none()
     }
 }
 
@@ -41,6 +76,7 @@ fn validate(token: &NewToken) -> Result<(), String> {
         return Err(format!("a token is valid for one second to {} days", MAX_VALIDITY / DAY));
     }
     match (token.kind, &token.user, token.uses) {
+        (TokenKind::Certificate, ..) => Err("a token is for agents, a server or a user".to_owned()),
         (_, _, Some(0)) => Err("a token has at least one use".to_owned()),
         (TokenKind::Agent | TokenKind::Server, None, _) => Ok(()),
         (TokenKind::User, Some(user), Some(1)) => match user.name.parse()? {
@@ -51,30 +87,42 @@ fn validate(token: &NewToken) -> Result<(), String> {
     }
 }
 
-impl State {
-    pub(super) fn create_token(&mut self, hash: String, new: NewToken, now: u64) -> Result<(), Refusal> {
+impl Ledger {
+    pub(super) fn create_token(
+        &mut self,
+        hash: String,
+        new: NewToken,
+        version: u64,
+        now: u64,
+    ) -> Result<(), Refusal> {
         validate(&new).map_err(|why| Reason::Invalid.because(why))?;
-        let is_full = self.tokens.rows().len() >= MAX_TOKENS;
-        self.tokens.retain(|token| match is_full {
-            true => token.problem(now).is_none(),
-            false => now < token.info.until + EXPIRED_TOKEN_AGE,
-        });
-        if self.tokens.rows().len() >= MAX_TOKENS {
-            let why =
-                format!("there are {MAX_TOKENS} valid tokens already; revoke some with `tepui token revoke`");
-            return Err(Reason::Conflict.because(why));
-        }
         let NewToken { kind, valid_seconds, uses, user } = new;
         let info =
             TokenInfo { id: id_of(&hash).to_owned(), kind, until: now + valid_seconds, uses, used: 0, user };
-        self.tokens
-            .insert(hash, Token { info, version: self.view.version, is_revoked: false, attempt: None });
+        self.add_token(hash, Token::new(info, version), now)
+    }
+
+    /// Adds a token, and drops old ones.
+    pub(super) fn add_token(&mut self, hash: String, token: Token, now: u64) -> Result<(), Refusal> {
+        // With `tepui ca` each host needs its own token.
+        let (limit, command) =
+            if token.names.is_some() { (MAX_HOSTS, "ca remove") } else { (MAX_TOKENS, "token revoke") };
+        let is_full = self.tokens.rows().len() >= limit;
+        self.tokens.retain(|token| match is_full {
+            true => token.is_usable(now),
+            false => now < token.info.until + EXPIRED_TOKEN_AGE,
+        });
+        if self.tokens.rows().len() >= limit {
+            let why = format!("there are {limit} valid tokens already; revoke some with `tepui {command}`");
+            return Err(Reason::Conflict.because(why));
+        }
+        self.tokens.insert(hash, token);
         Ok(())
     }
 
     /// The tokens that can still be used.
     pub(super) fn token_infos(&self, now: u64) -> Vec<&TokenInfo> {
-        let usable = self.tokens.rows().values().filter(|token| token.problem(now).is_none());
+        let usable = self.tokens.rows().values().filter(|token| token.is_usable(now));
         let mut infos: Vec<_> = usable.map(|token| &token.info).collect();
         infos.sort_by_key(|info| info.until);
         infos
@@ -98,15 +146,10 @@ impl State {
         is_repeated: bool,
         now: u64,
     ) -> Result<&Token, Refusal> {
-        let denied = |problem: &str| {
-            Reason::Denied.because(format!(
-                "the join token {problem}; create a new one with `tepui token create {kind}`"
-            ))
-        };
         let token = self.tokens.rows().get(hash).filter(|token| token.info.kind == kind);
-        let token = token.ok_or_else(|| denied("is unknown: it was mistyped, or has expired long ago"))?;
+        let token = token.ok_or_else(|| Problem::Unknown.refusal(kind))?;
         match token.problem(now) {
-            Some(problem) if token.is_revoked || !is_repeated => Err(denied(problem)),
+            Some(problem) if token.is_revoked || !is_repeated => Err(problem.refusal(kind)),
             _ => Ok(token),
         }
     }
@@ -115,19 +158,26 @@ impl State {
         self.tokens.update(hash, |token| token.info.used = token.info.used.saturating_add(1));
     }
 
+    /// Whether a single-use token was spent on this attempt.
+    pub(super) fn is_spent_on(&self, hash: &str, attempt: &str) -> bool {
+        self.tokens.rows().get(hash).and_then(|token| token.attempt.as_deref()) == Some(attempt)
+    }
+
+    pub(super) fn spend(&mut self, hash: &str, attempt: String) {
+        self.tokens.update(hash, |token| {
+            token.info.used = 1;
+            token.attempt = Some(attempt);
+        });
+    }
+
     pub(super) fn check_login(&self, hash: &str, attempt: &str, now: u64) -> Result<User, Refusal> {
-        let is_repeated =
-            self.tokens.rows().get(hash).and_then(|token| token.attempt.as_deref()) == Some(attempt);
-        let token = self.valid_token(hash, TokenKind::User, is_repeated, now)?;
+        let token = self.valid_token(hash, TokenKind::User, self.is_spent_on(hash, attempt), now)?;
         token.info.user.clone().ok_or_else(|| Reason::Invalid.because("the join token has no user"))
     }
 
     pub(super) fn login(&mut self, hash: &str, attempt: String, now: u64) -> Result<User, Refusal> {
         let user = self.check_login(hash, &attempt, now)?;
-        self.tokens.update(hash, |token| {
-            token.info.used = 1;
-            token.attempt = Some(attempt);
-        });
+        self.spend(hash, attempt);
         Ok(user)
     }
 }

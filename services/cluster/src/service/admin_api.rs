@@ -10,15 +10,15 @@ use http::Uri;
 use security::Caller;
 use security::access::Action;
 use serving::responses::bad_request;
-use serving::{ErrorResponse, Json, audit};
+use serving::{Json, audit};
 use wire::query::Query;
 
 use super::Handle;
 use crate::logic::Call;
 use crate::messages::USER_VIEW_PATH;
-use crate::{ClusterView, CreatedToken, HostInfo, HostKind, NewToken, ServerInfo, TokenInfo};
+use crate::{ApiError, ClusterView, CreatedToken, HostInfo, HostKind, NewToken, ServerInfo, TokenInfo};
 
-type Response<T> = Result<Json<T>, ErrorResponse>;
+type Response<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Router<Handle> {
     Router::new()
@@ -62,7 +62,7 @@ async fn remove_host(
         None => None,
         Some("agent") => Some(HostKind::Agent),
         Some("server") => Some(HostKind::Server),
-        Some(_) => return Err(bad_request("Expecting kind=agent or kind=server")),
+        Some(_) => return Err(bad_request("Expecting kind=agent or kind=server").into()),
     };
     let host = handle.remove_host_of_kind(address.to_canonical(), kind).await?;
     tracing::info!(%address, by = caller.name, "removed a host");

@@ -4,7 +4,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use authority::{Issued, Names, RENEW_PATH, REVOKED_PATH, RenewRequest, Subject, files, now};
+use authority::{
+    Claim, Issued, JoinRequest, Names, RENEW_PATH, REVOKED_PATH, RenewRequest, Subject, files, now,
+};
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
@@ -23,11 +25,11 @@ use super::Handle;
 use crate::host::json_request;
 use crate::logic::{Accepted, Call};
 use crate::messages::{
-    Admission, Announcement, CA_PATH, CALL_PATH, JOIN_PATH, JoinRequest, LOGIN_PATH, LONG_POLL, LoginRequest,
-    TIME_HEADER, VIEW_PATH, join_message,
+    Admission, Announcement, CA_PATH, CALL_PATH, JOIN_PATH, LOGIN_PATH, LONG_POLL, LoginRequest, TIME_HEADER,
+    VIEW_PATH,
 };
 use crate::{
-    CERTIFICATE_LIFETIME, ClusterError, DAY, HostKind, KeyFile, Keys, Login, Reason, Refusal, User,
+    ApiError, CERTIFICATE_LIFETIME, ClusterError, DAY, HostKind, KeyFile, Keys, Login, Reason, Refusal, User,
     host_port, token,
 };
 
@@ -49,12 +51,12 @@ pub(super) fn routes() -> Router<Handle> {
         .route(CALL_PATH, post(call))
 }
 
-async fn ca_certificate(State(handle): State<Handle>) -> Result<impl IntoResponse, ErrorResponse> {
+async fn ca_certificate(State(handle): State<Handle>) -> Result<impl IntoResponse, ApiError> {
     let pem = files::read(&handle.layout().key(KeyFile::CaCertificate)).map_err(ClusterError::from)?;
     Ok(([(TIME_HEADER, now().to_string())], pem))
 }
 
-async fn revoked(State(handle): State<Handle>) -> Result<Json<Vec<String>>, ErrorResponse> {
+async fn revoked(State(handle): State<Handle>) -> Result<Json<Vec<String>>, ApiError> {
     let keys = handle.0.revoked.borrow().clone();
     let keys =
         keys.ok_or_else(|| Reason::Unavailable.because("this server has not reached the leader yet"))?;
@@ -65,16 +67,19 @@ async fn join(
     State(handle): State<Handle>,
     client: ConnectionHandle,
     Json(request): Json<JoinRequest>,
-) -> Result<Json<Admission>, ErrorResponse> {
-    let JoinRequest { secret, host, signature } = request;
+) -> Result<Json<Admission>, ApiError> {
+    let verified = request.verify();
+    let JoinRequest { secret, claim: Claim::Host(host), .. } = request else {
+        return Err(Reason::Invalid
+            .because("this is `tepui server`; join it with `tepui agent --join`")
+            .into());
+    };
     let address = host.address;
     let kind = host.kind;
     let hash = token::hash(&secret);
     let id = token::id_of(&hash).to_owned();
     audit::set_target([format!("{address} with token {id}")]);
-    if !host.key.has_signed(&join_message(&secret, address), &signature) {
-        return Err(Reason::Denied.because("the request is not signed with its key").into());
-    }
+    verified?;
     let mut dead_server = handle.0.view.current().server(address).map(|server| server.number);
     if dead_server.is_some() && (kind != HostKind::Server || handle.is_reachable(address).await) {
         dead_server = None;
@@ -92,7 +97,7 @@ async fn join(
 async fn renew(
     State(handle): State<Handle>,
     Json(request): Json<RenewRequest>,
-) -> Result<Json<Admission>, ErrorResponse> {
+) -> Result<Json<Admission>, ApiError> {
     let address =
         request.name.parse().map_err(|_| Reason::Invalid.because("the name is not an IP address"))?;
     audit::set_target([address]);
@@ -122,7 +127,7 @@ async fn admit(
 async fn login(
     State(handle): State<Handle>,
     Json(request): Json<LoginRequest>,
-) -> Result<Json<Login>, ErrorResponse> {
+) -> Result<Json<Login>, ApiError> {
     let token = token::hash(&request.secret);
     let attempt = token::hash(&request.attempt);
     audit::set_sign_in(None, false);
@@ -176,9 +181,9 @@ async fn view(
     State(handle): State<Handle>,
     client: ConnectionHandle,
     uri: Uri,
-) -> Result<Json<Announcement>, ErrorResponse> {
+) -> Result<Json<Announcement>, ApiError> {
     if !matches!(client.tls_peer(), TlsPeer::Certified(_)) {
-        return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "A host certificate is required"));
+        return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "A host certificate is required").into());
     }
     let query = Query::parse(uri.query().unwrap_or_default());
     let mut view = handle.view();
@@ -203,9 +208,9 @@ async fn call(
     State(handle): State<Handle>,
     Extension(caller): Extension<Caller>,
     Json(call): Json<Call>,
-) -> Result<Json<Result<Value, Refusal>>, ErrorResponse> {
+) -> Result<Json<Result<Value, Refusal>>, ApiError> {
     if caller.principal.as_deref() != Some(SERVER_PRINCIPAL) {
-        return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers may make this call"));
+        return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers may make this call").into());
     }
     // The server that has received the request audits it.
     audit::set_is_change(false);

@@ -62,7 +62,8 @@ impl Service {
         let router = router.merge(config.routes).layer(Extension(handle.clone()));
         let grants = handle.0.grants.clone();
         let policy = move || grants.current_access_policy().unwrap_or_default();
-        let http = HttpServer::start_with_policy(settings, router, policy)?;
+        let http = HttpServer::start_with_policy(settings, router, policy)
+            .map_err(|error| ClusterError::Server(error.into()))?;
         let mut upkeep = JoinSet::new();
         upkeep.spawn(upkeep::follow_peers(handle.clone()));
         upkeep.spawn(upkeep::follow_revocations(handle.clone()));

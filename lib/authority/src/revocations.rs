@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use http_client::HttpRequest;
 use model::error_chain;
-use security::tls::REVOKED_FILE;
+use security::tls::{CA_FILE, REVOKED_FILE};
 
-use crate::messages::REVOKED_PATH;
-use crate::{CaError, files, member};
+use crate::{CaError, ClusterError, REVOKED_PATH, files, member};
 
 /// Poll interval of masters. Other servers poll only when they check their certificate, because a cluster has
 /// too many agents for frequent polling.
@@ -16,14 +15,12 @@ const MASTER_INTERVAL: Duration = Duration::from_secs(2);
 /// Room for 90,000 keys.
 const MAX_ANSWER: usize = 4 << 20;
 
-/// Fetches the revocation list. Does nothing if the host has not joined a CA, or if the CA is too old to
-/// serve one.
-pub(crate) async fn refresh(dir: &Path) -> Result<(), CaError> {
-    let Some(membership) = member::Membership::read(dir)? else { return Ok(()) };
+/// Fetches the revocation list. Does nothing if the host has not joined a CA.
+pub(crate) async fn refresh(dir: &Path) -> Result<(), ClusterError> {
+    let Some(enrollment) = member::Enrollment::read(dir)? else { return Ok(()) };
     let request = HttpRequest { limit: MAX_ANSWER, ..member::limited(HttpRequest::get(REVOKED_PATH)) };
-    let response = membership.send(dir, &request).await?;
-    let Ok(keys) = serde_json::from_slice::<Vec<String>>(&response.body) else { return Ok(()) };
-    store_revoked(dir, &keys)
+    let keys = enrollment.servers(dir)?.request::<Vec<String>>(&dir.join(CA_FILE), &request).await;
+    Ok(store_revoked(dir, &keys.map_err(member::about_authority)?)?)
 }
 
 /// Writes the list of revoked keys into an `--ssl_dir`, unless it is unchanged.

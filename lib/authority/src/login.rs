@@ -4,14 +4,13 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use authority::{files, random_secret};
 use coordination::HostPort;
-use sdk::http::{HttpClient, HttpRequest};
+use http_client::{HttpClient, HttpRequest};
 use serde::{Deserialize, Serialize};
 
-use super::client::{CONTACT_TIMEOUT, Servers, exchange};
+use crate::client::{CONTACT_TIMEOUT, Servers, exchange};
 use crate::messages::{LOGIN_PATH, LoginRequest, USER_VIEW_PATH};
-use crate::{ClusterError, ClusterView, JoinToken, TokenKind};
+use crate::{ClusterError, ClusterView, JoinToken, TokenKind, files, random_secret};
 
 /// Time for finding out why no gateway has answered.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,7 +35,7 @@ impl fmt::Debug for Login {
 /// fingerprint.
 pub async fn login(token: &JoinToken, ca_file: &Path) -> Result<Login, ClusterError> {
     token.require_kind(TokenKind::User)?;
-    let mut servers = Servers { addresses: token.endpoints() };
+    let mut servers = Servers::of_cluster(token.endpoints());
     let ca = servers.fetch_ca(&token.fingerprint).await;
     let ca = ca.map_err(|error| error.suggest_address("add --server=HOST[:PORT]"))?;
     files::replace(ca_file, &ca, files::PUBLIC)?;
@@ -50,7 +49,7 @@ pub async fn find_gateway(
     client: &HttpClient,
     ca_file: &Path,
 ) -> Result<(HostPort, ClusterView), ClusterError> {
-    let mut servers = Servers { addresses };
+    let mut servers = Servers::of_cluster(addresses);
     let fetch = |to: HostPort| {
         let client = client.clone();
         let request = HttpRequest { timeout: CONTACT_TIMEOUT, ..HttpRequest::get(USER_VIEW_PATH) };
@@ -59,7 +58,7 @@ pub async fn find_gateway(
     let found = servers.race(fetch).await;
     // A failed handshake doesn't say whether the CA or a clock is wrong.
     if matches!(found, Err(ClusterError::Unreachable { .. }))
-        && let Some(fingerprint) = authority::fingerprint(&files::read(ca_file)?)
+        && let Some(fingerprint) = crate::fingerprint(&files::read(ca_file)?)
         && let Ok(Err(cause)) = tokio::time::timeout(DIAGNOSIS_TIMEOUT, servers.fetch_ca(&fingerprint)).await
     {
         return Err(cause);

@@ -5,6 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authority::messages::{JOIN_PATH, STANDALONE_CA_PATH};
+use authority::{
+    HostKey, Issued, JoinRequest, Names, RENEW_PATH, REVOKED_PATH, RenewRequest, files, member, now,
+};
 use axum::Router;
 use axum::extract::State;
 use axum::routing::{get, post};
@@ -16,11 +20,8 @@ use serving::server::ConnectionHandle;
 use serving::{ErrorResponse, HttpFlags, HttpServer, HttpSettings, Json};
 use tokio::task::{JoinSet, spawn_blocking};
 
-use crate::certificates::{self, Names, PublicKey};
-use crate::messages::{
-    CERTIFICATE_PATH, Issued, JOIN_PATH, JoinRequest, RENEW_PATH, REVOKED_PATH, RenewRequest,
-};
-use crate::{Authority, CaError, files, member, now};
+use super::Authority;
+use crate::{ApiError, ClusterError};
 
 /// Largest request body in bytes.
 const MAX_BODY: usize = 4096;
@@ -55,23 +56,27 @@ pub struct Server {
 
 impl Server {
     /// Creates the authority if there is none, writes the certificate of this host, and listens.
-    pub fn start(config: Config) -> Result<Server, CaError> {
+    pub fn start(config: Config) -> Result<Server, ClusterError> {
         let address = HostPort { host: config.names.first().to_owned(), port: config.port };
         // Check the port first: a server that can't listen must not change the address in tokens or this
         // host's certificate.
         let refused =
             |source| serving::ServerError::Listen { address: (config.ip, config.port).into(), source };
-        drop(serving::server::listen(config.ip, config.port).map_err(refused)?);
+        drop(
+            serving::server::listen(config.ip, config.port)
+                .map_err(|error| ClusterError::Server(refused(error).into()))?,
+        );
         let authority = Authority::open_or_create(&config.work_dir, &address)?;
         let service = Arc::new(Service { authority, config });
         service.write_own_certificate()?;
         let router = Router::new()
-            .route(CERTIFICATE_PATH, get(certificate))
+            .route(STANDALONE_CA_PATH, get(certificate))
             .route(REVOKED_PATH, get(revoked))
             .route(JOIN_PATH, post(join))
             .route(RENEW_PATH, post(renew))
             .with_state(service.clone());
-        let http = HttpServer::start(service.http_settings()?, router)?;
+        let http = HttpServer::start(service.http_settings()?, router)
+            .map_err(|error| ClusterError::Server(error.into()))?;
         let dir = service.config.ssl_dir.display();
         tracing::info!(
             "the certificate authority listens at {address}; servers of this host need --ssl_dir={dir}"
@@ -88,7 +93,7 @@ impl Server {
 
 impl Service {
     /// Requests are authenticated by their content. No client certificate is requested, since it may have expired.
-    fn http_settings(&self) -> Result<HttpSettings, CaError> {
+    fn http_settings(&self) -> Result<HttpSettings, ClusterError> {
         let file = |name| self.config.ssl_dir.join(name).display().to_string();
         let mut flags = HttpFlags::default();
         flags.address.http_address.set(self.config.ip);
@@ -105,18 +110,16 @@ impl Service {
         self.config.lifetime.as_secs()
     }
 
-    fn write_own_certificate(&self) -> Result<(), CaError> {
+    fn write_own_certificate(&self) -> Result<(), ClusterError> {
         let dir = &self.config.ssl_dir;
         files::create_dir(dir)?;
         let _lock = files::lock(dir)?;
         if !member::has_authority(dir, &self.authority.fingerprint()?)? {
-            files::replace(&dir.join(CA_FILE), self.authority.certificate(), files::PUBLIC)?;
+            files::replace(&dir.join(CA_FILE), &self.authority.certificate, files::PUBLIC)?;
         }
-        let key = certificates::read_or_create_key(&dir.join(KEY_FILE))?;
-        let issued =
-            self.authority.issue_own(self.config.names.clone(), PublicKey::of(&key), self.lifetime())?;
-        member::Membership::of_authority(self.authority.address(), &issued.names).write(dir)?;
-        member::store(dir, self.authority.address(), &issued).map(drop)
+        let key = HostKey::read_or_create(dir)?.public();
+        let issued = self.authority.issue_own(self.config.names.clone(), key, self.lifetime())?;
+        member::enroll(dir, &self.authority.address, &issued).map(drop)
     }
 }
 
@@ -136,7 +139,7 @@ async fn keep_own_renewed(service: Arc<Service>) {
 }
 
 async fn certificate(State(service): State<Arc<Service>>) -> String {
-    service.authority.certificate().to_owned()
+    service.authority.certificate.clone()
 }
 
 async fn revoked(State(service): State<Arc<Service>>) -> Result<Json<Vec<String>>, ErrorResponse> {
@@ -149,7 +152,7 @@ async fn join(
     State(service): State<Arc<Service>>,
     client: ConnectionHandle,
     Json(request): Json<JoinRequest>,
-) -> Result<Json<Issued>, ErrorResponse> {
+) -> Result<Json<Issued>, ApiError> {
     answer("join", &client, move || service.authority.join(&request, now(), service.lifetime())).await
 }
 
@@ -157,7 +160,7 @@ async fn renew(
     State(service): State<Arc<Service>>,
     client: ConnectionHandle,
     Json(request): Json<RenewRequest>,
-) -> Result<Json<Issued>, ErrorResponse> {
+) -> Result<Json<Issued>, ApiError> {
     answer("renew", &client, move || service.authority.renew(&request, now(), service.lifetime())).await
 }
 
@@ -165,21 +168,21 @@ async fn renew(
 async fn answer(
     request: &'static str,
     client: &ConnectionHandle,
-    decide: impl FnOnce() -> Result<Issued, CaError> + Send + 'static,
-) -> Result<Json<Issued>, ErrorResponse> {
+    decide: impl FnOnce() -> Result<Issued, ClusterError> + Send + 'static,
+) -> Result<Json<Issued>, ApiError> {
     let peer = client.peer();
     let why = match spawn_blocking(decide).await {
         Ok(Ok(issued)) => {
             tracing::info!(request, %peer, names = %issued.names, "issued a certificate");
             return Ok(Json(issued));
         }
-        Ok(Err(CaError::Refused(why))) => {
+        Ok(Err(ClusterError::Refused(why))) => {
             tracing::warn!(request, %peer, "refused a certificate: {why}");
-            return Err(ErrorResponse::new(StatusCode::FORBIDDEN, &why));
+            return Err(why.into());
         }
         Ok(Err(error)) => error_chain(&error),
         Err(error) => error.to_string(),
     };
     tracing::error!(request, %peer, "failed to issue a certificate: {why}");
-    Err(ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why))
+    Err(ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why).into())
 }

@@ -6,21 +6,21 @@ use std::thread;
 use std::time::Duration;
 
 use coordination::HostPort;
-use http_client::{HttpClient, HttpRequest, HttpResponse};
+use http_client::HttpRequest;
 use model::error_chain;
 use security::tls::{CA_FILE, CERT_FILE, KEY_FILE, Validity};
-use security::{ClientTls, TlsSettings};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use crate::certificates::{self, Names, PublicKey, fingerprint, fingerprints, is_due_at, sign};
-use crate::messages::{
-    CERTIFICATE_PATH, Issued, JOIN_PATH, JoinRequest, RENEW_PATH, RenewRequest, join_message,
+use crate::certificates::{self, Names, fingerprints, is_due_at};
+use crate::client::{Servers, json_request};
+use crate::messages::JOIN_PATH;
+use crate::{
+    CaError, Claim, ClusterError, HostKey, Issued, JoinRequest, JoinToken, RENEW_PATH, RenewRequest,
+    TokenKind, files, now, revocations,
 };
-use crate::{CaError, HostKey, Token, files, now, revocations};
 
-/// File with a [`Membership`].
-const MEMBERSHIP_FILE: &str = "member.json";
+/// File with an [`Enrollment`].
+const ENROLLMENT_FILE: &str = "member.json";
 /// Holds the key of an unfinished join. A retry reuses it, because the token may already be bound to it.
 const NEW_KEY_FILE: &str = "key.pem.new";
 /// Records the time of the last renewal attempt, shared by all processes on the host.
@@ -31,7 +31,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER: usize = 64 << 10;
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Membership {
+pub(crate) struct Enrollment {
     /// `host:port` of the authority.
     authority: String,
     names: Names,
@@ -40,46 +40,32 @@ pub(crate) struct Membership {
     servers: Vec<String>,
 }
 
-impl Membership {
-    pub(crate) fn of_authority(authority: &HostPort, names: &Names) -> Membership {
-        Membership { authority: authority.to_string(), names: names.clone(), servers: Vec::new() }
-    }
-
+impl Enrollment {
     /// Returns `None` if the host has not joined a CA.
-    pub(crate) fn read(dir: &Path) -> Result<Option<Membership>, CaError> {
-        files::read_json(&dir.join(MEMBERSHIP_FILE))
+    pub(crate) fn read(dir: &Path) -> Result<Option<Enrollment>, CaError> {
+        files::read_json(&dir.join(ENROLLMENT_FILE))
     }
 
     /// The caller holds the directory's lock.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), CaError> {
-        files::replace_json(&dir.join(MEMBERSHIP_FILE), self)
+        files::replace_json(&dir.join(ENROLLMENT_FILE), self)
     }
 
-    /// Sends a request to the authority, or to each of the cluster's servers until one can handle it.
-    pub(crate) async fn send(&self, dir: &Path, request: &HttpRequest) -> Result<HttpResponse, CaError> {
-        let invalid = || files::invalid(&dir.join(MEMBERSHIP_FILE), "expected host:port as authority");
-        if self.servers.is_empty() {
-            return send(verifying_tls(dir)?, &self.authority.parse().map_err(|_| invalid())?, request).await;
-        }
-        let settings = TlsSettings { ca_file: Some(dir.join(CA_FILE)), ..TlsSettings::default() };
-        let tls = ClientTls::for_any_server(settings)?;
-        let mut outcome = Err(invalid());
-        for server in self.servers.iter().filter_map(|server| server.parse().ok()) {
-            // Agents have certificates of the same CA, and one may have the address of a former server.
-            outcome = send(tls.clone(), &server, request).await;
-            if outcome.as_ref().is_ok_and(|response| !response.status.is_server_error()) {
-                break;
-            }
-        }
-        outcome
+    /// The authority, or the cluster's servers; at least one.
+    pub(crate) fn servers(&self, dir: &Path) -> Result<Servers, CaError> {
+        let is_standalone = self.servers.is_empty();
+        let texts = if is_standalone { std::slice::from_ref(&self.authority) } else { &self.servers[..] };
+        let addresses: Result<Vec<HostPort>, _> = texts.iter().map(|text| text.parse()).collect();
+        let invalid = |_| files::invalid(&dir.join(ENROLLMENT_FILE), "expected host:port as authority");
+        Ok(Servers { addresses: addresses.map_err(invalid)?, is_standalone })
     }
 }
 
 /// Makes the servers of a cluster the authority of the host with this `--ssl_dir`.
-pub fn set_servers(dir: &Path, names: &Names, servers: &[HostPort]) -> Result<(), CaError> {
+pub(crate) fn set_servers(dir: &Path, names: &Names, servers: &[HostPort]) -> Result<(), CaError> {
     let servers: Vec<String> = servers.iter().map(HostPort::to_string).collect();
     let _lock = files::lock(dir)?;
-    Membership { authority: servers.first().cloned().unwrap_or_default(), names: names.clone(), servers }
+    Enrollment { authority: servers.first().cloned().unwrap_or_default(), names: names.clone(), servers }
         .write(dir)
 }
 
@@ -95,7 +81,7 @@ pub struct HostCertificate {
 ///
 /// # Errors
 /// Fails if it only has certificates of other CAs, which servers on this host may still need.
-pub(crate) fn has_authority(dir: &Path, fingerprint: &str) -> Result<bool, CaError> {
+pub fn has_authority(dir: &Path, fingerprint: &str) -> Result<bool, CaError> {
     let path = dir.join(CA_FILE);
     match files::read_optional(&path)? {
         Some(pem) if !fingerprints(&pem).iter().any(|known| known == fingerprint) => Err(files::invalid(
@@ -108,91 +94,82 @@ pub(crate) fn has_authority(dir: &Path, fingerprint: &str) -> Result<bool, CaErr
 }
 
 /// Generates a key and obtains this host's first certificate.
-pub async fn join(dir: &Path, token: &Token) -> Result<HostCertificate, CaError> {
+pub async fn join(dir: &Path, token: &JoinToken) -> Result<HostCertificate, ClusterError> {
+    token.require_kind(TokenKind::Certificate)?;
     files::create_dir(dir)?;
     let _lock = files::lock(dir)?;
+    let mut servers = Servers { addresses: token.endpoints(), is_standalone: true };
     if !has_authority(dir, &token.fingerprint)? {
-        files::replace(&dir.join(CA_FILE), &fetch_authority(token).await?, files::PUBLIC)?;
+        let ca = servers.fetch_ca(&token.fingerprint).await.map_err(about_authority)?;
+        files::replace(&dir.join(CA_FILE), &ca, files::PUBLIC)?;
     }
     let new_key = dir.join(NEW_KEY_FILE);
-    let key = certificates::read_or_create_key(&new_key)?;
-    let signature = sign(&key, &join_message(&token.secret))?;
-    let request = JoinRequest { secret: token.secret.clone(), key: PublicKey::of(&key), signature };
-    let issued = parse_issued(&send(verifying_tls(dir)?, &token.address, &post(JOIN_PATH, &request)).await?)?;
-    let stored = store(dir, &token.address, &issued)?;
-    Membership::of_authority(&token.address, &issued.names).write(dir)?;
+    let key = HostKey(certificates::read_or_create_key(&new_key)?);
+    let request = json_request(JOIN_PATH, &JoinRequest::signed(token, Claim::Key(key.public()), &key)?);
+    let stored = enroll(dir, &servers.addresses[0], &request_certificate(dir, &servers, request).await?)?;
     fs::rename(&new_key, dir.join(KEY_FILE)).map_err(files::failed("rename", &new_key))?;
     Ok(stored)
 }
 
-/// Fetches the CA certificate over an unverified connection and checks it against the token's fingerprint.
-async fn fetch_authority(token: &Token) -> Result<String, CaError> {
-    let response =
-        send(ClientTls::unverified()?, &token.address, &limited(HttpRequest::get(CERTIFICATE_PATH))).await?;
-    let pem = String::from_utf8_lossy(&response.body).into_owned();
-    if fingerprint(&pem).as_ref() != Some(&token.fingerprint) {
-        return Err(CaError::Refused(format!(
-            "the server at {} is not the authority that made this token, so the token wasn't sent to it",
-            token.address
-        )));
+/// Replaces the errors whose remedies apply only to `tepui server`.
+pub(crate) fn about_authority(error: ClusterError) -> ClusterError {
+    match error {
+        ClusterError::Unreachable { causes, .. } => ClusterError::CaUnreachable { causes },
+        ClusterError::WrongCa(server) => ClusterError::WrongAuthority(server),
+        other => other,
     }
-    Ok(pem)
 }
 
 pub(crate) fn limited(request: HttpRequest) -> HttpRequest {
     HttpRequest { limit: MAX_ANSWER, timeout: REQUEST_TIMEOUT, ..request }
 }
 
-fn verifying_tls(dir: &Path) -> Result<ClientTls, CaError> {
-    Ok(ClientTls::load(TlsSettings { ca_file: Some(dir.join(CA_FILE)), ..TlsSettings::default() })?)
-}
-
-async fn send(tls: ClientTls, to: &HostPort, request: &HttpRequest) -> Result<HttpResponse, CaError> {
-    // `forward` doesn't follow redirects.
-    Ok(HttpClient::secured(Some(tls), None).forward(to, request).await?)
-}
-
-fn post(path: &str, request: &impl Serialize) -> HttpRequest {
-    let body = serde_json::to_vec(request).expect("requests contain only strings");
-    limited(HttpRequest::post(path, "application/json", body.into()))
-}
-
-fn parse_issued(response: &HttpResponse) -> Result<Issued, CaError> {
-    serde_json::from_slice(&response.body).map_err(|_| {
-        let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-        let why = answer["message"].as_str().map_or_else(|| response.status.to_string(), str::to_owned);
-        CaError::Refused(format!("the authority at {} did not issue a certificate: {why}", response.from))
+async fn request_certificate(
+    dir: &Path,
+    servers: &Servers,
+    request: HttpRequest,
+) -> Result<Issued, ClusterError> {
+    servers.request(&dir.join(CA_FILE), &limited(request)).await.map_err(|error| match error {
+        ClusterError::Refused(refusal) => {
+            ClusterError::NotIssued { authority: servers.addresses[0].clone(), refusal }
+        }
+        other => about_authority(other),
     })
 }
 
+/// Writes a certificate of `tepui ca`, and where to renew it. The caller holds the directory's lock.
+pub fn enroll(dir: &Path, authority: &HostPort, issued: &Issued) -> Result<HostCertificate, ClusterError> {
+    let stored = store(dir, authority, issued)?;
+    Enrollment { authority: authority.to_string(), names: issued.names.clone(), servers: Vec::new() }
+        .write(dir)?;
+    Ok(stored)
+}
+
 /// Writes a new certificate. The caller holds the directory's lock.
-pub(crate) fn store(dir: &Path, authority: &HostPort, issued: &Issued) -> Result<HostCertificate, CaError> {
+fn store(dir: &Path, authority: &HostPort, issued: &Issued) -> Result<HostCertificate, ClusterError> {
     let validity = certificates::validity(&issued.certificate);
     let Some(validity) = validity.filter(|validity| (validity.from..=validity.until).contains(&now())) else {
-        return Err(CaError::Refused(format!(
-            "the new certificate isn't valid now; set the clocks of this host and of {}",
-            authority.host
-        )));
+        return Err(ClusterError::NotValidNow(authority.host.clone()));
     };
     files::replace(&dir.join(CERT_FILE), &issued.certificate, files::PUBLIC)?;
     Ok(HostCertificate { names: issued.names.clone(), until: validity.until })
 }
 
 /// Replaces the certificate with a new one for the same key.
-pub async fn renew(dir: &Path) -> Result<HostCertificate, CaError> {
-    let Some(membership) = Membership::read(dir)? else {
-        return Err(files::invalid(dir, "this host is not a member; run `tepui ca join` first"));
+pub async fn renew(dir: &Path) -> Result<HostCertificate, ClusterError> {
+    let Some(enrollment) = Enrollment::read(dir)? else {
+        return Err(files::invalid(dir, "this host is not a member; run `tepui ca join` first").into());
     };
     let key = HostKey::read(dir)?.public();
-    let request = post(RENEW_PATH, &RenewRequest::signed(dir, membership.names.first())?);
+    let request = json_request(RENEW_PATH, &RenewRequest::signed(dir, enrollment.names.first())?);
     // Don't hold the lock during the request: on the CA's own host, the server may need it too.
-    let response = membership.send(dir, &request).await?;
-    let issued = parse_issued(&response)?;
+    let servers = enrollment.servers(dir)?;
+    let issued = request_certificate(dir, &servers, request).await?;
     let _lock = files::lock(dir)?;
     if HostKey::read(dir)?.public() != key {
-        return Err(files::invalid(dir, "this host has joined again during the renewal"));
+        return Err(files::invalid(dir, "this host has joined again during the renewal").into());
     }
-    store(dir, &response.from, &issued)
+    store(dir, &servers.addresses[0], &issued)
 }
 
 /// The validity of the certificate in an `--ssl_dir`; none if it can't be read.
@@ -206,7 +183,7 @@ pub fn is_due(dir: &Path) -> bool {
 }
 
 /// Returns the interval between renewal checks for a certificate lifetime in seconds.
-pub(crate) fn check_interval(lifetime: u64) -> Duration {
+pub fn check_interval(lifetime: u64) -> Duration {
     Duration::from_secs((lifetime / 100).clamp(1, MAX_CHECK_INTERVAL))
 }
 
@@ -229,7 +206,7 @@ fn begin_attempt(dir: &Path) -> Result<bool, CaError> {
 /// Renews the certificate if it is from `tepui ca` and due, and logs the result. Blocks, so it must not be called in a
 /// tokio runtime.
 pub fn renew_if_due(dir: &Path) {
-    if !dir.join(MEMBERSHIP_FILE).exists() || !is_due(dir) {
+    if !dir.join(ENROLLMENT_FILE).exists() || !is_due(dir) {
         return;
     }
     let attempt = || {
@@ -249,7 +226,10 @@ pub fn renew_if_due(dir: &Path) {
     }
 }
 
-pub(crate) fn block_on<T>(dir: &Path, work: impl Future<Output = Result<T, CaError>>) -> Result<T, CaError> {
+pub(crate) fn block_on<T>(
+    dir: &Path,
+    work: impl Future<Output = Result<T, ClusterError>>,
+) -> Result<T, ClusterError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(files::failed("renew", dir))?.block_on(work)
 }

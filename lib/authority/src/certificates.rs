@@ -29,16 +29,27 @@ const MAX_NAMES: usize = 32;
 /// A member's first name is also used as a file name.
 const MAX_NAME_LENGTH: usize = 200;
 
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum InvalidName {
+    #[error("a certificate has 1 to {MAX_NAMES} addresses and host names")]
+    Count,
+    #[error(
+        "'{}' is neither an IP address nor a host name of up to {MAX_NAME_LENGTH} characters; give it without a port",
+        .0.escape_debug()
+    )]
+    Malformed(String),
+}
+
 /// The addresses and host names of a member, at least one. The first one identifies it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>")]
 pub struct Names(Vec<String>);
 
 impl TryFrom<Vec<String>> for Names {
-    type Error = String;
+    type Error = InvalidName;
 
     /// Each argument may be a comma-separated list of names.
-    fn try_from(words: Vec<String>) -> Result<Names, String> {
+    fn try_from(words: Vec<String>) -> Result<Names, InvalidName> {
         let mut names = Vec::new();
         for word in words.iter().flat_map(|word| word.split(',')).filter(|word| !word.trim().is_empty()) {
             let name = canonical_name(word)?;
@@ -47,7 +58,7 @@ impl TryFrom<Vec<String>> for Names {
             }
         }
         if !(1..=MAX_NAMES).contains(&names.len()) {
-            return Err(format!("a certificate has 1 to {MAX_NAMES} addresses and host names"));
+            return Err(InvalidName::Count);
         }
         Ok(Names(names))
     }
@@ -64,7 +75,7 @@ impl Names {
         &self.0[0]
     }
 
-    pub(crate) fn contains(&self, name: &str) -> bool {
+    pub fn contains(&self, name: &str) -> bool {
         self.0.iter().any(|own| own == name)
     }
 }
@@ -76,23 +87,20 @@ impl fmt::Display for Names {
 }
 
 /// Normalizes an IP address or host name.
-pub fn canonical_name(word: &str) -> Result<String, String> {
+pub fn canonical_name(word: &str) -> Result<String, InvalidName> {
     let word = word.trim();
     if let Ok(address) = word.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
         return Ok(address.to_canonical().to_string());
     }
     let name = word.strip_suffix('.').unwrap_or(word).to_ascii_lowercase();
     if name.len() > MAX_NAME_LENGTH || DnsName::try_from(name.as_str()).is_err() {
-        return Err(format!(
-            "'{}' is neither an IP address nor a host name of up to {MAX_NAME_LENGTH} characters; give it without a port",
-            word.escape_debug()
-        ));
+        return Err(InvalidName::Malformed(word.to_owned()));
     }
     Ok(name)
 }
 
 /// SHA-256 in URL-safe Base64, which can be used in file names.
-pub(crate) fn hash(bytes: &[u8]) -> String {
+pub fn hash(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
 }
 
@@ -114,7 +122,7 @@ pub fn fingerprint(pem: &str) -> Option<String> {
 }
 
 /// The hashes of the certificates in a PEM text.
-pub(crate) fn fingerprints(pem: &str) -> Vec<String> {
+pub fn fingerprints(pem: &str) -> Vec<String> {
     CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().map(|der| hash(&der)).collect()
 }
 
@@ -149,7 +157,7 @@ pub(crate) fn read_or_create_key(path: &Path) -> Result<KeyPair, CaError> {
 
 /// A public key, in Base64.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PublicKey(String);
+pub struct PublicKey(pub String);
 
 impl PublicKey {
     pub(crate) fn of(key: &KeyPair) -> PublicKey {

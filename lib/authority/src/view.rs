@@ -87,7 +87,7 @@ impl Storage {
     }
 
     /// The part that a server has in the storage, as `tepui servers list` shows it.
-    pub(crate) fn role_of(&self, server: &Server) -> &'static str {
+    pub fn role_of(&self, server: &Server) -> &'static str {
         let is_member = |member: &EnsembleMember| member.server == server.number;
         match (self.embedded_server(), self.ensemble()) {
             (Some(holder), _) if holder == server.address => "embedded",

@@ -3,29 +3,28 @@
 use std::path::Path;
 use std::time::Duration;
 
-use authority::{RENEW_PATH, RenewRequest, now};
 use coordination::HostPort;
 use http::StatusCode;
-use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
+use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use security::tls::CA_FILE;
 use security::{ClientTls, TlsSettings};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
-use crate::messages::{Admission, CA_PATH, TIME_HEADER};
-use crate::{ClusterError, Membership, Reason, Refusal};
+use crate::messages::{Admission, CA_PATH, STANDALONE_CA_PATH, TIME_HEADER};
+use crate::{ClusterError, Membership, RENEW_PATH, Reason, Refusal, RenewRequest, now};
 
 /// Largest accepted difference between the clocks of a host and a server, in seconds.
 const MAX_CLOCK_SKEW: u64 = 300;
 /// How long one server has the request for itself before the next one is asked as well.
 const HEAD_START: Duration = Duration::from_secs(1);
 /// Timeout of the first request to a server, which shows whether it is reachable.
-pub(super) const CONTACT_TIMEOUT: Duration = Duration::from_secs(6);
+pub(crate) const CONTACT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Maximum size of the CA certificate in bytes.
 const MAX_CA_SIZE: usize = 64 << 10;
 
-pub(crate) fn json_request(path: &str, body: &impl Serialize) -> HttpRequest {
+pub fn json_request(path: &str, body: &impl Serialize) -> HttpRequest {
     let body = serde_json::to_vec(body).expect("requests have no maps or floats");
     HttpRequest::post(path, wire::media::JSON, body.into())
 }
@@ -48,6 +47,14 @@ async fn send(
     if response.status.is_success() {
         return Ok(response);
     }
+    // Older versions of `tepui ca` send no reason.
+    let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    if response.status == StatusCode::FORBIDDEN
+        && body["reason"].is_null()
+        && let Some(message) = body["message"].as_str()
+    {
+        return Err(Reason::Denied.because(message).into());
+    }
     Err(match serde_json::from_slice::<Refusal>(&response.body) {
         Ok(refusal) => refusal.into(),
         Err(_) if response.status == StatusCode::UNAUTHORIZED => ClusterError::Unauthenticated,
@@ -56,7 +63,7 @@ async fn send(
 }
 
 /// Sends a request and parses its JSON response.
-pub(crate) async fn exchange<T: DeserializeOwned>(
+pub async fn exchange<T: DeserializeOwned>(
     client: &HttpClient,
     to: &HostPort,
     request: &HttpRequest,
@@ -68,24 +75,31 @@ pub(crate) async fn exchange<T: DeserializeOwned>(
 
 /// The servers to ask, in order of preference.
 #[derive(Debug)]
-pub(super) struct Servers {
-    pub(super) addresses: Vec<HostPort>,
+pub struct Servers {
+    pub(crate) addresses: Vec<HostPort>,
+    /// Whether this is `tepui ca`, whose certificate has no server marker and is verified by its name.
+    pub(crate) is_standalone: bool,
 }
 
 impl Servers {
+    pub fn of_cluster(addresses: Vec<HostPort>) -> Servers {
+        Servers { addresses, is_standalone: false }
+    }
+
     /// Fetches the CA certificate over an unverified connection, and checks its fingerprint and the server's clock.
     /// The server that has answered is preferred from then on.
-    pub(super) async fn fetch_ca(&mut self, fingerprint: &str) -> Result<String, ClusterError> {
+    pub async fn fetch_ca(&mut self, fingerprint: &str) -> Result<String, ClusterError> {
         let client = HttpClient::secured(Some(ClientTls::unverified()?), None);
+        let path = if self.is_standalone { STANDALONE_CA_PATH } else { CA_PATH };
         let fetch = |to: HostPort| {
             let client = client.clone();
             let fingerprint = fingerprint.to_owned();
             async move {
                 let request =
-                    HttpRequest { limit: MAX_CA_SIZE, timeout: CONTACT_TIMEOUT, ..HttpRequest::get(CA_PATH) };
+                    HttpRequest { limit: MAX_CA_SIZE, timeout: CONTACT_TIMEOUT, ..HttpRequest::get(path) };
                 let response = send(&client, &to, &request).await?;
                 let pem = String::from_utf8_lossy(&response.body).into_owned();
-                if authority::fingerprint(&pem) != Some(fingerprint) {
+                if crate::fingerprint(&pem) != Some(fingerprint) {
                     return Err(ClusterError::WrongCa(to));
                 }
                 let time =
@@ -100,18 +114,24 @@ impl Servers {
     }
 
     /// Posts a request that may be repeated. It is sent only to holders of a server certificate of the CA in `ca_file`.
-    pub(super) async fn post<T: DeserializeOwned + Send + 'static>(
+    pub async fn post<T: DeserializeOwned + Send + 'static>(
         &self,
         ca_file: &Path,
         path: &str,
         body: &(impl Serialize + Sync),
     ) -> Result<T, ClusterError> {
-        let tls = ClientTls::for_any_server(TlsSettings {
-            ca_file: Some(ca_file.to_owned()),
-            ..TlsSettings::default()
-        })?;
-        let client = HttpClient::secured(Some(tls), None);
-        let request = json_request(path, body);
+        self.request(ca_file, &json_request(path, body)).await
+    }
+
+    pub(crate) async fn request<T: DeserializeOwned + Send + 'static>(
+        &self,
+        ca_file: &Path,
+        request: &HttpRequest,
+    ) -> Result<T, ClusterError> {
+        let settings = TlsSettings { ca_file: Some(ca_file.to_owned()), ..TlsSettings::default() };
+        let tls =
+            if self.is_standalone { ClientTls::load(settings) } else { ClientTls::for_any_server(settings) };
+        let client = HttpClient::secured(Some(tls?), None);
         self.race(|to| {
             let client = client.clone();
             let request = request.clone();
@@ -121,7 +141,7 @@ impl Servers {
     }
 
     /// Returns the first success or final refusal, or else the most telling of the errors.
-    pub(super) async fn race<T, F>(&self, attempt: impl Fn(HostPort) -> F) -> Result<T, ClusterError>
+    pub(crate) async fn race<T, F>(&self, attempt: impl Fn(HostPort) -> F) -> Result<T, ClusterError>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, ClusterError>> + Send + 'static,
@@ -162,12 +182,9 @@ fn check_clock(server: &str, own: u64, theirs: Option<u64>) -> Result<(), Cluste
 
 /// Proves this host's key to one of these servers, and gets a certificate and the view. This needs no valid
 /// certificate, so its error is the true cause when other requests fail in the TLS handshake.
-pub(crate) async fn check_in(
-    member: &Membership,
-    addresses: Vec<HostPort>,
-) -> Result<Admission, ClusterError> {
+pub async fn check_in(member: &Membership, addresses: Vec<HostPort>) -> Result<Admission, ClusterError> {
     let dir = member.layout.tls();
-    let mut servers = Servers { addresses };
+    let mut servers = Servers::of_cluster(addresses);
     servers.fetch_ca(&member.fingerprint()?).await?;
     let mut request = RenewRequest::signed(&dir, &member.address.to_string())?;
     // A server that the cluster doesn't know must not be adopted as an agent.

@@ -5,11 +5,10 @@ use std::net::IpAddr;
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
-use authority::canonical_name;
 use coordination::HostPort;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterView, host_port};
+use crate::{ClusterView, canonical_name, host_port};
 
 /// Maximum number of addresses in a list.
 const MAX_ADDRESSES: usize = 16;

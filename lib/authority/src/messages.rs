@@ -3,24 +3,25 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use authority::{Issued, PublicKey};
 use http::HeaderName;
 use security::access::{Path, Role};
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterView, DAY, Keys, TokenKind};
+use crate::{ClusterView, DAY, Issued, Keys, PublicKey, TokenKind};
 
-pub(crate) const CA_PATH: &str = "/cluster/ca.pem";
-pub(crate) const LOGIN_PATH: &str = "/cluster/login";
-pub(crate) const USER_VIEW_PATH: &str = "/cluster/view";
-pub(crate) const JOIN_PATH: &str = "/join";
-pub(crate) const VIEW_PATH: &str = "/view";
-pub(crate) const CALL_PATH: &str = "/internal/call";
+pub const CA_PATH: &str = "/cluster/ca.pem";
+/// The same at `tepui ca`.
+pub const STANDALONE_CA_PATH: &str = "/ca.pem";
+pub const LOGIN_PATH: &str = "/cluster/login";
+pub const USER_VIEW_PATH: &str = "/cluster/view";
+pub const JOIN_PATH: &str = "/join";
+pub const VIEW_PATH: &str = "/view";
+pub const CALL_PATH: &str = "/internal/call";
 /// Time after which a request for [`VIEW_PATH`] that waits for a change gets the unchanged view. It bounds how long an
 /// agent stays with a server whose host has vanished.
-pub(crate) const LONG_POLL: Duration = Duration::from_secs(8);
+pub const LONG_POLL: Duration = Duration::from_secs(8);
 /// Response header of [`CA_PATH`] with the server's time.
-pub(crate) const TIME_HEADER: HeaderName = HeaderName::from_static("tepui-time");
+pub const TIME_HEADER: HeaderName = HeaderName::from_static("tepui-time");
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -98,8 +99,8 @@ impl From<HostKind> for TokenKind {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct HostInfo {
-    pub address: IpAddr,
+pub struct HostInfo<A = IpAddr> {
+    pub address: A,
     /// The host name that it has reported. It is not verified, and not in its certificate.
     pub name: String,
     pub kind: HostKind,
@@ -121,57 +122,45 @@ pub struct ServerInfo {
 
 /// A host that wants to join.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Applicant {
-    pub(crate) address: IpAddr,
-    pub(crate) name: String,
-    pub(crate) kind: HostKind,
-    pub(crate) key: PublicKey,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct JoinRequest {
-    pub(crate) secret: String,
-    pub(crate) host: Applicant,
-    /// Signature of [`join_message`].
-    pub(crate) signature: String,
-}
-
-pub(crate) fn join_message(secret: &str, address: IpAddr) -> String {
-    format!("tepui join {address} {secret}")
+pub struct Applicant {
+    pub address: IpAddr,
+    pub name: String,
+    pub kind: HostKind,
+    pub key: PublicKey,
 }
 
 /// Response to a join or a renewal. Clients of `tepui ca` read it as [`Issued`].
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Admission {
+pub struct Admission {
     #[serde(flatten)]
-    pub(crate) issued: Issued,
-    pub(crate) view: ClusterView,
+    pub issued: Issued,
+    pub view: ClusterView,
     /// Only for a server that joins.
-    pub(crate) keys: Option<Keys>,
+    pub keys: Option<Keys>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct LoginRequest {
-    pub(crate) secret: String,
+pub struct LoginRequest {
+    pub secret: String,
     /// A random id, with which the client can repeat the request although the token is used up.
-    pub(crate) attempt: String,
+    pub attempt: String,
 }
 
 /// Response of [`VIEW_PATH`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Announcement {
-    pub(crate) view: ClusterView,
+pub struct Announcement {
+    pub view: ClusterView,
     /// The server with the leading master.
-    pub(crate) master: Option<IpAddr>,
+    pub master: Option<IpAddr>,
     /// The responding server. Older versions leave it out.
-    pub(crate) server: Option<IpAddr>,
+    pub server: Option<IpAddr>,
     /// Whether the responding server leads the cluster service.
-    pub(crate) is_leader: bool,
+    pub is_leader: bool,
 }
 
 impl Announcement {
     /// The value of `after` with which a request waits for a change.
-    pub(crate) fn tag(&self) -> String {
+    pub fn tag(&self) -> String {
         let master = self.master.map(|master| master.to_string()).unwrap_or_default();
         format!("{}-{}-{master}", self.view.generation, self.view.version)
     }

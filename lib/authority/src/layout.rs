@@ -6,10 +6,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use authority::{Signer, files};
 use serde::{Deserialize, Serialize};
 
-use crate::ClusterError;
+use crate::{ClusterError, Signer, files};
 
 /// Paths below the work directory of a server. An agent has only [`Layout::tls`] and `cluster.json`.
 #[derive(Clone, Debug)]
@@ -59,7 +58,7 @@ impl Layout {
         self.0.join("keys")
     }
 
-    pub(crate) fn membership(&self) -> PathBuf {
+    pub fn membership(&self) -> PathBuf {
         self.0.join("cluster.json")
     }
 }
@@ -113,11 +112,11 @@ impl fmt::Debug for Keys {
 }
 
 impl TryFrom<BTreeMap<String, String>> for Keys {
-    type Error = String;
+    type Error = ClusterError;
 
-    fn try_from(keys: BTreeMap<String, String>) -> Result<Keys, String> {
+    fn try_from(keys: BTreeMap<String, String>) -> Result<Keys, ClusterError> {
         match KeyFile::ALL.iter().find(|file| !keys.contains_key(file.name())) {
-            Some(missing) => Err(format!("{} is missing", missing.name())),
+            Some(missing) => Err(ClusterError::MissingKey(missing.name())),
             None => Ok(Keys(keys)),
         }
     }
@@ -129,12 +128,12 @@ impl Keys {
         entries.collect::<Result<_, _>>().map(Keys)
     }
 
-    pub(crate) fn generate(now: u64) -> Result<Keys, ClusterError> {
+    pub fn generate(now: u64) -> Result<Keys, ClusterError> {
         let ca = Signer::generate(now)?;
         Keys::collect(|file| match file {
             KeyFile::CaKey => Ok(ca.key.clone()),
             KeyFile::CaCertificate => Ok(ca.certificate.clone()),
-            _ => Ok(hex::encode(authority::random::<32>()?)),
+            _ => Ok(hex::encode(crate::random::<32>()?)),
         })
     }
 
@@ -143,7 +142,7 @@ impl Keys {
     }
 
     /// The caller holds the lock of the work directory.
-    pub(crate) fn write(&self, layout: &Layout) -> Result<(), ClusterError> {
+    pub fn write(&self, layout: &Layout) -> Result<(), ClusterError> {
         let dir = layout.keys();
         files::create_dir(&dir)?;
         fs::set_permissions(&dir, Permissions::from_mode(0o700)).map_err(files::failed("protect", &dir))?;

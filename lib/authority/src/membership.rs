@@ -2,16 +2,13 @@
 
 use std::net::IpAddr;
 
-use authority::{Names, files};
 use coordination::HostPort;
-use model::error_chain;
-use sdk::http::HttpClient;
+use http_client::HttpClient;
 use security::tls::{CA_FILE, CERT_FILE, KEY_FILE};
 use security::{AuthHeader, ClientTls, TlsSettings, jwt};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, watch};
 
-use crate::{ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Layout, ServerAddress};
+use crate::{ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Layout, Names, ServerAddress, files};
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -51,7 +48,7 @@ impl Membership {
     }
 
     /// Reads the work directory, and checks it against the command and `--ip`.
-    pub(super) fn reopen(
+    pub fn reopen(
         layout: &Layout,
         kind: HostKind,
         ip: Option<IpAddr>,
@@ -68,7 +65,7 @@ impl Membership {
     }
 
     /// Parses the `--join` of a host that has joined. The token is no longer needed, so its file may be gone.
-    pub(super) fn spare_token(&self, join: Option<&str>) -> Result<Option<JoinToken>, ClusterError> {
+    pub fn spare_token(&self, join: Option<&str>) -> Result<Option<JoinToken>, ClusterError> {
         match join.and_then(|text| JoinToken::read(text).ok()) {
             Some(token) if token.fingerprint != self.fingerprint()? => {
                 Err(ClusterError::OtherCluster(self.layout.root().to_owned()))
@@ -77,9 +74,9 @@ impl Membership {
         }
     }
 
-    pub(super) fn write(&self) -> Result<(), ClusterError> {
+    pub fn write(&self) -> Result<(), ClusterError> {
         if !self.is_server() {
-            authority::set_servers(&self.layout.tls(), &Names::from(self.address), &self.endpoints())?;
+            crate::member::set_servers(&self.layout.tls(), &Names::from(self.address), &self.endpoints())?;
         }
         let stored = Stored {
             address: self.address,
@@ -91,18 +88,18 @@ impl Membership {
     }
 
     /// The addresses of the cluster service, in order of preference.
-    pub(crate) fn endpoints(&self) -> Vec<HostPort> {
+    pub fn endpoints(&self) -> Vec<HostPort> {
         let port = self.view.settings.ports.cluster;
         [ServerAddress::endpoints(&self.external, port), self.view.endpoints(port)].concat()
     }
 
-    pub(crate) fn is_server(&self) -> bool {
+    pub fn is_server(&self) -> bool {
         self.kind == HostKind::Server
     }
 
-    pub(crate) fn fingerprint(&self) -> Result<String, ClusterError> {
+    pub fn fingerprint(&self) -> Result<String, ClusterError> {
         let path = self.layout.tls().join(CA_FILE);
-        let fingerprint = authority::fingerprint(&files::read(&path)?);
+        let fingerprint = crate::fingerprint(&files::read(&path)?);
         Ok(fingerprint.ok_or_else(|| files::invalid(&path, "expected exactly one certificate"))?)
     }
 
@@ -119,53 +116,5 @@ impl Membership {
         let key = self.is_server().then(|| jwt::Key::read("jwt_secret_key", &self.layout.key(KeyFile::Jwt)));
         let header = key.transpose()?.as_ref().map(AuthHeader::of_server);
         Ok(HttpClient::secured(Some(ClientTls::for_any_server(settings)?), header))
-    }
-}
-
-/// The newest view that this host knows. It is written to disk before it is published.
-#[derive(Debug)]
-pub(crate) struct CachedView {
-    member: Mutex<Membership>,
-    published: watch::Sender<ClusterView>,
-}
-
-impl CachedView {
-    pub(crate) fn new(member: Membership) -> CachedView {
-        CachedView { published: watch::Sender::new(member.view.clone()), member: Mutex::new(member) }
-    }
-
-    pub(crate) fn subscribe(&self) -> watch::Receiver<ClusterView> {
-        self.published.subscribe()
-    }
-
-    pub(crate) fn current(&self) -> ClusterView {
-        self.published.borrow().clone()
-    }
-
-    /// Adopts a view if it is newer.
-    ///
-    /// # Errors
-    /// This host is a server, and the view doesn't have it, or has another storage and can't be written. A server that
-    /// restarted with an outdated storage phase would use the wrong records.
-    pub(crate) async fn accept(&self, view: ClusterView) -> Result<(), ClusterError> {
-        let mut member = self.member.lock().await;
-        if !view.is_newer_than(&member.view) {
-            return Ok(());
-        }
-        let number = |view: &ClusterView| view.server(member.address).map(|server| server.number);
-        if member.is_server() && number(&view) != number(&member.view) {
-            return Err(ClusterError::ServerRemoved(member.layout.root().to_owned()));
-        }
-        let must_persist = member.is_server() && view.storage != member.view.storage;
-        let next = Membership { view, ..member.clone() };
-        let copy = next.clone();
-        match tokio::task::spawn_blocking(move || copy.write()).await.unwrap_or(Err(ClusterError::Ended)) {
-            Err(error) if must_persist => return Err(error),
-            Err(error) => tracing::warn!("failed to cache the list of servers: {}", error_chain(&error)),
-            Ok(()) => {}
-        }
-        self.published.send_replace(next.view.clone());
-        *member = next;
-        Ok(())
     }
 }

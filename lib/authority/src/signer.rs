@@ -32,7 +32,7 @@ pub struct Subject<'a> {
 }
 
 /// The key of a CA.
-pub struct Signer(pub(crate) KeyPair);
+pub struct Signer(KeyPair);
 
 impl fmt::Debug for Signer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -45,6 +45,15 @@ impl Signer {
     pub fn generate(now: u64) -> Result<KeyAndCertificate, CaError> {
         let key = certificates::new_key()?;
         Ok(KeyAndCertificate { certificate: certificates::self_signed(&key, now)?, key: key.serialize_pem() })
+    }
+
+    pub fn read(path: &Path) -> Result<Signer, CaError> {
+        certificates::read_key(path).map(Signer)
+    }
+
+    /// Returns a new CA certificate for the key in this file, which is created if it is missing.
+    pub fn self_sign(path: &Path, now: u64) -> Result<String, CaError> {
+        certificates::self_signed(&certificates::read_or_create_key(path)?, now)
     }
 
     pub fn from_pem(key: &str) -> Result<Signer, CaError> {
@@ -81,7 +90,7 @@ impl Signer {
 }
 
 /// The key in a host's `--ssl_dir`.
-pub struct HostKey(KeyPair);
+pub struct HostKey(pub(crate) KeyPair);
 
 impl fmt::Debug for HostKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -4,10 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use coordination::{FencedStoreError, HostPort};
-use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
-use serving::ErrorResponse;
 
 use crate::TokenKind;
 
@@ -21,10 +18,7 @@ pub enum ClusterError {
     InvalidToken,
     #[error("failed to read the join token from {}", .path.display())]
     TokenFile { path: PathBuf, source: std::io::Error },
-    #[error(
-        "this is a token for `{} --join`; create one for `{} --join` with `tepui token create {wanted}`",
-        .given.command(), .wanted.command()
-    )]
+    #[error("this is a token for `{}`; create one for `{}` with `{}`", .given.redeemer(), .wanted.redeemer(), .wanted.creator())]
     WrongKind { given: TokenKind, wanted: TokenKind },
     #[error(
         "no server is reachable ({causes}); check that `tepui server` is running, and that no firewall blocks TCP port {port}"
@@ -71,7 +65,19 @@ pub enum ClusterError {
     )]
     AddressChanged { joined: IpAddr },
     #[error("invalid name for the certificate of this server: {0}")]
-    InvalidName(String),
+    InvalidName(crate::InvalidName),
+    #[error("{0} is missing")]
+    MissingKey(&'static str),
+    #[error(
+        "the certificate authority is unreachable; check that `tepui ca` or `tepui server` is running: {causes}"
+    )]
+    CaUnreachable { causes: String },
+    #[error("the server at {0} is not the authority that made this token, so the token wasn't sent to it")]
+    WrongAuthority(HostPort),
+    #[error("the authority at {authority} did not issue a certificate: {refusal}")]
+    NotIssued { authority: HostPort, refusal: Refusal },
+    #[error("the new certificate isn't valid now; set the clocks of this host and of {0}")]
+    NotValidNow(String),
     #[error(
         "this server was removed from the cluster or replaced; to add it again, move {} away and join with a new server token",
         .0.display()
@@ -84,15 +90,16 @@ pub enum ClusterError {
     #[error(transparent)]
     Store(#[from] FencedStoreError),
     #[error(transparent)]
-    Authority(#[from] authority::CaError),
+    Authority(#[from] crate::CaError),
     #[error(transparent)]
     Tls(#[from] security::TlsError),
     #[error(transparent)]
     Key(#[from] security::BadFile),
     #[error(transparent)]
     Flag(#[from] model::flags::BadFlag),
+    /// The HTTP server didn't start. Its error is boxed so that clients don't depend on the server's crate.
     #[error(transparent)]
-    Server(#[from] serving::ServerError),
+    Server(Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl ClusterError {
@@ -112,7 +119,7 @@ impl ClusterError {
         matches!(self, ClusterError::ServerRemoved(_)) || self.reason() == Some(Reason::NotMember)
     }
 
-    pub(crate) fn reason(&self) -> Option<Reason> {
+    pub fn reason(&self) -> Option<Reason> {
         match self {
             ClusterError::Refused(refusal) => Some(refusal.reason),
             _ => None,
@@ -143,29 +150,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    pub(crate) fn because(self, message: impl Into<String>) -> Refusal {
+    pub fn because(self, message: impl Into<String>) -> Refusal {
         Refusal { reason: self, message: message.into() }
-    }
-}
-
-impl From<Refusal> for ErrorResponse {
-    fn from(refusal: Refusal) -> ErrorResponse {
-        let status = match refusal.reason {
-            Reason::Invalid => StatusCode::BAD_REQUEST,
-            Reason::Denied | Reason::NotMember => StatusCode::FORBIDDEN,
-            Reason::NotFound => StatusCode::NOT_FOUND,
-            Reason::Conflict => StatusCode::CONFLICT,
-            Reason::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        ErrorResponse::json(status, &json!(refusal))
-    }
-}
-
-impl From<ClusterError> for ErrorResponse {
-    fn from(error: ClusterError) -> ErrorResponse {
-        match error {
-            ClusterError::Refused(refusal) => refusal.into(),
-            other => ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &model::error_chain(&other)),
-        }
     }
 }

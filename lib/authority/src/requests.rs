@@ -6,29 +6,63 @@ use security::tls::CERT_FILE;
 use serde::{Deserialize, Serialize};
 
 use crate::certificates::{Names, PublicKey};
-use crate::{CaError, HostKey, files};
+use crate::messages::Applicant;
+use crate::{CaError, HostKey, JoinToken, Reason, Refusal, files};
 
 /// Largest certificate that is sent with a renewal, in bytes. One with many names would exceed the limit of requests.
 const MAX_CERTIFICATE: usize = 2048;
 
-/// `GET`: the authority's certificate in PEM.
-pub(crate) const CERTIFICATE_PATH: &str = "/ca.pem";
 /// `GET`: the hashes of the keys of removed hosts, as a JSON list.
 pub const REVOKED_PATH: &str = "/revoked";
-pub(crate) const JOIN_PATH: &str = "/join";
 pub const RENEW_PATH: &str = "/renew";
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct JoinRequest {
-    /// The token's secret.
-    pub(crate) secret: String,
-    pub(crate) key: PublicKey,
-    /// Signature of [`join_message`].
-    pub(crate) signature: String,
+/// What a joining host says about itself.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Claim {
+    Host(Applicant),
+    /// For `tepui ca`, whose tokens determine the names.
+    Key(PublicKey),
 }
 
-pub(crate) fn join_message(secret: &str) -> String {
-    format!("tepui ca join {secret}")
+impl Claim {
+    pub fn key(&self) -> &PublicKey {
+        match self {
+            Claim::Host(Applicant { key, .. }) | Claim::Key(key) => key,
+        }
+    }
+
+    fn message(&self, secret: &str) -> String {
+        match self {
+            Claim::Host(host) => format!("tepui join {} {secret}", host.address),
+            Claim::Key(_) => format!("tepui ca join {secret}"),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct JoinRequest {
+    /// The token's secret.
+    pub secret: String,
+    #[serde(flatten)]
+    pub claim: Claim,
+    signature: String,
+}
+
+impl JoinRequest {
+    pub fn signed(token: &JoinToken, claim: Claim, key: &HostKey) -> Result<JoinRequest, CaError> {
+        Ok(JoinRequest {
+            signature: key.sign(&claim.message(&token.secret))?,
+            secret: token.secret.clone(),
+            claim,
+        })
+    }
+
+    /// Checks that the sender has the key that it claims.
+    pub fn verify(&self) -> Result<(), Refusal> {
+        let is_signed = self.claim.key().has_signed(&self.claim.message(&self.secret), &self.signature);
+        if is_signed { Ok(()) } else { Err(Reason::Denied.because("the request is not signed with its key")) }
+    }
 }
 
 /// Replaying this request is harmless: the resulting certificate is useless without the key.

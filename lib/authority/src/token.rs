@@ -1,5 +1,5 @@
 //! Join tokens: `tepui-KIND@HOST[:PORT],…/FINGERPRINT.SECRET`. The fingerprint identifies the cluster, so the
-//! addresses can be replaced.
+//! addresses can be replaced. The tokens of `tepui ca` lack `tepui-KIND@`.
 
 use std::fmt;
 use std::fs::File;
@@ -25,7 +25,13 @@ pub enum TokenKind {
     Agent,
     Server,
     User,
+    /// For a host of `tepui ca`.
+    Certificate,
 }
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("expected agent, server or user")]
+pub struct UnknownKind;
 
 impl TokenKind {
     fn default_port(self) -> u16 {
@@ -33,7 +39,7 @@ impl TokenKind {
     }
 
     /// The addresses in a new token. A default port is left out, so that older versions can read the token.
-    pub(crate) fn addresses(self, view: &ClusterView) -> Vec<ServerAddress> {
+    pub fn addresses(self, view: &ClusterView) -> Vec<ServerAddress> {
         let ports = &view.settings.ports;
         let port = if self == TokenKind::User { ports.gateway } else { ports.cluster };
         let port = (port != self.default_port()).then_some(port);
@@ -46,6 +52,19 @@ impl TokenKind {
             TokenKind::Agent => "tepui agent",
             TokenKind::Server => "tepui server",
             TokenKind::User => "tepui login",
+            TokenKind::Certificate => "tepui ca join",
+        }
+    }
+
+    pub(crate) fn redeemer(self) -> String {
+        format!("{}{}", self.command(), if self == TokenKind::Certificate { "" } else { " --join" })
+    }
+
+    /// The command that creates such a token.
+    pub fn creator(self) -> String {
+        match self {
+            TokenKind::Certificate => "tepui ca token".to_owned(),
+            kind => format!("tepui token create {kind}"),
         }
     }
 }
@@ -56,16 +75,17 @@ impl fmt::Display for TokenKind {
             TokenKind::Agent => "agent",
             TokenKind::Server => "server",
             TokenKind::User => "user",
+            TokenKind::Certificate => "certificate",
         })
     }
 }
 
 impl FromStr for TokenKind {
-    type Err = &'static str;
+    type Err = UnknownKind;
 
-    fn from_str(text: &str) -> Result<TokenKind, &'static str> {
+    fn from_str(text: &str) -> Result<TokenKind, UnknownKind> {
         let mut all = [TokenKind::Agent, TokenKind::Server, TokenKind::User].into_iter();
-        all.find(|kind| kind.to_string().eq_ignore_ascii_case(text)).ok_or("expected agent, server or user")
+        all.find(|kind| kind.to_string().eq_ignore_ascii_case(text)).ok_or(UnknownKind)
     }
 }
 
@@ -77,7 +97,7 @@ pub struct JoinToken {
     pub servers: Vec<ServerAddress>,
     /// Hash of the CA's certificate.
     pub fingerprint: String,
-    pub(crate) secret: String,
+    pub secret: String,
 }
 
 impl JoinToken {
@@ -107,7 +127,9 @@ impl JoinToken {
     /// The whole token, with its secret.
     pub fn reveal(&self) -> String {
         let servers: Vec<String> = self.servers.iter().map(ServerAddress::to_string).collect();
-        format!("tepui-{}@{}/{}.{}", self.kind, servers.join(","), self.fingerprint, self.secret)
+        let prefix =
+            if self.kind == TokenKind::Certificate { String::new() } else { format!("tepui-{}@", self.kind) };
+        format!("{prefix}{}/{}.{}", servers.join(","), self.fingerprint, self.secret)
     }
 
     /// The public name of the token, as in `tepui token list`.
@@ -115,17 +137,17 @@ impl JoinToken {
         id_of(&hash(&self.secret)).to_owned()
     }
 
-    pub(crate) fn require_kind(&self, wanted: TokenKind) -> Result<(), ClusterError> {
+    pub fn require_kind(&self, wanted: TokenKind) -> Result<(), ClusterError> {
         if self.kind == wanted { Ok(()) } else { Err(ClusterError::WrongKind { given: self.kind, wanted }) }
     }
 }
 
 /// The hash of a token's secret, which is all that the cluster stores.
-pub(crate) fn hash(secret: &str) -> String {
+pub fn hash(secret: &str) -> String {
     hex::encode(digest(&SHA256, secret.as_bytes()))
 }
 
-pub(crate) fn id_of(hash: &str) -> &str {
+pub fn id_of(hash: &str) -> &str {
     hash.get(..ID_LENGTH).unwrap_or(hash)
 }
 
@@ -144,11 +166,14 @@ impl FromStr for JoinToken {
         let is_noise = |c: &char| c.is_whitespace() || "\"'\u{feff}".contains(*c);
         let text: String = text.chars().take(MAX_LENGTH as usize).filter(|c| !is_noise(c)).collect();
         let parse = || {
-            let (kind, rest) = text.strip_prefix("tepui-")?.split_once('@')?;
+            let (kind, rest) = match text.split_once('@') {
+                Some((prefix, rest)) => (prefix.strip_prefix("tepui-")?.parse().ok()?, rest),
+                None => (TokenKind::Certificate, text.as_str()),
+            };
             let (servers, rest) = rest.split_once('/')?;
             let (fingerprint, secret) = rest.split_once('.')?;
             let token = JoinToken {
-                kind: kind.parse().ok()?,
+                kind,
                 servers: ServerAddress::parse_list(servers).ok()?,
                 fingerprint: fingerprint.to_owned(),
                 secret: secret.to_owned(),

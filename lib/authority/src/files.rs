@@ -41,7 +41,7 @@ pub fn read(path: &Path) -> Result<String, CaError> {
 }
 
 /// Reads a file, or returns `None` if it doesn't exist.
-pub(crate) fn read_optional(path: &Path) -> Result<Option<String>, CaError> {
+pub fn read_optional(path: &Path) -> Result<Option<String>, CaError> {
     match fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => read.map(Some).map_err(failed("read", path)),
@@ -54,7 +54,7 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CaError>
 }
 
 /// Reads all JSON files of a directory, sorted by name.
-pub(crate) fn read_all<T: DeserializeOwned>(dir: &Path) -> Result<Vec<(PathBuf, T)>, CaError> {
+pub fn read_all<T: DeserializeOwned>(dir: &Path) -> Result<Vec<(PathBuf, T)>, CaError> {
     let entries = fs::read_dir(dir).map_err(failed("read", dir))?;
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
