@@ -82,6 +82,7 @@ fn new_token(flags: &CreateFlags, kind: TokenKind) -> Result<NewToken, CommandEr
     let defaults = match kind {
         TokenKind::Agent => NewToken::agent(),
         TokenKind::Server => NewToken::server(1),
+        TokenKind::Certificate => return Err(usage("use `tepui ca token`")),
         TokenKind::User => {
             flags.uses.refuse("a user token is for one login")?;
             let role = flags.role.parse(str::parse)?;

@@ -39,6 +39,7 @@ pub use authority::{
 };
 use authority::{DAY, host_port, messages, token};
 pub use host::{Follower, HostOptions, change_settings, open_agent, open_server, restore};
+pub use logic::stored_view;
 pub use service::{Backend, Handle, Service, ServiceConfig};
 
 /// Name of the cluster's records in ZooKeeper.

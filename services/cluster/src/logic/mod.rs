@@ -91,11 +91,9 @@ pub(crate) struct Accepted {
     pub(crate) view: ClusterView,
 }
 
-impl ClusterView {
-    /// The view in the records of the cluster's store.
-    pub fn from_records(records: &BTreeMap<String, Vec<u8>>) -> Option<ClusterView> {
-        serde_json::from_slice(records.get(VIEW_KEY)?).ok()
-    }
+/// The view in the records of the cluster's store.
+pub fn stored_view(records: &BTreeMap<String, Vec<u8>>) -> Option<ClusterView> {
+    serde_json::from_slice(records.get(VIEW_KEY)?).ok()
 }
 
 #[derive(Debug)]
@@ -128,7 +126,7 @@ impl State {
     }
 
     pub(crate) fn load(records: &BTreeMap<String, Vec<u8>>) -> Result<State, ClusterError> {
-        let view = ClusterView::from_records(records);
+        let view = stored_view(records);
         let mut state = State::empty(view.ok_or_else(|| ClusterError::Damaged(VIEW_KEY.to_owned()))?);
         state.ledger.load(records)?;
         Ok(state)

@@ -79,7 +79,7 @@ impl Cluster {
     }
 
     fn is_revoked(&self, key: &HostKey) -> bool {
-        self.state().revoked_keys().contains(&&key.public().hash())
+        self.state().ledger.revoked_keys(self.now).contains(&key.public().hash())
     }
 }
 

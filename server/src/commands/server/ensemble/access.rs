@@ -168,8 +168,7 @@ impl Shared {
                     && stored.generation == view.generation
                     && stored.version <= view.version + 1
             };
-            if component == Component::Cluster && ClusterView::from_records(&records).is_some_and(is_attempt)
-            {
+            if component == Component::Cluster && cluster::stored_view(&records).is_some_and(is_attempt) {
                 return Ok(());
             }
             return Err(EnsembleError::Occupied(format!("{} in ZooKeeper", store.root())));
