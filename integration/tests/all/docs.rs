@@ -383,7 +383,8 @@ fn flags_in_the_documents_exist() {
         let labels = ["deployment_", "moves_tasks", "port_variables", "pull_first", "service_ports"];
         let variables = variables.filter(|name| !labels.iter().any(|label| name.starts_with(label)));
         for flag in named.flat_map(|(_, code)| flags_in(code)).chain(variables) {
-            if !cache.any_command_has(&flag) {
+            // The variable of `--chronos.slack_url` has an underscore for the dot.
+            if !cache.any_command_has(&flag) && !cache.has("server", &flag.replacen('_', ".", 1)) {
                 wrong.push(format!("{}: there is no --{flag}", page.name));
             }
             seen.insert(flag);
