@@ -88,7 +88,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "epsilon" => "DURATION",
         "since" => "TIME",
         "output" | "content_type" => "FORMAT",
-        "behavior" | "image_sharing" | "recover" | "new_group_enforce_role" => "MODE",
+        "behavior" | "defaults" | "image_sharing" | "recover" | "new_group_enforce_role" => "MODE",
         "restart" => "POLICY",
         "registry" => "STORE",
         "isolation" => "ISOLATORS",
