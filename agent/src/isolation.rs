@@ -174,13 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn what_only_some_tasks_need_is_no_reason_to_refuse() {
+    fn optional_unsupported_isolators_are_accepted() {
         let read = parse("filesystem/linux,volume/sandbox_path,network/cni,volume/csi").unwrap();
         assert_eq!((read.cni, read.without_effect), (true, vec!["volume/csi"]));
     }
 
     #[test]
-    fn the_default_is_everything_but_a_network() {
+    fn default_isolation_enables_everything_except_network() {
         let mut usual = Isolation::default();
         usual.controllers.remove(&Controller::Hugetlb);
         let only = |runtime| Ok(isolators(runtime, false));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn single_names_bring_only_themselves() {
+    fn listing_isolators_enables_only_those() {
         let isolation =
             parse("cgroups/cpu,cgroups/mem,namespaces/pid,docker/runtime,filesystem/linux").unwrap();
         let isolation = isolation.runtime;
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn users_are_isolated_together_with_all_else() {
+    fn user_namespace_requires_the_other_namespaces() {
         let all = parse("cgroups,namespaces/user,namespaces").unwrap();
         assert!(all.users && all.runtime == parse("cgroups,namespaces").unwrap().runtime);
         assert!(
@@ -215,14 +215,14 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_v1_is_remembered() {
+    fn blkio_is_accepted_as_the_v1_name_of_io() {
         let of = |text| parse(text).unwrap();
         assert_eq!(of("cgroups/blkio").runtime, of("cgroups/io").runtime);
         assert_eq!((of("cgroups/blkio").only_v1, of("cgroups/io").only_v1), (vec!["cgroups/blkio"], vec![]));
     }
 
     #[test]
-    fn unusable_lists_are_refused() {
+    fn invalid_isolator_lists_are_rejected() {
         for (text, why) in [
             ("", "expected a list such as cgroups,namespaces"),
             ("cgroups,cgroups", "'cgroups' comes twice"),

@@ -81,7 +81,7 @@ mod tests {
     use model::Milli;
 
     #[test]
-    fn what_is_given_stays_and_what_is_missing_comes() {
+    fn given_resources_are_kept_and_missing_ones_detected() {
         let text = "cpus(web):1;mem:100;ports:[1-2];gpus:0";
         let resources = model::resources::parse(text, &Role::star()).unwrap();
         let given = ConfiguredResources { resources, names: model::resources::names(text), role: None };
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reserve_is_kept() {
+    fn detected_resources_leave_a_reserve_for_the_host() {
         assert_eq!(megabytes(Some(8 * GB), GB, GB), 7 * 1024);
         assert_eq!(megabytes(Some(GB), GB, GB), 512);
         assert_eq!(megabytes(None, 5 * GB, 10 * GB), 10 * 1024);

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_overrides_what_it_names() {
+    fn task_overrides_only_the_rotation_settings_it_sets() {
         let rotation = read_variables(&[
             ("CONTAINER_LOGGER_MAX_STDOUT_SIZE", "1MB"),
             ("CONTAINER_LOGGER_LOGROTATE_STDERR_OPTIONS", "rotate 5\nnocompress"),
@@ -170,7 +170,7 @@ mod tests {
 
     /// Options of logrotate as used by tasks that ran under Mesos.
     #[test]
-    fn options_that_can_not_be_had_are_left_out() {
+    fn unsupported_logrotate_options_are_ignored() {
         for (options, keep, ignored) in [
             ("rotate 9\ncompress", 9, "compress"),
             ("size 5k; copytruncate; daily; rotate 2", 2, ""),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_variable() {
+    fn errors_name_the_variable() {
         for (name, value, part) in [
             ("MAX_STDOUT_SIZE", "4095B", "at least 4KB"),
             ("MAX_STDERR_SIZE", "10", "such as 10MB"),

@@ -114,7 +114,7 @@ mod tests {
 
     /// Command lines as scripts and images contain them.
     #[test]
-    fn start_lines_of_marathon_chronos_and_mesos_dns_are_read() {
+    fn command_lines_of_marathon_chronos_and_mesos_dns_are_parsed() {
         for line in [
             "marathon --master a:1 --zk zk://a/b --task_launch_timeout 300000 --checkpoint --http_port 1 --http_port=2",
             "marathon -Duser.dir=/x -J-server --zk_compression --revive_offers_for_new_apps --max_instances_per_offer 100",
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_is_well_formed_and_explains_itself() {
+    fn every_command_is_well_formed_and_has_help() {
         tepui().debug_assert();
         for entry in entries() {
             for flag in ["--help", "--version"] {
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn every_value_has_a_specific_name() {
+    fn every_flag_value_has_a_specific_placeholder() {
         let mut unnamed = std::collections::BTreeSet::new();
         for (_, command) in all_commands(&tepui(), "") {
             let is_unnamed = |arg: &&clap::Arg| arg.get_value_names().is_some_and(|names| names[0] == "TEXT");

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_stands_before_the_image_is_rewritten() {
+    fn only_arguments_before_the_image_are_rewritten() {
         for (typed, meant) in [
             ("run --pull always alpine", "run --pull alpine"),
             ("run --pull=always alpine", "run --pull alpine"),

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn tips_lead_further() {
+    fn usage_errors_include_a_helpful_tip() {
         for (line, expected) in [
             ("run --detahc alpine", "a similar flag exists: '--detach'"),
             ("agent --wrok_dir=/x", "a similar flag exists: '--work_dir'"),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn tips_name_commands_that_there_are() {
+    fn tips_name_only_existing_commands() {
         let program = tepui();
         for (name, tip) in EQUIVALENTS {
             let words: Vec<String> = name.split(' ').map(str::to_owned).collect();

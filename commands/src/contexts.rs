@@ -276,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_context_replaces_none() {
+    fn new_context_never_overwrites_an_existing_one() {
         let mut taken = Vec::new();
         for expected in ["default", "10.0.0.1", "default-2", "default-3"] {
             let name = free_name(&taken, Some([10, 0, 0, 1].into()));

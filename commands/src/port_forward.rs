@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_written_as_for_kubectl() {
+    fn ports_use_kubectl_syntax() {
         let parse = |text| PortPair::parse(text).ok().map(|pair| [pair.local, pair.remote]);
         assert_eq!(
             ["8080:80", "80", ":80", "0:80"].map(parse),

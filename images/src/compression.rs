@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs gzip, bzip2, xz, zstd"]
-    fn first_bytes_tell_and_everything_comes_out() {
+    fn compression_is_detected_by_magic_bytes_and_decoded() {
         testkit::require_programs(&["gzip", "bzip2", "xz", "zstd"]);
         for (program, compression) in [
             ("cat", Compression::Plain),

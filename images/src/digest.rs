@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accepts_only_the_two_exact_forms() {
+    fn only_the_two_canonical_digest_forms_are_accepted() {
         let good = format!("sha256:{}", "0af9".repeat(16));
         assert_eq!(good.parse::<Digest>().unwrap().to_string(), good);
         assert!(format!("sha512:{}", "0".repeat(128)).parse::<Digest>().is_ok());
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_what_streams_by() {
+    fn streamed_data_is_hashed() {
         let mut hasher = Hasher::new(Algorithm::Sha256);
         hasher.update(b"a");
         hasher.update(b"bc");

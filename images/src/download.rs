@@ -363,7 +363,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirects_lead_to_other_servers_but_not_home() {
+    fn redirects_may_reach_other_servers_but_not_the_local_host() {
         let url = |text: &str| Url::parse(text).unwrap();
         let network = url("https://user:secret@files.example.org/f");
         let own = url("http://127.0.0.1:8000/f");

@@ -114,7 +114,7 @@ mod tests {
     use crate::registry::GuardedResolver;
 
     #[tokio::test]
-    async fn every_spelling_of_the_loopback_is_behind_the_fence() {
+    async fn all_loopback_address_forms_are_blocked() {
         let check = |server: SocketAddr| {
             if is_host_address(server.ip()) { Err(Fenced("own".into())) } else { Ok(()) }
         };

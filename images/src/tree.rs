@@ -110,7 +110,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[test]
-    fn removes_trees_but_not_what_links_point_to() {
+    fn tree_removal_does_not_follow_symlinks() {
         let place = tempfile::tempdir().unwrap();
         let (canary, tree) = (place.path().join("canary"), place.path().join("tree"));
         std::fs::create_dir_all(tree.join("a/b/c")).unwrap();
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_of_any_depth_takes_few_descriptors() {
+    fn deep_trees_need_few_file_descriptors() {
         let place = tempfile::tempdir().unwrap();
         let tree = place.path().join("tree");
         std::fs::create_dir(&tree).unwrap();

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_found_in_json_and_in_protobuf() {
+    fn canary_is_found_in_json_and_protobuf() {
         let task = v1::Task { container: Some(Box::new(container())), ..Default::default() };
         assert!(leaks_in(wire::json::to_string(&task).as_bytes()));
         assert!(leaks_in(&wire::proto::encode(&task)));

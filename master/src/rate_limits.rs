@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_get_turns_until_the_capacity_is_used() {
+    fn calls_are_queued_up_to_the_capacity() {
         let limits = r#"{"limits": [{"principal": "slow", "qps": 0.5, "capacity": 2}, {"principal": "free"}],
             "aggregate_default_qps": 1}"#;
         let (limits, start) = (read(limits).unwrap(), Instant::now());

@@ -401,7 +401,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_reported_as_mesos_does() {
+    fn addresses_are_reported_as_in_mesos() {
         let port =
             PortMapping { protocol: crate::ports::Protocol::Udp, host_port: 31_000, container_port: 53 };
         let interface = Interface {

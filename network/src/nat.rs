@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn ports_come_and_go_with_their_container() {
+    fn port_mappings_are_added_and_removed_with_their_container() {
         on_another_host(|| {
             let filter = Netlink::netfilter().unwrap();
             let (first, second) = (container(2, 8080), container(3, 8081));

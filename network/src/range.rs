@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_share_a_large_range_and_take_a_small_one_whole() {
+    fn large_range_is_split_between_agents_and_a_small_one_is_not() {
         let all: Vec<String> = parts(range("10.215.0.0/16")).map(|part| part.to_string()).collect();
         assert_eq!((all.len(), all[1].as_str()), (16, "10.215.16.0/20"));
         let whole: Vec<Subnet> = parts(range("10.1.2.0/24")).collect();

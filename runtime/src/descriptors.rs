@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn descriptors_arrive_with_their_bytes() {
+    fn file_descriptors_are_passed_with_their_payload() {
         let (ours, theirs) = UnixStream::pair().unwrap();
         let mut buffer = [0; 16];
         assert_eq!(receive(&theirs, &mut buffer).unwrap_err().kind(), io::ErrorKind::WouldBlock);

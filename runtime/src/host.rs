@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kernel_versions() {
+    fn kernel_versions_are_parsed() {
         assert_eq!(kernel_version("6.1.0-18-cloud-amd64"), (6, 1));
         assert_eq!(kernel_version("5.14"), (5, 14));
         assert_eq!(kernel_version("6.18.44-fc-v595"), (6, 18));
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_of_disks_need_bfq_or_io_cost() {
+    fn io_weights_need_bfq_or_io_cost() {
         let dir = tempfile::tempdir().unwrap();
         let (costs, disks) = (dir.path().join("io.cost.qos"), dir.path().join("block"));
         assert!(!applies_io_weights(&costs, &disks));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_namespaces_are_reported_only_if_isolated() {
+    fn missing_namespaces_are_reported_only_if_requested() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["mnt", "pid", "ipc", "uts"] {
             fs::write(dir.path().join(name), "").unwrap();

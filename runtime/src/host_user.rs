@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_hold_for_owner_group_and_others() {
+    fn file_modes_are_enforced_for_owner_group_and_others() {
         let dir = tempfile::tempdir().unwrap();
         let mut stat = rustix::fs::stat(dir.path()).unwrap();
         (stat.st_uid, stat.st_gid) = (5, 6);

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_record_on_disk_keeps_its_shape() {
+    fn on_disk_record_format_is_stable() {
         let record = ContainerOutcome::Exited(ExitRecord {
             status: Exit::Signal(9),
             oom_kills: 1,

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_scheduler_is_named_without_its_login() {
+    fn invalid_scheduler_url_is_reported_without_credentials() {
         for (text, shown) in [
             ("http://user:hush@host:8080", "--marathon=…@host:8080: expected host:port"),
             ("user:hu@sh@host:8080/", "--marathon=…@host:8080/: expected host:port"),

@@ -49,9 +49,9 @@ enum Masters {
 impl Masters {
     fn test(self) -> &'static str {
         match self {
-            Masters::Single => "seeds::seeds",
+            Masters::Single => "seeds::single_master_invariants_hold_for_all_seeds",
             Masters::WithOperations => "seeds::no_operation_is_lost_or_done_twice",
-            Masters::Contending => "seeds::whatever_happens_to_masters_and_ensemble_no_task_is_lost",
+            Masters::Contending => "seeds::no_task_is_lost_under_master_and_zookeeper_faults",
         }
     }
 
@@ -229,12 +229,12 @@ impl Run {
 }
 
 #[test]
-fn seeds() {
+fn single_master_invariants_hold_for_all_seeds() {
     run(Masters::Single);
 }
 
 #[test]
-fn whatever_happens_to_masters_and_ensemble_no_task_is_lost() {
+fn no_task_is_lost_under_master_and_zookeeper_faults() {
     run(Masters::Contending);
 }
 
@@ -269,7 +269,7 @@ fn run(masters: Masters) {
 }
 
 #[test]
-fn a_seed_decides_everything() {
+fn simulation_is_deterministic_per_seed() {
     for masters in [Masters::Single, Masters::Contending] {
         let run = || {
             let mut world = World::new(7);

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_follow_an_end() {
+    fn only_valid_updates_may_follow_a_terminal_state() {
         use TaskState::{Failed, Finished, Gone, Lost, Running};
         let finished = status(Finished, Source::Executor, None);
         let removed = |state| status(state, Source::Master, Some(Reason::AgentRemoved));

@@ -37,8 +37,8 @@ tests_needing() {
         "#\[ignore = \"needs (.*, )?$1(, .*)?\"\]" . | sed -nE 's/^ *(async )?fn (\w+).*/\2/p'
     # agent/tests/containers has a harness of its own, without attributes.
     case $1 in
-    "a disk") echo disk_limit_of_the_operator ;;
-    "idmapped mounts") printf '%s\n' root_of_a_task_is_nobody_on_the_host files_that_can_not_be_given_to_others ;;
+    "a disk") echo operator_disk_limit_is_applied ;;
+    "idmapped mounts") printf '%s\n' task_root_is_unprivileged_on_the_host agent_refuses_user_namespaces_without_idmapped_mounts ;;
     esac
 }
 

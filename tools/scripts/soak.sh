@@ -20,19 +20,19 @@ cd "$(dirname "$0")/../.."
 seeds() {
     step "the simulation: ${SIM_SEEDS:=100000} seeds"
     SIM_SEEDS="$SIM_SEEDS" SIM_AUDIT="${SIM_AUDIT:-7}" cargo nextest run --profile soak --cargo-profile soak --no-capture \
-        -p simulation -E 'test(=seeds::seeds)'
+        -p simulation -E 'test(=seeds::single_master_invariants_hold_for_all_seeds)'
     step "the simulation: ${SIM_CONTENDING:=$SIM_SEEDS} seeds with masters that contend"
     SIM_SEEDS="$SIM_CONTENDING" SIM_AUDIT="${SIM_AUDIT:-7}" cargo nextest run --profile soak --cargo-profile soak --no-capture \
-        -p simulation -E 'test(=seeds::whatever_happens_to_masters_and_ensemble_no_task_is_lost)'
+        -p simulation -E 'test(=seeds::no_task_is_lost_under_master_and_zookeeper_faults)'
     step "the simulation: as many elections as seeds"
     SIM_ELECTIONS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
         -p simulation -E 'test(/^election::/)'
     step "the simulation: ${SIM_MARATHONS:=$SIM_SEEDS} seeds of the Marathon scheduler"
     SIM_MARATHONS="$SIM_MARATHONS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
-        -p simulation -E 'test(/^marathon::seeds::(whatever_happens|old_instances_stay)/)'
+        -p simulation -E 'test(/^marathon::seeds::(apps_converge|old_instances_stay)/)'
     step "the simulation: ${SIM_CHRONOS_COUNT:=$SIM_SEEDS} seeds of the Chronos scheduler"
     SIM_CHRONOS_COUNT="$SIM_CHRONOS_COUNT" cargo nextest run --profile soak --cargo-profile soak --no-capture \
-        -p simulation -E 'test(=chronos::seeds::whatever_happens_each_due_run_starts_once_or_is_reported)'
+        -p simulation -E 'test(=chronos::seeds::each_due_run_starts_once_or_is_reported_under_random_faults)'
     step "the simulation: as many seeds with changes of quota"
     SIM_SEEDS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
         -p simulation -E 'test(/^sharing::/)'
@@ -46,7 +46,7 @@ tests() {
     step "every test in its long form, ${TASKS:=10000} tasks through one agent"
     share_ensemble
     SOAK=1 TASKS="$TASKS" TERMS="${TERMS:-50}" tools/scripts/nextest.sh soak \
-        'not test(/^large::|^election::/) and not test(/^seeds::(seeds|whatever)|^(marathon|chronos)::seeds::/)'
+        'not test(/^large::|^election::/) and not test(/^seeds::(single_master|no_task_is_lost)|^(marathon|chronos)::seeds::/)'
 }
 
 system() {

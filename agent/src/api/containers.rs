@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_contain_those_of_the_containers_around() {
+    fn nested_container_ids_include_their_parents() {
         let id = |value: &str, parent: Option<v1::ContainerId>| v1::ContainerId {
             value: value.to_owned(),
             parent: parent.map(Box::new),

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_validated_as_by_mesos() {
+    fn executor_calls_are_validated_as_in_mesos() {
         let call = |rest: &str| read(&format!("{{{IDS},{rest}}}"));
         let update = |fields: &str| {
             call(&format!(r#""type":"UPDATE","update":{{"status":{{"task_id":{{"value":"t"}},{fields}}}}}"#))

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_clients_that_may_write_choose_a_server_to_connect_to() {
+    fn probing_a_given_server_requires_write_access() {
         let found = |path| serving::routes::find(ROUTES, PROCESS, path).unwrap().route;
         assert_eq!(found("/api/network"), Route::Network { takes_name: true });
         assert_eq!(found("/api/network").realm(), Some(READWRITE));

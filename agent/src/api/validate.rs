@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn container_ids_have_the_rules_of_mesos() {
+    fn container_ids_are_validated_as_in_mesos() {
         let long = format!(r#"{{"value":"{}"}}"#, "a".repeat(243));
         let mut all = Vec::new();
         for id in [
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_need_their_messages() {
+    fn calls_without_their_payload_are_rejected() {
         let all = [
             r#"{}"#,
             r#"{"type":"GET_HEALTH"}"#,
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_and_resources_depend_on_the_level() {
+    fn allowed_limits_and_resources_depend_on_the_nesting_level() {
         let ids = [
             r#"{"value":"a"}"#,
             r#"{"value":"b","parent":{"value":"a"}}"#,

@@ -54,7 +54,7 @@ fn names(registry: &Registry, chosen: Option<&[String]>) -> Vec<String> {
 }
 
 #[test]
-fn gpus_are_counted_by_their_nodes() {
+fn gpus_are_identified_by_their_device_nodes() {
     let nvidia = registry(&[("a.yaml", &format!("\u{feff}{}", NVIDIA.replace('\n', "\r\n")))]);
     assert_eq!(names(&nvidia, None), ["nvidia.com/gpu=GPU-a", "nvidia.com/gpu=1"], "{:?}", nvidia.problems);
     assert_eq!(names(&nvidia, Some(&["0".to_owned()])), ["nvidia.com/gpu=GPU-a"]);
@@ -65,7 +65,7 @@ fn gpus_are_counted_by_their_nodes() {
 }
 
 #[test]
-fn the_later_directory_wins_and_a_broken_file_is_named() {
+fn the_later_directory_wins_and_a_broken_file_is_reported() {
     let old = spec("a.com/fpga", &[("0", &["/dev/gone"])]);
     let new = spec("a.com/fpga", &[("0", &["/dev/null"])]);
     let registry = registry(&[("a.json", &old), ("b.json", &new), ("c.yaml", "kind: ["), ("d.txt", "")]);
@@ -76,7 +76,7 @@ fn the_later_directory_wins_and_a_broken_file_is_named() {
 }
 
 #[test]
-fn edits_have_the_hosts_numbers_and_no_duplicates() {
+fn cdi_edits_use_host_device_numbers_without_duplicates() {
     let registry = registry(&[("a.yaml", NVIDIA)]);
     let mut edits = Edits::default();
     for name in ["0", "1", "GPU-a"] {
@@ -95,7 +95,7 @@ fn edits_have_the_hosts_numbers_and_no_duplicates() {
 }
 
 #[test]
-fn missing_files_are_named() {
+fn missing_files_are_reported() {
     let stale = registry(&[("a.yaml", &NVIDIA.replace("/etc/passwd", "/gone/libcuda.so.9"))]);
     let error = Edits::default().add_device(stale.device("nvidia.com/gpu=0").unwrap()).unwrap_err();
     let end = "a.yaml names /gone/libcuda.so.9, which is missing; after a driver upgrade run nvidia-ctk cdi generate";

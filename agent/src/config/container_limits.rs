@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn devices_have_limits() {
+    fn io_limits_of_devices_are_parsed() {
         let want = IoMax {
             major: 254,
             minor: 16,
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_pages_have_sizes() {
+    fn hugetlb_limits_are_parsed() {
         assert_eq!(hugetlb("2MB=64MB"), Ok(HugetlbLimit { page_bytes: 2 << 20, limit_bytes: 64 << 20 }));
         for text in ["", "2MB", "2MB=", "3MB=3MB", "0B=1MB", "1GB:0B"] {
             assert!(hugetlb(text).is_err(), "{text}");

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_tasks_may_mount() {
+    fn host_volume_directories_are_parsed_and_validated() {
         let read = |flags: &[(&str, &str)]| {
             let mut values = FlagValues::default();
             flags.iter().for_each(|(name, value)| values.set(name, *value));

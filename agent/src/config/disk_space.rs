@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_of_free_space() {
+    fn min_free_disk_accepts_sizes_and_percentages() {
         let read = |text: &str| {
             let mut values = FlagValues::default();
             if !text.is_empty() {

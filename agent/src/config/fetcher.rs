@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_that_are_missing_are_named() {
+    fn directories_that_are_missing_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         let (there, gone) = (dir.path().to_owned(), dir.path().join("gone"));
         let mut settings = fetcher(&Flags::default()).unwrap();
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn mesos_flags_and_directories_of_the_host() {
+    fn fetcher_flags_are_parsed_and_validated() {
         let read = |flags: &[(&str, &str)]| {
             let mut values = FlagValues::default();
             flags.iter().for_each(|(name, value)| values.set(name, *value));

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_and_packets() {
+    fn network_ranges_and_mtu_are_parsed_and_validated() {
         let texts = |networks: NetworkSettings| {
             networks.ranges.iter().map(ToString::to_string).collect::<Vec<String>>().join(" ")
         };
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn cni_takes_plugins_and_networks() {
+    fn cni_requires_plugin_and_config_directories() {
         let of = |pairs: &[(&str, &str)]| {
             let mut values = FlagValues::default();
             pairs.iter().for_each(|(name, value)| values.set(name, *value));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn name_servers_of_overlay_networks() {
+    fn default_dns_is_selected_per_overlay_network() {
         let entry = |mode: &str, name: &str, server: &str| {
             format!(r#"{{"network_mode": "{mode}", {name} "dns": {{"nameservers": ["{server}"]}}}}"#)
         };
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn name_servers_of_the_bridge_network() {
+    fn default_dns_of_the_bridge_network_is_parsed() {
         let dns = |text: &str| with("default_container_dns", text);
         let found = dns(
             r#"{"mesos": [{"network_mode": "CNI", "network_name": "other", "dns": {"nameservers": ["10.0.0.1"]}},

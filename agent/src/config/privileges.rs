@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_json_and_as_a_list() {
+    fn capability_names_are_parsed_from_json_or_a_list() {
         let both = ["CAP_CHOWN", "CAP_NET_RAW"].map(|name| name.parse().unwrap());
         for text in [r#" {"capabilities": ["CHOWN", "NET_RAW"]}"#, "chown, cap_net_raw,"] {
             assert_eq!(read(text), Ok(both.into()), "{text}");

@@ -26,7 +26,7 @@ fn defaults_are_usable() {
 }
 
 #[test]
-fn a_master_is_an_address_or_an_ensemble_whose_password_is_not_shown() {
+fn master_flag_accepts_an_address_or_zk_url_and_hides_the_password() {
     assert_eq!(with(&[("master", "m1:5050")]).unwrap().master.unwrap().to_string(), "m1:5050");
     let config = with(&[("master", "zk://me:secret@zk1:2181/mesos")]).unwrap();
     assert_eq!(config.master.as_ref().unwrap().to_string(), "zk://me:…@zk1:2181/mesos");
@@ -35,7 +35,7 @@ fn a_master_is_an_address_or_an_ensemble_whose_password_is_not_shown() {
 }
 
 #[test]
-fn what_may_be_a_secret_is_not_shown() {
+fn sensitive_flag_values_are_redacted() {
     let config = with(&[
         ("docker_config", r#"{"auths":{"r":{"auth":"aHVzaDpodXNo"}}}"#),
         ("executor_environment_variables", r#"{"TOKEN":"hush"}"#),
@@ -51,7 +51,7 @@ fn what_may_be_a_secret_is_not_shown() {
 }
 
 #[test]
-fn refusals_name_the_flag() {
+fn errors_name_the_flag() {
     for (name, value, part) in [
         ("ip", "0.0.0.0", "--insecure"),
         ("master", "zk://u:hush@h:2181", "zk://…: the URL has no path"),
@@ -141,7 +141,7 @@ fn refusals_name_the_flag() {
 }
 
 #[test]
-fn all_that_is_refused_is_named_at_once() {
+fn all_invalid_flags_are_reported_together() {
     let refused = [("modules_dir", "/m"), ("isolation", "disk/xfs"), ("enforce_container_ports", "true")];
     let message = with(&refused).unwrap_err().to_string();
     assert!(refused.iter().all(|(name, _)| message.contains(&format!("--{name}="))), "{message}");
@@ -150,7 +150,7 @@ fn all_that_is_refused_is_named_at_once() {
 
 /// Mesos accepts these flags, and so does tepui: they have no effect, or only tasks that need them fail.
 #[test]
-fn what_no_task_may_miss_does_not_stop_the_start() {
+fn harmless_unsupported_settings_do_not_prevent_startup() {
     for setting in [("hooks", ""), ("isolation", "filesystem/posix,network/cni,cgroups/cpu")] {
         assert!(with(&[setting]).is_ok(), "{setting:?}");
     }
@@ -160,7 +160,7 @@ fn what_no_task_may_miss_does_not_stop_the_start() {
 }
 
 #[test]
-fn registries_as_urls() {
+fn registry_flags_accept_urls() {
     let images =
         with(&[("docker_registry", "http://r:5000/"), ("insecure_registries", "a, b")]).unwrap().images;
     assert_eq!(images.registry.as_deref(), Some("r:5000"));
@@ -173,7 +173,7 @@ fn registries_as_urls() {
 }
 
 #[test]
-fn resources_as_text_and_as_json() {
+fn resources_are_parsed_from_text_and_json() {
     let text = with(&[("resources", "cpus:2;mem(web):512")]).unwrap().resources;
     assert_eq!(text.names.iter().collect::<Vec<_>>(), ["cpus", "mem"]);
     let json = r#"[{"name":"cpus","type":"SCALAR","scalar":{"value":2}},
@@ -201,14 +201,14 @@ fn no_flag_is_both_known_and_ignored() {
 }
 
 #[test]
-fn nothing_of_something_is_not_detected() {
+fn resources_set_to_zero_are_not_autodetected() {
     let given = with(&[("resources", "cpus:0;disk(web):0")]).unwrap().resources;
     assert!(given.resources.is_empty());
     assert_eq!(given.names.iter().collect::<Vec<_>>(), ["cpus", "disk"]);
 }
 
 #[test]
-fn the_logger_of_mesos_has_two_names_and_four_settings() {
+fn mesos_logrotate_logger_names_and_settings_are_accepted() {
     for name in ["logrotate", "org_apache_mesos_LogrotateContainerLogger"] {
         let flags = [
             ("container_logger", name),
@@ -223,7 +223,7 @@ fn the_logger_of_mesos_has_two_names_and_four_settings() {
 }
 
 #[test]
-fn disk_usage_is_watched_when_asked_for() {
+fn disk_usage_is_monitored_if_enabled() {
     let quota = |flags: &[(&str, &str)]| with(flags).unwrap().disk_quota;
     assert!(quota(&[("isolation", "cgroups,disk/du")]).measured);
     assert!(quota(&[("isolation", "cgroups,posix/disk")]).measured);
@@ -233,7 +233,7 @@ fn disk_usage_is_watched_when_asked_for() {
 }
 
 #[test]
-fn capabilities_that_an_operator_allows() {
+fn allowed_capabilities_are_parsed_from_flags() {
     let of = |flags: &[(&str, &str)]| with(flags).map(|config| config.privileges);
     let set = |names: &str| names.split_whitespace().map(|name| name.parse().unwrap()).collect();
     let privileges = |default, bounding, allow_privileged| Privileges { default, bounding, allow_privileged };
@@ -253,7 +253,7 @@ fn capabilities_that_an_operator_allows() {
 }
 
 #[test]
-fn executors_have_time_and_tokens() {
+fn executor_timeouts_and_token_flags_are_parsed() {
     let of = |flags: &[(&str, &str)]| with(flags).unwrap().executors;
     let usual = of(&[]);
     let seconds = [usual.registration_timeout, usual.reregistration_timeout].map(|timeout| timeout.as_secs());
@@ -265,13 +265,13 @@ fn executors_have_time_and_tokens() {
 }
 
 #[test]
-fn a_domain_is_read() {
+fn fault_domain_is_parsed() {
     let text = r#"{"fault_domain":{"region":{"name":"r"},"zone":{"name":"z"}}}"#;
     assert_eq!(with(&[("domain", text)]).unwrap().domain.unwrap().fault_domain.unwrap().zone.name, "z");
 }
 
 #[test]
-fn images_are_collected_as_mesos_is_told_to() {
+fn mesos_image_gc_config_is_parsed() {
     let text = r#"{"image_disk_headroom":0.2,"image_disk_watch_interval":{"nanoseconds":3600000000000},
         "excluded_images":[{"type":"DOCKER","docker":{"name":"busybox"}}]}"#;
     let collection = with(&[("image_gc_config", text)]).unwrap().images.collection.unwrap();
@@ -281,7 +281,7 @@ fn images_are_collected_as_mesos_is_told_to() {
 }
 
 #[test]
-fn what_every_container_gets() {
+fn container_defaults_are_parsed_from_flags() {
     let config = with(&[
         ("isolation", "cgroups/all,namespaces,namespaces/user"),
         ("user_namespace_ids", "200000:70000"),

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_for_cpus_and_mem_above_their_requests() {
+    fn only_cpu_and_memory_limits_above_the_request_are_accepted() {
         let check = |limits: &[(&str, f64)]| {
             let limit =
                 |(name, value): &(&str, f64)| ((*name).to_owned(), v1::value::Scalar { value: *value });
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quota_is_all_disk_without_a_volume() {
+    fn disk_quota_excludes_persistent_volumes() {
         assert_eq!(disk_quota(&requests()), Some((10 << 20) + (1 << 19)));
         assert_eq!(disk_quota(&Resources::none()), None);
         let mut volume = model::resources::parse("disk(web):100", &Role::star()).unwrap().to_wire();

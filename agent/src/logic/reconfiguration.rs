@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_and_additive_as_in_mesos() {
+    fn equal_and_additive_policies_match_mesos() {
         let before =
             ("cpus:2;mem(web):100;ports:[10-20];disks:{a,b}", "rack:r1;level:3;ids:[1-5];tags:{x,y}");
         for (now, expected) in [
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_that_an_earlier_version_read_otherwise_are_the_same() {
+    fn attributes_parsed_by_an_earlier_version_compare_equal() {
         let now = agent("cpus:1", "team:blue green;shift:-1;rack:r1;level:0.1");
         let mut before = now.clone();
         before.attributes[0].text = Some(v1::value::Text { value: "blue green".to_owned() });
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn name_port_and_a_domain_stay() {
+    fn hostname_port_and_domain_cannot_change() {
         let before = agent("cpus:1", "");
         let domain = |name: &str| {
             let region = v1::domain_info::fault_domain::RegionInfo { name: name.to_owned() };

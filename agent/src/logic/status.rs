@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_of_commands() {
+    fn command_exits_map_to_task_statuses() {
         let task = v1::TaskInfo {
             max_completion_time: Some(v1::DurationInfo { nanoseconds: 2_000_000_000 }),
             ..Default::default()
@@ -266,7 +266,7 @@ mod tests {
         "#]].assert_eq(&lines);
     }
     #[test]
-    fn whose_memory_ran_out_is_said() {
+    fn oom_status_says_which_limit_was_hit() {
         let resources = model::resources::parse("cpus:1;mem:64", &Role::star()).unwrap();
         let draft = |status, shortage| {
             let exit = ContainerExit { status, shortage: Some(shortage), killed: None };

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_work_dir_has_one_agent_and_closed_doors() {
+    fn work_dir_is_locked_and_has_restrictive_permissions() {
         let dir = tempfile::tempdir().unwrap();
         let work_dir = dir.path().join("work");
         let taken = lock_work_dir(&work_dir).unwrap();
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn all_cgroups_with_containers_are_remembered() {
+    fn earlier_cgroups_roots_are_remembered() {
         let dir = tempfile::tempdir().unwrap();
         let earlier = |current| earlier_cgroups_roots(dir.path(), current).unwrap();
         assert_eq!(earlier("tepui.slice/a"), ["mesos"]);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_runtime_dir_has_one_agent_and_one_owner() {
+    fn runtime_dir_is_exclusive_to_one_agent_and_owner() {
         let dir = tempfile::tempdir().unwrap();
         let (run, one, other) = (dir.path().join("run"), dir.path().join("one"), dir.path().join("other"));
         fs::create_dir(&one).unwrap();

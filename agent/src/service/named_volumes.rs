@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_finished_seed_wins() {
+    fn first_of_concurrent_volume_seeds_wins() {
         let work = tempfile::tempdir().unwrap();
         let volumes = NamedVolumes::new(&Paths::new(work.path()));
         let path: VolumePath = "/shop/data".parse().unwrap();
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn only_unused_volumes_go_to_the_trash_and_come_back() {
+    fn only_unused_volumes_can_be_trashed_and_restored() {
         let work = tempfile::tempdir().unwrap();
         let paths = Paths::new(work.path());
         let volumes = NamedVolumes::new(&paths);
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn each_top_level_path_has_its_own_limit() {
+    fn volume_limit_applies_per_top_level_path() {
         let work = tempfile::tempdir().unwrap();
         let volumes = NamedVolumes::new(&Paths::new(work.path()));
         for number in 0..MAX_VOLUMES {

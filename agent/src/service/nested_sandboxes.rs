@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn sandboxes_are_nested_also_in_those_of_earlier_releases() {
+    fn nested_sandboxes_work_under_those_of_earlier_releases() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::new(dir.path());
         let earlier = dir.path().join("containers/top.old");

@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_assigned_volume_gets_the_data() {
+    fn trashed_data_is_restored_only_to_the_assigned_volume() {
         let (_work, paths, trash) = with_entries(&["old"]);
         assert_eq!(fs::metadata(&trash.records).unwrap().mode() & 0o777, 0o700);
         let assignment = Assignment { role: "db".to_owned(), volume: "new".to_owned() };
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_expire_and_the_oldest_make_room() {
+    fn trash_entries_expire_and_the_oldest_are_evicted() {
         let (work, _, trash) = with_entries(&["a", "b", "c"]);
         let volumes = || trash.list().into_iter().map(|entry| entry.volume).collect::<Vec<_>>();
         trash.sweep(DAY, |_| false);

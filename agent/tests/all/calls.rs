@@ -23,7 +23,7 @@ fn of(kind: call::Type) -> Call {
 }
 
 #[tokio::test]
-async fn what_runs_is_shown() {
+async fn running_tasks_are_listed() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();
@@ -55,7 +55,7 @@ async fn what_runs_is_shown() {
 }
 
 #[tokio::test]
-async fn the_agent_tells_of_itself() {
+async fn agent_returns_information_about_itself() {
     let set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();
@@ -92,7 +92,7 @@ async fn images_are_pruned_on_request() {
 
 /// http.md section 4: the order of checks, each of which ends it.
 #[tokio::test]
-async fn codes_before_any_answer() {
+async fn malformed_calls_get_the_right_status_code() {
     let set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();
@@ -211,7 +211,7 @@ async fn containers_are_killed_on_request() {
 
 /// http.md section 4: 405 carries Allow.
 #[tokio::test]
-async fn only_post_will_do() {
+async fn only_post_is_allowed() {
     let set = TestAgent::new().await;
     let agent = set.agent().await;
     let answer = get(agent.address(), "/api/v1").await;
@@ -222,7 +222,7 @@ async fn only_post_will_do() {
 
 /// http.md section 4: JSON before protobuf when the client accepts both.
 #[tokio::test]
-async fn answers_in_the_form_that_is_accepted() {
+async fn response_format_follows_the_accept_header() {
     let set = TestAgent::new().await;
     let agent = set.agent().await;
     let health = br#"{"type":"GET_HEALTH"}"#;

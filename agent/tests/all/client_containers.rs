@@ -56,7 +56,7 @@ async fn a_standalone_container_is_launched_shown_and_removed() {
 }
 
 #[tokio::test]
-async fn a_nested_container_is_found_within_the_one_around_it() {
+async fn nested_container_is_listed_under_its_parent() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();

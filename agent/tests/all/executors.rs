@@ -103,7 +103,7 @@ async fn an_executor_talks_with_its_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restricted_executor_cant_choose_the_address_of_its_task() {
+async fn a_restricted_executor_cannot_choose_the_address_of_its_task() {
     for is_restricted in [false, true] {
         let mut set = TestAgent::new().await;
         let agent = set.agent().await;

@@ -40,7 +40,7 @@ impl Sandbox {
 }
 
 #[tokio::test]
-async fn a_file_has_three_names() {
+async fn sandbox_file_is_readable_under_three_paths() {
     let it = sandbox("t").await;
     let real = it.directory.to_str().unwrap().to_owned();
     let latest = it.directory.with_file_name("latest").to_str().unwrap().to_owned();
@@ -54,7 +54,7 @@ async fn a_file_has_three_names() {
 }
 
 #[tokio::test]
-async fn calls_of_clusterd_read_logs_and_raise_the_memory_limit() {
+async fn clusterd_calls_read_logs_and_raise_the_memory_limit() {
     let it = sandbox("t").await;
     fs::write(it.directory.join("stderr"), "").unwrap();
     let id = json!({"value": it.directory.file_name().unwrap().to_str()});
@@ -107,7 +107,7 @@ async fn each_run_of_a_task_has_its_own_files() {
 
 /// Mesos: an external log file is attached under `/slave/log`.
 #[tokio::test]
-async fn the_log_is_shown_where_there_is_one() {
+async fn agent_log_is_served_if_configured() {
     let set = TestAgent::new().await;
     let log = set.dir.path().join("agent.log");
     fs::write(&log, "one line").unwrap();
@@ -133,7 +133,7 @@ async fn the_log_is_shown_where_there_is_one() {
 }
 
 #[tokio::test]
-async fn offsets_and_lengths() {
+async fn file_reads_honor_offset_and_length() {
     let it = sandbox("100% odd:id").await;
     let path = "/frameworks/F/executors/100% odd:id/runs/latest/stdout";
     let escaped = "/frameworks/F/executors/100%25 odd:id/runs/latest/stdout";
@@ -259,7 +259,7 @@ async fn directories_are_listed() {
 }
 
 #[tokio::test]
-async fn downloads_are_whole() {
+async fn downloads_return_the_complete_file() {
     let it = sandbox("t").await;
     let content: Vec<u8> = (0..300_000u32).map(|n| n.to_le_bytes()[n as usize % 3]).collect();
     fs::write(it.directory.join("odd \"name\".json"), &content).unwrap();

@@ -8,7 +8,7 @@ use crate::common::{TestMaster, eventually, framework, lines, task};
 use crate::fake::TestAgent;
 
 #[tokio::test]
-async fn a_task_over_the_link() {
+async fn task_is_launched_over_the_master_link() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     let Body::Register(hello) = set.master.register().await else { panic!("a new agent registers") };
@@ -30,7 +30,7 @@ async fn a_task_over_the_link() {
 }
 
 #[tokio::test]
-async fn a_cut_link_is_made_again() {
+async fn agent_reconnects_after_a_dropped_link() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;
@@ -48,7 +48,7 @@ async fn a_cut_link_is_made_again() {
 }
 
 #[tokio::test]
-async fn links_that_are_cut_one_after_another_are_made_again_soon() {
+async fn agent_reconnects_quickly_after_repeated_drops() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;
@@ -88,7 +88,7 @@ async fn an_unacknowledged_update_survives_a_new_master() {
 }
 
 #[tokio::test]
-async fn a_restarted_agent_goes_on_under_its_id() {
+async fn restarted_agent_keeps_its_id() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;
@@ -113,7 +113,7 @@ async fn a_restarted_agent_goes_on_under_its_id() {
 
 /// behaviour.md section 13: `--recover=cleanup` destroys all earlier containers, removes the agent's id, and exits.
 #[tokio::test]
-async fn cleaning_up_ends_containers_and_forgets_the_agent() {
+async fn cleanup_kills_containers_and_clears_the_agent_id() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;
@@ -135,7 +135,7 @@ async fn cleaning_up_ends_containers_and_forgets_the_agent() {
 }
 
 #[tokio::test]
-async fn an_agent_that_is_killed_and_started_again_tells_how_a_task_ended() {
+async fn killed_agent_reports_task_exit_after_restart() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;
@@ -165,7 +165,7 @@ async fn an_agent_that_is_killed_and_started_again_tells_how_a_task_ended() {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_told_to_the_scheduler() {
+async fn full_disk_is_reported_to_the_scheduler() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;
@@ -181,7 +181,7 @@ async fn a_full_disk_is_told_to_the_scheduler() {
 }
 
 #[tokio::test]
-async fn sigusr1_ends_tasks_and_then_the_agent() {
+async fn sigusr1_kills_tasks_and_stops_the_agent() {
     let mut set = TestAgent::new().await;
     let mut agent = set.agent().await;
     set.master.register().await;
@@ -201,7 +201,7 @@ async fn sigusr1_ends_tasks_and_then_the_agent() {
 }
 
 #[tokio::test]
-async fn a_master_can_end_an_agent() {
+async fn master_can_shut_down_an_agent() {
     let mut set = TestAgent::new().await;
     let mut agent = set.agent().await;
     set.master.register().await;

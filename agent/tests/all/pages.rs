@@ -10,7 +10,7 @@ use crate::common::{eventually, framework, get, get_with, post, task};
 use crate::fake::TestAgent;
 
 #[tokio::test]
-async fn every_spelling_of_a_route() {
+async fn all_route_aliases_are_served() {
     let set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();
@@ -51,7 +51,7 @@ async fn every_spelling_of_a_route() {
 }
 
 #[tokio::test]
-async fn the_state_page_shows_what_runs() {
+async fn state_endpoint_lists_running_tasks() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;
@@ -142,7 +142,7 @@ async fn the_state_page_shows_what_runs() {
 
 /// http.md section 5: what Agent GET /state holds beside the frameworks.
 #[tokio::test]
-async fn the_state_page_is_whole() {
+async fn state_endpoint_is_complete() {
     let mut set = TestAgent::new().await;
     let domain = r#"{"fault_domain":{"region":{"name":"r"},"zone":{"name":"z"}}}"#;
     let agent = set.agent_with(&[("domain", domain), ("external_log_file", "/var/log/tepui")]).await;
@@ -168,7 +168,7 @@ async fn the_state_page_is_whole() {
 
 /// http.md section 3: `/containers` takes container_id alone, framework_id alone, or framework_id with executor_id.
 #[tokio::test]
-async fn containers_are_asked_for_in_three_ways() {
+async fn containers_endpoint_filters_by_query() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();
@@ -197,7 +197,7 @@ async fn containers_are_asked_for_in_three_ways() {
 
 /// http.md section 5: an array of five fields, entries without statistics left out.
 #[tokio::test]
-async fn statistics_of_what_runs() {
+async fn statistics_cover_running_containers() {
     let mut set = TestAgent::new().await;
     let agent = set.agent_with(&[("cgroups_cpu_enable_pids_and_tids_count", "true")]).await;
     let at = agent.address();
@@ -280,7 +280,7 @@ async fn statistics_of_what_runs() {
 
 /// Mesos has no fields for it.
 #[tokio::test]
-async fn pressure_stands_beside_what_mesos_tells() {
+async fn pressure_is_reported_alongside_mesos_statistics() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();
@@ -329,7 +329,7 @@ async fn pressure_stands_beside_what_mesos_tells() {
 
 /// metrics.txt: the keys of slave/* and gc/*.
 #[tokio::test]
-async fn metrics_have_the_keys_of_mesos() {
+async fn metrics_use_mesos_keys() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();
@@ -419,7 +419,7 @@ async fn metrics_have_the_keys_of_mesos() {
 
 /// http.md section 1: gzip of bodies of 1024 bytes and more when the client accepts it.
 #[tokio::test]
-async fn long_answers_are_compressed_for_those_who_accept_it() {
+async fn large_responses_are_compressed_if_accepted() {
     let set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();
@@ -440,7 +440,7 @@ async fn long_answers_are_compressed_for_those_who_accept_it() {
 
 /// http.md section 5, T: labels and discovery of a task; containers without statistics are left out.
 #[tokio::test]
-async fn a_task_with_labels_and_ports() {
+async fn task_labels_and_ports_are_reported() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();
@@ -490,7 +490,7 @@ async fn a_task_with_labels_and_ports() {
 
 /// http.md section 1: streams are never compressed, whatever the client accepts.
 #[tokio::test]
-async fn a_file_is_sent_as_it_is() {
+async fn a_file_is_sent_unchanged() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;
@@ -509,7 +509,7 @@ async fn a_file_is_sent_as_it_is() {
 
 /// http.md section 5: arrays, empty when nothing runs; section 3: two /monitor/statistics a second, more wait.
 #[tokio::test]
-async fn statistics_come_at_their_pace() {
+async fn statistics_endpoint_is_rate_limited() {
     let set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();
@@ -525,7 +525,7 @@ async fn statistics_come_at_their_pace() {
 
 /// http.md section 3: 503 while recovering; endpoints that show nothing of tasks respond.
 #[tokio::test]
-async fn an_agent_that_still_recovers_says_so() {
+async fn recovering_agent_reports_that_it_is_recovering() {
     let set = TestAgent::new().await;
     let (go_on, held) = tokio::sync::oneshot::channel();
     *set.fake.recovers.lock().unwrap() = Some(held);
@@ -560,7 +560,7 @@ async fn an_agent_that_still_recovers_says_so() {
 
 /// http.md section 5: `/logging/toggle`.
 #[tokio::test]
-async fn the_log_is_asked_for_its_level() {
+async fn log_level_can_be_read_and_set() {
     let set = TestAgent::new().await;
     let agent = set.agent().await;
     let at = agent.address();

@@ -54,7 +54,7 @@ async fn nowhere(at: SocketAddr, when: &str) {
 }
 
 #[tokio::test]
-async fn secrets_are_on_no_route() {
+async fn no_route_exposes_secrets() {
     let mut set = TestAgent::new().await;
     let config = format!(r#"{{"auths":{{"r.example.com":{{"auth":"{ENCODED}"}}}}}}"#);
     let environment = format!(r#"{{"TOKEN":"{CANARY}"}}"#);

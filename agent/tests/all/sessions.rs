@@ -72,7 +72,7 @@ async fn attach_input(at: SocketAddr, container: Value, messages: &[Value]) -> A
 
 /// http.md section 4: the whole life of a container for a session.
 #[tokio::test]
-async fn a_command_is_heard_written_to_and_waited_for() {
+async fn session_supports_output_input_and_wait() {
     let mut set = TestAgent::new().await;
     let (agent, container) = running(&mut set).await;
     let at = agent.address();
@@ -152,7 +152,7 @@ async fn open(at: SocketAddr, path: &str, call: &Value) -> TcpStream {
 }
 
 #[tokio::test]
-async fn a_command_ends_with_its_client() {
+async fn session_command_is_killed_when_its_client_disconnects() {
     let mut set = TestAgent::new().await;
     let (agent, container) = running(&mut set).await;
     let client = open(agent.address(), "/api/v1", &launch(&container)).await;
@@ -191,7 +191,7 @@ async fn the_output_of_a_task_is_followed_to_its_end() {
 
 /// Errors, each with the code that Mesos returns.
 #[tokio::test]
-async fn calls_that_can_not_be_obeyed() {
+async fn invalid_session_calls_are_rejected() {
     let mut set = TestAgent::new().await;
     let (agent, container) = running(&mut set).await;
     let at = agent.address();

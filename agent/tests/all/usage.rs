@@ -9,7 +9,7 @@ use crate::fake::TestAgent;
 
 /// Each keeper responds only after all have been asked, so the agent must ask them concurrently.
 #[tokio::test]
-async fn containers_are_asked_together() {
+async fn container_usage_is_queried_in_parallel() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;

@@ -9,10 +9,10 @@ use crate::lifecycle::with_image;
 use crate::world::{Scenario, World};
 
 pub const SCENARIOS: &[(&str, Scenario)] = &[
-    ("a_task_that_is_not_healthy_any_more_is_killed", |world| Box::pin(unhealthy(world))),
-    ("checks_go_on_while_the_agent_is_away", |world| Box::pin(away(world))),
-    ("a_task_ends_unhealthy_while_the_agent_is_away", |world| Box::pin(end_away(world))),
-    ("checks_that_can_not_work_are_errors", |world| Box::pin(errors(world))),
+    ("unhealthy_task_is_killed", |world| Box::pin(unhealthy(world))),
+    ("checks_continue_while_the_agent_is_down", |world| Box::pin(away(world))),
+    ("unhealthy_task_is_killed_while_the_agent_is_down", |world| Box::pin(end_away(world))),
+    ("invalid_checks_are_errors", |world| Box::pin(errors(world))),
 ];
 
 fn command(line: &str) -> v1::CommandInfo {

@@ -11,10 +11,10 @@ use crate::world::{Scenario, World};
 
 pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("output_is_rotated_by_size", |world| Box::pin(rotation(world))),
-    ("a_disk_quota", |world| Box::pin(quota(world))),
-    ("a_disk_quota_after_a_restart", |world| Box::pin(quota_after_restart(world))),
+    ("disk_quota_is_enforced", |world| Box::pin(quota(world))),
+    ("disk_quota_is_enforced_after_a_restart", |world| Box::pin(quota_after_restart(world))),
     ("finished_sandboxes_are_deleted", |world| Box::pin(garbage(world))),
-    ("what_a_container_uses_is_told", |world| Box::pin(statistics(world))),
+    ("container_usage_is_reported", |world| Box::pin(statistics(world))),
 ];
 
 fn variable(task: &mut v1::TaskInfo, name: &str, value: &str) {

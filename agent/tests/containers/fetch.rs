@@ -15,14 +15,14 @@ use crate::world::{Scenario, World};
 
 pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("fetched_files_are_unpacked_and_belong_to_the_tasks_user", |world| Box::pin(kinds(world))),
-    ("a_fetch_that_breaks_off_goes_on", |world| Box::pin(resumed(world))),
-    ("a_fetch_that_fails_says_why_in_the_sandbox", |world| Box::pin(failures(world))),
-    ("i14_archives_and_paths_lead_nowhere_else", |world| Box::pin(hostile(world))),
+    ("interrupted_fetch_resumes", |world| Box::pin(resumed(world))),
+    ("failed_fetch_logs_its_reason_in_the_sandbox", |world| Box::pin(failures(world))),
+    ("i14_archives_and_paths_cannot_escape_the_sandbox", |world| Box::pin(hostile(world))),
     ("files_of_the_host_are_fetched_where_the_operator_allows", |world| Box::pin(local(world))),
-    ("a_kill_ends_a_fetch", |world| Box::pin(killed(world))),
-    ("a_fetch_dies_with_its_agent_and_is_told_once", |world| Box::pin(restarted(world))),
+    ("kill_aborts_a_fetch", |world| Box::pin(killed(world))),
+    ("fetch_dies_with_its_agent_and_is_reported_once", |world| Box::pin(restarted(world))),
     ("cached_files_are_downloaded_once_by_each_user", |world| Box::pin(cached(world))),
-    ("what_is_fetched_counts_for_the_disk_quota", |world| Box::pin(quota(world))),
+    ("fetched_files_count_against_the_disk_quota", |world| Box::pin(quota(world))),
 ];
 
 fn uri(value: &str) -> Uri {

@@ -14,13 +14,13 @@ use crate::lifecycle::with_image;
 use crate::world::{Scenario, World};
 
 pub const SCENARIOS: &[(&str, Scenario)] = &[
-    ("root_of_a_task_is_nobody_on_the_host", |world| Box::pin(users(world))),
-    ("files_that_can_not_be_given_to_others", |world| Box::pin(unmapped(world))),
-    ("a_docker_task_without_network", |world| Box::pin(no_network(world))),
-    ("limits_of_the_operator", |world| Box::pin(limits(world))),
-    ("disk_limit_of_the_operator", |world| Box::pin(disk_limit(world))),
-    ("limits_that_the_host_can_not_give", |world| Box::pin(impossible(world))),
-    ("the_name_of_cgroups_v1_on_the_host_that_has_it", |world| Box::pin(blkio(world))),
+    ("task_root_is_unprivileged_on_the_host", |world| Box::pin(users(world))),
+    ("agent_refuses_user_namespaces_without_idmapped_mounts", |world| Box::pin(unmapped(world))),
+    ("docker_task_runs_without_a_network", |world| Box::pin(no_network(world))),
+    ("operator_limits_are_applied", |world| Box::pin(limits(world))),
+    ("operator_disk_limit_is_applied", |world| Box::pin(disk_limit(world))),
+    ("limits_unsupported_by_the_host_are_rejected", |world| Box::pin(impossible(world))),
+    ("blkio_isolator_requires_cgroups_v1", |world| Box::pin(blkio(world))),
 ];
 
 async fn running(world: &mut World) -> v1::TaskStatus {

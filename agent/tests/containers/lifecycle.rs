@@ -10,15 +10,15 @@ use crate::common::{eventually, framework, lines, task};
 use crate::world::{Scenario, World};
 
 pub const SCENARIOS: &[(&str, Scenario)] = &[
-    ("a_command_without_an_image", |world| Box::pin(without_image(world))),
-    ("a_command_in_an_image", |world| Box::pin(in_image(world))),
-    ("an_image_that_knows_what_to_run", |world| Box::pin(entrypoint(world))),
+    ("command_runs_without_an_image", |world| Box::pin(without_image(world))),
+    ("command_runs_in_an_image", |world| Box::pin(in_image(world))),
+    ("image_entrypoint_runs_by_default", |world| Box::pin(entrypoint(world))),
     ("launches_that_fail_leave_nothing", |world| Box::pin(failures(world))),
-    ("kills", |world| Box::pin(kills(world))),
-    ("a_memory_limit", |world| Box::pin(memory_limit(world))),
-    ("a_time_limit", |world| Box::pin(time_limit(world))),
-    ("an_agent_that_dies_and_comes_back", |world| Box::pin(restart(world))),
-    ("a_stopped_agent_keeps_only_what_it_finds_again", |world| Box::pin(stop(world))),
+    ("kill_escalates_from_sigterm_to_sigkill", |world| Box::pin(kills(world))),
+    ("memory_limit_is_enforced", |world| Box::pin(memory_limit(world))),
+    ("time_limit_is_enforced", |world| Box::pin(time_limit(world))),
+    ("tasks_survive_an_agent_crash", |world| Box::pin(restart(world))),
+    ("stopped_agent_keeps_only_recoverable_tasks", |world| Box::pin(stop(world))),
 ];
 
 pub fn with_image(mut task: v1::TaskInfo, image: &str) -> v1::TaskInfo {

@@ -22,10 +22,10 @@ use crate::world::{Scenario, World};
 pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("restricted_groups_run_in_user_namespaces", |world| Box::pin(group(world))),
     ("exec_and_nested_containers_obey_the_policy", |world| Box::pin(nested(world))),
-    ("host_users_alone_dont_open_the_hosts_files", |world| Box::pin(host_users(world))),
+    ("host_users_rule_alone_does_not_expose_host_files", |world| Box::pin(host_users(world))),
     ("a_restricted_task_has_a_limited_number_of_nested_containers", |world| Box::pin(nested_limit(world))),
     ("agent_flags_never_weaken_a_policy", |world| Box::pin(flags(world))),
-    ("every_process_obeys_run_tasks_by_numeric_ids", |world| Box::pin(run_tasks(world))),
+    ("run_tasks_acl_is_enforced_on_numeric_ids", |world| Box::pin(run_tasks(world))),
 ];
 
 const ROOT: &str = "1879048192";

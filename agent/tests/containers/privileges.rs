@@ -12,11 +12,11 @@ use crate::lifecycle::with_image;
 use crate::world::{Scenario, World};
 
 pub const SCENARIOS: &[(&str, Scenario)] = &[
-    ("options_of_docker_run", |world| Box::pin(parameters(world))),
-    ("options_without_fields_in_mesos", |world| Box::pin(runtime_options(world))),
-    ("capabilities_of_tasks", |world| Box::pin(capabilities(world))),
-    ("privileged_containers", |world| Box::pin(privileged(world))),
-    ("the_user_of_a_docker_image", |world| Box::pin(image_user(world))),
+    ("docker_run_options_are_applied", |world| Box::pin(parameters(world))),
+    ("options_without_mesos_fields_are_applied", |world| Box::pin(runtime_options(world))),
+    ("tasks_get_only_allowed_capabilities", |world| Box::pin(capabilities(world))),
+    ("privileged_containers_require_allow_privileged", |world| Box::pin(privileged(world))),
+    ("docker_task_runs_as_the_image_user", |world| Box::pin(image_user(world))),
 ];
 
 /// The default capabilities and NET_RAW.

@@ -12,8 +12,8 @@ use crate::undo_log::take_undone_steps;
 use crate::world::{Scenario, World};
 
 pub const SCENARIOS: &[(&str, Scenario)] = &[
-    ("a_failure_undoes_what_was_begun_in_reverse", |world| Box::pin(failures(world))),
-    ("an_end_undoes_all_steps_also_after_a_restart", |world| Box::pin(ends(world))),
+    ("failed_launch_undoes_its_steps_in_reverse", |world| Box::pin(failures(world))),
+    ("exit_undoes_all_steps_even_after_a_restart", |world| Box::pin(ends(world))),
     ("an_agent_killed_at_any_step_leaves_nothing", |world| Box::pin(killed(world))),
 ];
 

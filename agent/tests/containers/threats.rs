@@ -18,9 +18,9 @@ use crate::world::{Scenario, World};
 
 pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("k01_links_of_an_image_never_reach_the_host", |world| Box::pin(links(world))),
-    ("k16_hostile_users_cost_an_agent_nothing", |world| Box::pin(users(world))),
+    ("k16_hostile_user_databases_do_not_harm_the_agent", |world| Box::pin(users(world))),
     ("k17_hostile_ids_stay_in_the_work_directory", |world| Box::pin(ids(world))),
-    ("k21_what_is_unpacked_is_closed_to_others", |world| Box::pin(modes(world))),
+    ("k21_unpacked_layers_are_inaccessible_to_other_users", |world| Box::pin(modes(world))),
 ];
 
 /// Creates an image with additional files, and returns its name.

@@ -20,11 +20,11 @@ use crate::lifecycle::with_image;
 use crate::world::{Scenario, World};
 
 pub const SCENARIOS: &[(&str, Scenario)] = &[
-    ("volumes_of_the_host_the_sandbox_and_memory", |world| Box::pin(sources(world))),
-    ("k28_only_what_the_operator_allows_of_the_host_is_mounted", |world| Box::pin(forbidden(world))),
-    ("missing_directories_are_made_where_the_operator_says", |world| Box::pin(missing(world))),
-    ("secrets_of_volumes_are_nowhere_but_in_the_container", |world| Box::pin(secrets(world))),
-    ("volumes_of_images_go_with_the_container", |world| Box::pin(of_images(world))),
+    ("host_sandbox_and_tmpfs_volumes_are_mounted", |world| Box::pin(sources(world))),
+    ("k28_only_allowed_host_paths_are_mounted", |world| Box::pin(forbidden(world))),
+    ("missing_host_directories_are_created_where_allowed", |world| Box::pin(missing(world))),
+    ("secret_volumes_exist_only_in_the_container", |world| Box::pin(secrets(world))),
+    ("image_volumes_are_removed_with_the_container", |world| Box::pin(of_images(world))),
     ("named_volumes_are_seeded_shared_and_kept_while_in_use", |world| Box::pin(named(world))),
 ];
 

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn words_become_commands_flags_and_names() {
+    fn commands_flags_and_names_are_completed() {
         let words = |words: &[&str]| Candidates::Words(words.iter().map(|word| (*word).to_owned()).collect());
         for (line, expected) in [
             ("ta", words(&["task"])),

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn problems_have_a_column_when_there_are_some() {
+    fn problems_column_appears_only_if_needed() {
         let well =
             json!({"id": "S0", "pid": "slave(1)@10.0.0.1:5051", "active": true, "resources": {"cpus": 4}});
         let text = table(&view(&json!({"slaves": [well]}))).text(usize::MAX);

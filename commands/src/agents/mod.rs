@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_must_fit_one_agent_as_a_whole() {
+    fn name_must_match_exactly_one_agent() {
         let agent = |id: &str, hostname: &str, address: &str| Agent {
             id: id.to_owned(),
             hostname: hostname.to_owned(),

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_and_running_tasks_need_force() {
+    fn removing_an_agent_with_volumes_or_tasks_requires_force() {
         let lost = agent("S1", 1, "unreachable");
         assert!(check_empty(&lost, &[]).is_ok());
         assert!(check_empty(&agent("S1", 1, "active"), &[]).is_err());

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_change_only_what_they_are_about() {
+    fn flags_change_only_their_own_fields() {
         let changes = Changes {
             image: Some("web:2".to_owned()),
             env: vec![("B".to_owned(), "2".to_owned())],
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_run_without_being_changed_by_the_shell() {
+    fn program_arguments_are_shell_quoted() {
         let argv = ["sh", "-c", "echo $PORT 'x'", ""].map(str::to_owned).to_vec();
         let line = "exec sh -c 'echo $PORT '\\''x'\\''' ''".to_owned();
         assert_eq!(program(None, argv.clone(), false).unwrap(), Some(Program::Line(line)));

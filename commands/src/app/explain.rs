@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn apps_of_other_marathons_are_explained_in_short() {
+    fn apps_of_other_marathon_servers_get_a_short_explanation() {
         let reasons = json!([{"reason": "InsufficientCpus", "declined": 2}]);
         let offers =
             json!({"processedOffersCount": 2, "unusedOffersCount": 2, "rejectSummaryLastOffers": reasons});

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_expose_values_are_rejected() {
         for (values, part) in [
             (&["shop example"][..], "expected a host name"),
             (&["/cart"], "expected a host name"),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_described() {
+    fn exposed_addresses_are_printed() {
         for (address, expected) in [
             (json!({"address": "web:80"}), "web:80 within the cluster"),
             (json!({"address": "web:80", "ip": "11.0.0.1:80"}), "web:80 (11.0.0.1:80) within the cluster"),

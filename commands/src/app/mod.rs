@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn apps_are_named_with_or_without_a_slash() {
+    fn app_ids_are_accepted_with_or_without_a_slash() {
         let named = |id: &str| {
             let command = Command::new("x").arg(app_argument());
             app_of(&command.get_matches_from(["x", id])).ok().map(|id| id.to_string())

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_of_the_host() {
+    fn host_ports_become_port_definitions() {
         let definitions = json!([{"port": 8080, "protocol": "tcp"}, {"port": 0, "protocol": "tcp"}]);
         assert_eq!(
             applied("8080, 0", json!({"ports": [1]})),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn mapped_ports() {
+    fn mapped_ports_select_bridge_networking() {
         let docker = json!({"image": "web", "network": "HOST"});
         let mappings = json!([{"hostPort": 8080, "containerPort": 80}]);
         assert_eq!(
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn mapped_ports_lead_to_named_networks() {
+    fn port_mappings_apply_to_overlay_networks() {
         let mut definition = AppDefinition::from_json(&json!({"ipAddress": {}}));
         definition.set_networks(networks("a, b"));
         let both = json!([{"mode": "container", "name": "a"}, {"mode": "container", "name": "b"}]);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_port_values_are_rejected() {
         for wrong in ["x", "70000", "80:x", "80:80,81", "80-81"] {
             assert!(Ports::parse(wrong).unwrap_err().to_string().contains("--ports"), "{wrong}");
         }

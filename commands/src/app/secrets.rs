@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_secrets_and_volumes_stay() {
+    fn unrelated_secrets_and_volumes_are_preserved() {
         let current = json!({
             "secrets": {"secret0": {"source": "/a"}},
             "container": {"type": "DOCKER", "volumes": [{"containerPath": "x"}, {"containerPath": "key"}]},

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn states() {
+    fn app_state_is_derived_from_tasks_and_deployments() {
         let mut app = json!({"instances": 2, "tasksRunning": 2, "tasksHealthy": 0, "deployments": []});
         assert_eq!(state(&view(&app)), "running");
         app["healthChecks"] = json!([{}]);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_followed_to_its_end() {
+    fn deployment_is_followed_until_it_finishes() {
         let mut app = json!({
             "instances": 2,
             "version": "2026-01-02",
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_show_no_secrets() {
+    fn printed_changes_hide_secrets() {
         let check = |field: &str, old: Value, new: Value, expect: &str| {
             assert_eq!(change(&FieldChange { field: field.to_owned(), old, new }), expect);
         };
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_an_app() {
+    fn image_command_resources_and_address_are_formatted() {
         let app = json!({
             "args": ["a", "b"],
             "cpus": 0.5,

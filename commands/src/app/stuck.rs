@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_change_is_slow_only_without_progress() {
+    fn deployment_is_reported_as_slow_only_without_progress() {
         let begin = Instant::now();
         let at = |seconds| begin + Duration::from_secs(seconds);
         let mut progress = AppProgress::new(2, 0, begin);

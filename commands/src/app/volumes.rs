@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_is_mounted_from_the_sandbox() {
+    fn persistent_volume_is_mounted_via_its_sandbox_path() {
         let other = json!({"containerPath": "/etc/db", "hostPath": "/srv", "mode": "RO"});
         let current = json!({"container": {"docker": {"image": "db"}, "volumes": [other]}});
         let mut app = AppDefinition::default();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn invalid_volume_flags_are_reported() {
         for (text, expected) in [
             ("data:/db", "size is missing"),
             ("data:/db,big", "its size must be"),

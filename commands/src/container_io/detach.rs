@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_keys_one_after_the_other() {
+    fn detach_requires_both_keys_in_sequence() {
         for (typed, passed, is_detached) in [
             (&["ls\n"][..], "ls\n", false),
             (&["a\x10\x11b"], "a", true),

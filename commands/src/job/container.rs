@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_are_joined_with_and_without_an_image() {
+    fn jobs_join_networks_with_or_without_an_image() {
         let joined = |job: Value, networks: &str| {
             let mut job = JobDefinition::from_json(&job);
             apply(&mut job, Some(networks), &[]).ok().map(|()| job.to_json()["container"].take())

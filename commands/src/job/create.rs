@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parents_come_first() {
+    fn parent_jobs_are_created_first() {
         let jobs = json!([
             {"name": "c", "parents": ["b", "elsewhere"]}, {"name": "b", "parents": ["a"]}, {"name": "a"},
         ]);
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_have_either_form() {
+    fn windows_are_accepted_in_both_formats() {
         for (given, expect) in [("10mins", "PT600S"), (" PT10M", "PT10M"), ("1500ms", "PT1.5S")] {
             assert_eq!(period(given).unwrap(), expect);
         }

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outcomes_have_their_reasons() {
+    fn run_outcomes_include_their_reasons() {
         let run = |outcome: &str, reason: &str, message: &str, runs: u64, attempts: u64| {
             super::outcome(&view(&json!({
                 "outcome": outcome, "reason": reason, "message": message, "runs": runs, "attempts": attempts

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_task_is_found_or_the_one_that_is_named() {
+    fn logs_use_the_named_task_or_the_latest() {
         let run = |outcome: &str, id: &str| json!({"outcome": outcome, "task": {"id": id, "agent": "S0"}});
         let missed = json!({"outcome": "missed", "task": null});
         let history = json!({"runs": [missed, run("running", "b"), run("failed", "a")]});

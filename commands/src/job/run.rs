@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_run_that_was_asked_for_is_found() {
+    fn requested_run_is_found() {
         let run = |due: &str, requested: bool| json!({"due": due, "requested": requested});
         let history: History = view(&json!({"runs": [run("3", false), run("2", true), run("1", true)]}));
         assert_eq!(last_requested(&history), "2");

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_line_has_its_label_however_it_arrives() {
+    fn lines_are_prefixed_regardless_of_chunking() {
         let mut lines = LabelledLines::default();
         let mut add = |data: &[u8]| lines.add("a | ", data);
         assert_eq!(add(b"one\ntw"), b"a | one\n");

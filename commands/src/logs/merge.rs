@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn both_streams_come_in_the_order_in_which_they_were_written() {
+    fn stdout_and_stderr_are_merged_in_write_order() {
         let marks = ["1 0 stdout", "1 0 stderr", "2 3 stdout", "3 4 stdout", "3 2 stderr"];
         for chunk in [1, 2, 3, 100] {
             assert_eq!(shown(["abcde", "XYZ"], &marks, chunk), "abcXYdeZ", "{chunk}");
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_wanted_holds_nothing_up() {
+    fn unselected_stream_does_not_block_the_merge() {
         let mut merge = Merge::default();
         merge.files[1] = FileBuffer { is_shown: true, data: b"XY".to_vec(), ..FileBuffer::default() };
         merge.marks.extend(
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_lines_are_no_marks() {
+    fn corrupt_order_marks_are_ignored() {
         assert_eq!(Mark::parse("12 3 stderr"), Some(Mark { millis: 12, offset: 3, file: 1 }));
         for line in ["", "12", "12 3", "12 3 std", "x 3 stdout"] {
             assert_eq!(Mark::parse(line), None, "{line}");

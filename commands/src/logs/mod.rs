@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn both_streams_are_shown_unless_one_is_named() {
+    fn both_streams_are_shown_unless_one_is_reported() {
         for (pairs, shown) in [
             (&[][..], [true, true]),
             (&[("stderr", "true")], [false, true]),
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_and_times_are_read() {
+    fn tail_and_since_flags_are_parsed() {
         let tail = |text: &str| read(&[("tail", text)]).ok().map(|options| options.tail);
         assert_eq!(
             [tail("3"), tail(" 0"), tail("all"), tail("-1")],

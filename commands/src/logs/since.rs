@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_and_durations() {
+    fn since_accepts_times_and_durations() {
         let now = 1_800_000_000_000;
         for (text, millis) in [
             ("10m", Some(now - 600_000)),

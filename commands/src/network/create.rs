@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_values_are_named_with_their_flag() {
+    fn invalid_values_are_reported_with_their_flag() {
         assert!(defined(&[]).unwrap_err().contains("--subnet is missing"));
         for (flag, text) in [("subnet", "10.0.0"), ("gateway", "gate"), ("range", "100-200"), ("vni", "-1")] {
             let subnet = ("subnet", "10.0.0.0/24");

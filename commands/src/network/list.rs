@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_of_operators_and_plugins_are_listed() {
+    fn overlay_and_cni_networks_are_listed() {
         let vnet1 = json!({
             "name": "vnet1", "subnet": "10.0.0.0/24", "gateway": "10.0.0.1", "range": "10.0.0.2-10.0.0.254", "vni": 7,
             "agents": [{"id": "S0"}, {"id": "S1"}],

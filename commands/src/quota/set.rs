@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_have_units_and_keep_the_others() {
+    fn quota_amounts_accept_units_and_keep_other_resources() {
         for (text, expected) in [
             ("cpus:0.5,mem:1.5GiB", "0.5 cpus, 1.5 GiB mem, 1 gpus"),
             (" CPU = 2 ; Memory: 512 ; disk:2 t;", "2 cpus, 512 MiB mem, 2 TiB disk, 1 gpus"),

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_belong_to_the_named_networks_in_order() {
+    fn ip_flags_are_assigned_to_networks_in_order() {
         let joined = |networks: &str, addresses: &[&str]| -> Result<(String, Option<i32>), String> {
             let mut task = describe(&[("networks", networks)], [&[], addresses])?;
             use_docker_type(&mut task);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_reads_only_if_that_is_wanted() {
+    fn stdin_is_open_only_on_request() {
         let of = |flags: &[(&'static str, &str)]| {
             let task = read(flags, &[]).unwrap();
             let has_terminal = task.container.as_ref().is_some_and(|container| container.tty_info.is_some());
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_values_are_named_with_their_flag() {
+    fn invalid_values_are_reported_with_their_flag() {
         for (flag, text) in [("shm_size", "big"), ("rlimits", "{"), ("volumes", "{}"), ("volumes", "[{}]")] {
             let error = read(&[(flag, text)], &[]).unwrap_err();
             assert!(error.contains(flag), "{error}");

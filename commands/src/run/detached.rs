@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_running_tasks_are_namesakes() {
+    fn only_running_tasks_cause_name_conflicts() {
         let task = |id: &str, name: &str, state: &str| json!({"id": id, "name": name, "state": state});
         let answer = json!({"tasks": [
             task("a", "web", "TASK_RUNNING"), task("b", "web", "TASK_FINISHED"), task("c", "web", "TASK_RUNNING"),
@@ -33,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn only_that_label_counts() {
+    fn detached_tasks_are_identified_by_their_label() {
         let (key, own) = LABEL;
         let is_detached = |task| has_label(&view::<Task>(&task).labels, LABEL);
         let labels = |value: &str| json!({"labels": [{"key": "x"}, {"key": key, "value": value}]});

@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_with_variables_are_read_as_docker_reads_them() {
+    fn env_files_are_parsed_as_in_docker() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().to_str().unwrap().to_owned();
         let read = |text: &str| {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_end_without_a_full_stop() {
+    fn errors_end_without_a_full_stop() {
         assert!(REFUSED.iter().all(|(_, why)| !why.ends_with('.') && !why.is_empty()));
     }
 }

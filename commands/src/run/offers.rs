@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_keeps_offers_is_named() {
+    fn frameworks_holding_offers_are_listed() {
         let answer = json!({"frameworks": [
             {"name": "marathon", "offered_resources": {"cpus": 2.0, "mem": 512.0, "gpus": 0}},
             {"name": "idle", "offered_resources": {"cpus": 0}},
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn says_what_no_agent_has() {
+    fn resources_that_no_agent_has_are_reported() {
         let answer = json!({"slaves": [
             {"hostname": "a", "unreserved_resources": {"cpus": 2.0, "mem": 512.0, "ports": "[31000-32000]"}},
             {"hostname": "b", "unreserved_resources": {"cpus": 4.0, "mem": 256.0, "gpus": 0.0}},

@@ -406,7 +406,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_in_a_file_may_have_a_mark_before_and_a_line_end_behind_them() {
+    fn env_file_may_have_a_bom_and_trailing_newline() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = || environment(&[format!("file://{}", file.path().display())]).unwrap();
         for text in ["\u{feff}A=1\r\n", "\u{feff}{\"A\": \"1\"}\r\n"] {
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_written_like_requests() {
+    fn limits_use_the_same_syntax_as_requests() {
         let read = |text: &str| limits(text).ok();
         let all = vec![("cpus".to_owned(), 2.0), ("mem".to_owned(), 1024.0)];
         assert_eq!((read("cpus:2; mem:1G"), read("")), (Some(all), Some(Vec::new())));
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_without_a_value_is_the_callers() {
+    fn variable_without_a_value_is_inherited_from_the_caller() {
         let read = |text: &str| environment(&[text.to_owned()]).unwrap();
         let own = std::env::var("PATH").unwrap();
         assert_eq!(read("PATH"), [("PATH".to_owned(), own)]);

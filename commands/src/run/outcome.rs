@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_signals_and_messages() {
+    fn task_status_maps_to_exit_code_and_message() {
         let check = |state: State, reason: Option<Reason>, message: &str, code: u8, words: Option<&str>| {
             let mut status = TaskStatus { message: Some(message.to_owned()), ..Default::default() };
             status.state = state.into();

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silent_files_are_read_less_often() {
+    fn idle_files_are_polled_less_often() {
         let pauses = [0, 1, 4, 60].map(|seconds| pause_after(Duration::from_secs(seconds)).as_millis());
         assert_eq!(pauses, [150, 150, 500, 2000]);
     }

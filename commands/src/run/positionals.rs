@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entrypoint_gets_the_words_behind_the_image() {
+    fn entrypoint_gets_the_arguments_after_the_image() {
         let read = |line: &str, entrypoint| {
             let words = Positionals::read(line.split(' ').map(str::to_owned).collect(), false, false);
             let words = words.with_entrypoint(entrypoint, true).ok()?;
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_word_is_the_image_unless_something_else_is_said() {
+    fn first_argument_is_the_image_by_default() {
         for (line, is_escaped, is_named, expected) in [
             ("alpine echo hi", false, false, "Some(\"alpine\") echo hi true"),
             ("alpine", false, false, "Some(\"alpine\")  true"),

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_written_as_for_docker() {
+    fn ports_use_docker_syntax() {
         for (text, expected) in [
             ("80", Ok((None, 80, "tcp"))),
             ("8000:80", Ok((Some(8000), 80, "tcp"))),

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn volumes_may_be_below_the_callers_directory() {
+    fn volume_paths_may_be_relative_to_the_current_directory() {
         let host =
             |text: &str| Some(read(&mut TaskDescription::default(), &[text.to_owned()]).ok()?.remove(0).host);
         let here = std::env::current_dir().unwrap().canonicalize().unwrap();
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn other_sources_are_names_in_the_path_of_the_task() {
+    fn other_sources_are_named_volumes_under_the_task_path() {
         for (path, text, expected) in [
             ("/", "data:/d", "data"),
             ("/shop/web", "data:/d:ro", "shop/data"),

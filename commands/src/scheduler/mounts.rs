@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_is_a_name_or_a_host_path() {
+    fn mount_source_is_a_volume_name_or_host_path() {
         let mut container = Container::default();
         for text in ["old:/data", "files:/data", "/srv:/etc/web:ro"] {
             Mount::parse(text).unwrap().apply(&mut container).unwrap();

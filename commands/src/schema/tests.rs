@@ -101,7 +101,7 @@ fn collect_names(shape: &Shape, names: &mut BTreeSet<(&'static str, &'static str
 }
 
 #[test]
-fn every_field_that_is_read_is_in_a_table() {
+fn schema_tables_cover_every_parsed_field() {
     for (scheduler, roots) in [("marathon", vec![&GROUP, &POD]), ("chronos", vec![&JOB])] {
         let mut known = BTreeSet::new();
         roots.into_iter().for_each(|root| collect_names(&Shape::Object(root), &mut known));
@@ -151,7 +151,7 @@ fn sample(shape: &Shape, choice: usize) -> Value {
 }
 
 #[test]
-fn the_readers_accept_the_types_in_the_tables() {
+fn parsers_accept_the_documented_field_types() {
     let cluster = Cluster::default();
     for choice in 0..7 {
         let of = |object| sample(&Shape::Object(object), choice);

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_single_line_loses_its_end() {
+    fn trailing_newline_is_stripped_only_from_single_line_values() {
         for given in ["hush", "hush\n", "hush\r\n", "\u{feff}hush\r\n"] {
             assert_eq!(without_line_end(given.into()), b"hush");
         }

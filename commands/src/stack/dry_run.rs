@@ -167,7 +167,7 @@ mod tests {
     use crate::stack::native;
 
     #[test]
-    fn errors_of_marathon_get_their_lines() {
+    fn marathon_errors_are_mapped_to_source_lines() {
         let text = "- name: job\n- id: web\n- id: web2\n  container:\n    docker:\n      image: 7\n";
         let native = native::read("shop".to_owned(), &compose::parse("a.yaml", text.as_bytes()).unwrap());
         let located = Located { stack: &native.stack, nodes: &native.nodes };

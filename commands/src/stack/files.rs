@@ -190,7 +190,7 @@ mod tests {
     use crate::stack::fixtures::stack;
 
     #[test]
-    fn other_parts_of_a_stack_are_found_but_not_its_other_versions() {
+    fn sibling_stack_files_are_found_but_alternative_versions_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let files = [("web.yaml", "id: web"), ("db.yaml", "id: db"), ("old.yaml", "[{id: web}, {id: old}]")];
         for (name, text) in files {

@@ -245,7 +245,7 @@ groups:
     }
 
     #[test]
-    fn all_errors_have_their_lines() {
+    fn all_errors_include_line_numbers() {
         let text = "- id: web
   instnaces: 2
 - {id: /web, containers: []}

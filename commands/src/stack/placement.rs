@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_follows_its_volumes() {
+    fn colocated_services_are_placed_with_their_volumes() {
         let agents = [agent("a1", 256, &["/a"]), agent("a2", 512, &[])];
         assert_eq!(placed(&agents, None, false), "a1 +1");
         assert_eq!(placed(&agents, Some("a2"), false), "a1 +1");
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn no_empty_volume_replaces_one_that_may_exist() {
+    fn volume_on_an_unreachable_agent_is_not_recreated_empty() {
         let agents = [unreachable("a1"), agent("a2", 512, &[])];
         assert!(placed(&agents, None, false).contains("/a may be on a1"));
         assert_eq!(placed(&agents, None, true), "a2 +2");

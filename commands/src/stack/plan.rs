@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_of_others_need_adoption_and_are_no_leftovers() {
+    fn foreign_objects_need_adoption_and_are_not_pruned() {
         let stack = stack(json!([{"id": "/a"}, {"id": "/b"}, {"id": "/c"}, {"id": "/new"}]));
         let snapshot = snapshot(json!([
             {"id": "/a"}, {"id": "/b", "labels": {}}, {"id": "/c", "labels": {"tepui.stack": "blog"}},
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn an_omitted_count_keeps_its_value() {
+    fn omitted_instance_count_is_preserved() {
         let mut stack = stack(json!([
             {"id": "/a"}, {"id": "/b", "instances": 1}, {"id": "/c"}, {"id": "/d"}, {"id": "/p", "containers": []},
         ]));
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn parents_are_sent_first_and_must_exist() {
+    fn parent_jobs_are_submitted_first_and_must_exist() {
         let stack = stack(json!([
             {"name": "a", "parents": ["b", "old"]}, {"name": "b"},
             {"name": "c", "parents": ["gone"]}, {"name": "d", "parents": ["loop"]},

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn data_stays_without_the_flag() {
+    fn data_is_kept_by_default() {
         let stopped = "~ app /shop/db: scaled to 0, to keep its volumes";
         assert_eq!(
             removed(json!([]), false),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn only_own_and_unused_volumes_are_destroyed() {
+    fn only_the_stacks_unused_volumes_are_destroyed() {
         let lines = removed(json!([]), true);
         assert_eq!(lines[2], "- app /shop/db");
         assert_eq!(lines[5..], ["- volume p1 on a1", "- volume /shop/files on a1"]);

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_of_users_are_no_entries() {
+    fn user_secrets_are_not_mistaken_for_stack_entries() {
         assert_eq!(without_digest("/shop/stack-a.conf-0123456789abcdef"), Some("/shop/stack-a.conf"));
         for other in ["/shop/stack-password", "/shop/key-0123456789abcdef", "/stack-a/b-0123456789abcdef"] {
             assert_eq!(without_digest(other), None, "{other}");

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_task_reads_is_in_its_description() {
+    fn stdin_mode_is_read_from_the_task_info() {
         let accepted_input = |task| accepted_input(&view(&task));
         assert_eq!(accepted_input(json!({})), (false, false));
         let container = json!({"type": "MESOS", "tty_info": {"window_size": {"rows": 1, "columns": 2}}});

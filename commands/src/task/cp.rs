@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_colon_before_any_slash_names_a_task() {
+    fn colon_before_any_slash_marks_a_task_path() {
         let here = |path: &str| Some(Endpoint::Local(path.into()));
         let there =
             |task: &str, path: &str| Some(Endpoint::InTask { task: task.to_owned(), path: path.to_owned() });

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_are_found_by_the_beginning_of_their_id() {
+    fn tasks_are_found_by_id_prefix() {
         let answer = json!({"tasks": [{"id": "web-1"}, {"id": "web-12"}, {"id": "db"}]});
         assert_eq!([found(&answer, "d"), found(&answer, "web-1")], ["db", "web-1"]);
         assert!(found(&answer, "web").contains("matches 2 tasks: web-1, web-12; "));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn names_come_before_the_beginnings_of_ids() {
+    fn names_take_precedence_over_id_prefixes() {
         let task = |id: &str, name: &str, state: &str| json!({"id": id, "name": name, "state": state});
         let answer = json!({"tasks": [
             task("web-1", "web", "TASK_FINISHED"),

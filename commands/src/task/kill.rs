@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_have_names_and_numbers() {
+    fn signals_are_parsed_by_name_or_number() {
         for (text, number) in
             [("KILL", Some(9)), ("sigkill", Some(9)), ("9", Some(9)), ("TERM", Some(15)), ("HUP", None)]
         {

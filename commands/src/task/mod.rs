@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn agents_know_containers_that_do_not_run_yet() {
+    fn container_is_resolved_before_it_is_running() {
         let agent = json!({"frameworks": [
             {"id": "F1", "executors": [{"id": "web", "container": "c1"}]},
             {"id": "F2", "executors": [{"id": "db", "container": "c2"}, {"id": "web", "container": "c3"}]},

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instances_and_runs_have_one_name_in_every_list() {
+    fn instance_and_run_names_are_consistent_across_lists() {
         let uuid = |first: &str| format!("{first}-5d4e-4f6b-9a3c-0d9f1e6b7a58");
         let task = |id: String, name: &str| Task { id, name: name.to_owned(), ..Task::default() };
         let tasks = [
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn the_beginning_of_an_id_is_enough() {
+    fn id_prefix_is_accepted() {
         let of = |id: &'static str, others: &[&'static str]| {
             short(id, &others.iter().copied().chain([id]).collect())
         };

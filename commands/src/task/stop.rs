@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn several_instances_are_one_app() {
+    fn instances_of_one_app_resolve_to_that_app() {
         let uuid = |last: u8| format!("2c2ab1f6-5d4e-4f6b-9a3c-0d9f1e6b7a5{last}");
         let task = |id: String| Task { id, ..Task::default() };
         let tasks = [

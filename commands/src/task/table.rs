@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_fits_a_line() {
+    fn task_row_fits_on_one_line() {
         let task = |id: &str, name: &str, at: f64, rest: Value| {
             let mut task = json!({
                 "id": id, "name": name, "state": "TASK_RUNNING", "slave_id": "S0", "framework_id": "F",
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_have_one_unit() {
+    fn ages_are_shown_in_a_single_unit() {
         let of = |seconds: f64| age(&view(&json!({"statuses": [{"timestamp": 0.0}]})), seconds);
         assert_eq!(
             [of(0.4), of(119.0), of(120.0), of(7200.0), of(200_000.0)],

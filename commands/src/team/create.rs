@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grants_that_lead_around_the_policy_are_found() {
+    fn grants_that_bypass_the_policy_are_detected() {
         let row = |who, role, path| json!({"who": who, "role": role, "path": path});
         let rows = [
             row("everyone", "view", "/"),

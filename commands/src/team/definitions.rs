@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_definitions_are_named_with_their_remedies() {
+    fn definitions_predating_the_team_are_reported_with_remedies() {
         let volumes = json!([{"persistent": {"size": 10}}]);
         let older = [
             Definition::of_app(&view(

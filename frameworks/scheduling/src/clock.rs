@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_wall_clock_is_looked_at_every_second() {
+    fn wall_clock_is_polled_every_second() {
         let (steady, far) = (SchedulerClock::Steady(Clock::start()), Some(Timestamp::FAR));
         assert_eq!(steady.sleep(None), None);
         assert!(steady.sleep(far).is_some_and(|time| time > MAX_SLEEP));

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expressions_are_those_of_java() {
+    fn regexes_use_java_syntax() {
         for (text, matching, others) in [
             ("web[0-9]+", &["web12"][..], &["web", "my-web1", "web1\n"][..]),
             ("(?!db).*", &["web1", ""], &["db1"]),
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn no_expression_takes_for_ever() {
+    fn regex_matching_time_is_bounded() {
         let expression = Expression::new("((?!b)a+)+c").unwrap();
         // Unlimited backtracking would take 2^200 steps.
         assert!(!expression.is_match(&"a".repeat(200)));

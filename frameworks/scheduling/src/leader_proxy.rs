@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_tell_who_asked_whom() {
+    fn forwarded_headers_identify_client_and_host() {
         let given = [
             ("host", "m2:8080"),
             ("connection", "close"),

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_connection_is_a_problem_after_some_seconds() {
+    fn lost_connection_is_reported_after_a_few_seconds() {
         let connection = connection();
         assert_eq!(connection.problem(), None, "it is being made");
         age(&connection, 5);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_stops_answering_is_a_problem_although_the_session_goes_on() {
+    fn unresponsive_master_is_reported_while_the_session_is_open() {
         let connection = connection();
         connection.on_subscribed();
         age(&connection, 5);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sentence_names_time_and_cause() {
+    fn outage_message_includes_time_and_cause() {
         let text = problem_text(Timestamp::from_micros(1_498_235_975_297_000), "it is gone");
         assert_eq!(text, "no connection to the master since 2017-06-23T16:39:35Z: it is gone");
     }

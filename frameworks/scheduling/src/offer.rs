@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_of_every_type_are_texts() {
+    fn attributes_of_every_type_convert_to_strings() {
         let read = model::attributes::parse("rack:r1;level:2.50;ports:[1-5,7-9];tags:{b,a}").unwrap();
         let expected = [("level", "2.5"), ("ports", "[1-5,7-9]"), ("rack", "r1"), ("tags", "{a,b}")];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_belong_to_their_networks() {
+    fn task_addresses_are_grouped_by_network() {
         let info = |name: Option<&str>, addresses: &[&str]| v1::NetworkInfo {
             name: name.map(str::to_owned),
             ip_addresses: addresses

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_about_offers_are_made_again_in_order() {
+    async fn rejected_offer_calls_are_retried_in_order() {
         let offer = Offer { id: OfferId { value: "O1".to_owned() }, ..Offer::default() };
         let decline = launch::decline(vec![offer.id.clone()], Duration::ZERO);
         let revive = launch::call_of_type(call::Type::Revive);

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_warning_is_one_line_and_many_are_counted() {
+    fn warnings_are_single_lines_and_the_excess_is_counted() {
         let of = |warnings: &[&str]| {
             let warnings = warnings.iter().map(|&text| text.to_owned()).collect();
             let response = with_warnings(().into_response(), warnings);

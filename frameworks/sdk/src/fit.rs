@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reserved_resources_go_first() {
+    fn reserved_resources_are_used_first() {
         let check = |offered: &str, wanted: &str, expect: Option<&str>| {
             let text = |t| parse(t, &Role::star()).unwrap();
             let picked = pick(&text(offered), &text(wanted)).map(|r| r.to_string());

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_without_grants_opens_nothing_that_was_closed() {
+    fn master_without_grants_does_not_disable_access_control() {
         let copy = GrantsCopy::default();
         assert_eq!(is_open(&copy), None);
         copy.record(RequestResult::Unsupported, None);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_registry_opens_no_copy() {
+    fn lost_registry_does_not_disable_cached_grants() {
         let copy = GrantsCopy::default();
         copy.record(RequestResult::Received, Some(AccessRecord::default()));
         copy.restore_record(closed(3).into());
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_holds_until_the_master_sends_grants_again() {
+    fn access_stays_denied_until_the_master_sends_grants_again() {
         let copy = GrantsCopy::default();
         copy.record(RequestResult::Received, Some(AccessRecord::default()));
         copy.record(RequestResult::Refused(String::new()), None);

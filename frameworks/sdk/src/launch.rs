@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_written_as_mesos_reads_them() {
+    fn commands_are_encoded_as_mesos_expects() {
         let command = |command| info(&CommandTask { command, ..task() }).command.unwrap();
         let argv = || vec!["sh".to_owned(), "-c".to_owned(), "exit 7".to_owned()];
         let program = command(Command::Program(argv()));
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_description_survives_the_wire() {
+    fn task_description_round_trips() {
         let full = CommandTask {
             image: Some("127.0.0.1:5000/busybox".to_owned()),
             environment: vec![("A".to_owned(), "1=2".to_owned())],
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_runs_as_in_docker_in_a_container_of_that_type() {
+    fn docker_container_runs_its_image_with_docker_semantics() {
         let container = ContainerInfo { r#type: Type::Docker.into(), ..ContainerInfo::default() };
         let described = TaskDescription {
             base: CommandTask { image: Some("alpine".to_owned()), pull: true, ..task() },

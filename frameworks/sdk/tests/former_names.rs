@@ -31,7 +31,7 @@ fn ensemble(text: &str) -> Result<EnsembleUrl, BadWhereabouts> {
 }
 
 #[test]
-fn an_ensemble_is_read_by_its_former_names() {
+fn deprecated_ensemble_names_still_work() {
     assert_eq!(ensemble("zk://h:2181/m").unwrap().to_string(), "zk://h:2181/m");
 }
 
@@ -115,7 +115,7 @@ fn what_failed(error: &ClientError) -> &'static str {
 }
 
 #[tokio::test]
-async fn a_program_with_the_former_names_runs() {
+async fn program_using_deprecated_names_still_runs() {
     let http: Http = Http::secured(None, None);
     let ask = Ask { limit: 10, ..Ask::post(client::SCHEDULER, Media::Json.content_type(), "{}".into()) };
     let ask: Ask = ask.header(client::STREAM_ID, "x");
@@ -144,7 +144,7 @@ async fn a_program_with_the_former_names_runs() {
 }
 
 #[test]
-fn sessions_have_their_former_names() {
+fn deprecated_session_names_still_work() {
     use sdk::session::Notice::Unreachable;
 
     let (mut session, mut effects) = (Session::new(options()), Vec::new());
@@ -173,7 +173,7 @@ fn sessions_have_their_former_names() {
 }
 
 #[test]
-fn calls_have_their_former_names() {
+fn deprecated_call_names_still_work() {
     let kinds = [Command::Image, Command::Arguments(Vec::new()), Command::Program(vec!["true".to_owned()])];
     let agent = AgentId { value: "S0".to_owned() };
     for command in kinds {
@@ -187,7 +187,7 @@ fn calls_have_their_former_names() {
 }
 
 #[test]
-fn wire_has_its_former_names() {
+fn deprecated_wire_names_still_work() {
     fn name<M: wire::Json>() -> &'static str {
         <M as wire::json::Json>::NAME
     }
@@ -205,7 +205,7 @@ fn wire_has_its_former_names() {
 }
 
 #[test]
-fn model_has_its_former_names() {
+fn deprecated_model_names_still_work() {
     use model::flags::{BadFlag, Flag, Form, Values, bad};
     use model::random::Random;
     use model::resources::{BadText, Kind, Resource};

@@ -18,7 +18,7 @@ fn grants() -> Grants {
 }
 
 #[tokio::test]
-async fn a_copy_has_its_released_methods() {
+async fn grants_copy_keeps_its_released_methods() {
     let copy = GrantsCopy::default();
     let (UnknownGrants::NoAnswer(_) | UnknownGrants::Refused(_)) = copy.current().unwrap_err();
     copy.restore(Arc::new(grants()));
@@ -36,7 +36,7 @@ async fn a_copy_has_its_released_methods() {
 }
 
 #[test]
-fn changes_have_their_released_variants() {
+fn change_enum_keeps_its_released_variants() {
     let ops = Subject::named("ops");
     let who = Who::Team("web".to_owned());
     let members = BTreeSet::from(["anna".to_owned()]);
@@ -60,7 +60,7 @@ fn changes_have_their_released_variants() {
 
 // Each `let` with alternatives compiles only while they are exhaustive.
 #[test]
-fn decisions_have_their_released_variants() {
+fn decision_enum_keeps_its_released_variants() {
     let Grant { who, role, path: _ } = grants().rows.remove(0);
     let (Who::Everyone | Who::Name(_) | Who::Team(_)) = who;
     let (Role::View | Role::Edit | Role::Admin) = role;
@@ -84,7 +84,7 @@ fn decisions_have_their_released_variants() {
 
 #[test]
 #[rustfmt::skip]
-fn actions_have_their_released_variants() {
+fn action_enum_keeps_its_released_variants() {
     use Action::*;
 
     let (

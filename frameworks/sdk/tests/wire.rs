@@ -116,7 +116,7 @@ async fn soon<T>(what: impl Future<Output = T>) -> T {
 
 /// A standby master redirects to the leader. Chunks of the stream don't match the boundaries of its records.
 #[tokio::test]
-async fn a_subscription_follows_the_leader_and_reads_any_chunks() {
+async fn subscription_follows_the_leader_and_handles_any_chunking() {
     for media in [ContentType::Json, ContentType::Protobuf] {
         let (standby, to) = listen().await;
         let (leader, leads) = listen().await;
@@ -152,7 +152,7 @@ async fn a_subscription_follows_the_leader_and_reads_any_chunks() {
 }
 
 #[tokio::test]
-async fn refusals_and_strangers_are_told_apart() {
+async fn rejections_are_distinguished_from_non_master_servers() {
     let (listener, to) = listen().await;
     let master = tokio::spawn(async move {
         for head in ["400 Bad Request", "503 Service Unavailable", "200 OK\r\nContent-Type: text/html"] {
@@ -179,7 +179,7 @@ async fn refusals_and_strangers_are_told_apart() {
 }
 
 #[tokio::test]
-async fn answers_are_bounded() {
+async fn response_size_is_bounded() {
     let (listener, to) = listen().await;
     let server = tokio::spawn(async move {
         let (mut stream, _) = request(&listener).await;
@@ -206,7 +206,7 @@ async fn answers_are_bounded() {
 }
 
 #[tokio::test]
-async fn what_is_passed_on_is_read_while_it_arrives() {
+async fn forwarded_responses_are_streamed() {
     let (listener, to) = listen().await;
     let server = tokio::spawn(async move {
         let (mut stream, _) = request(&listener).await;
@@ -226,7 +226,7 @@ async fn what_is_passed_on_is_read_while_it_arrives() {
 
 /// After a lost stream the framework reregisters with its id. Calls carry the id of their stream.
 #[tokio::test]
-async fn a_scheduler_comes_back_and_its_calls_carry_the_stream() {
+async fn scheduler_reconnects_and_its_calls_carry_the_stream_id() {
     let (listener, to) = listen().await;
     let master = tokio::spawn(async move {
         let (mut first, received) = request(&listener).await;
@@ -282,7 +282,7 @@ async fn a_scheduler_comes_back_and_its_calls_carry_the_stream() {
 
 /// A stopped or unreachable master leaves a call unanswered. Calls to the next master don't wait for it.
 #[tokio::test]
-async fn a_call_without_an_answer_holds_nothing_up_after_its_stream() {
+async fn unanswered_call_does_not_block_the_next_stream() {
     let (listener, to) = listen().await;
     let record = |event: &Event| media::encode_record(ContentType::Protobuf, event);
     let master = tokio::spawn(async move {
@@ -326,7 +326,7 @@ async fn a_call_without_an_answer_holds_nothing_up_after_its_stream() {
 /// An unanswered call may arrive after a later one. The master refuses it then, since the scheduler has subscribed
 /// anew.
 #[tokio::test]
-async fn after_a_call_without_an_answer_the_stream_begins_anew() {
+async fn unanswered_call_triggers_resubscription() {
     let (listener, to) = listen().await;
     let record = |event: &Event| media::encode_record(ContentType::Protobuf, event);
     let master = tokio::spawn(async move {
@@ -365,7 +365,7 @@ async fn after_a_call_without_an_answer_the_stream_begins_anew() {
 
 /// The stream may survive a short outage in which no new connection can be opened.
 #[tokio::test]
-async fn after_a_call_without_a_connection_the_stream_begins_anew() {
+async fn connection_failure_of_a_call_triggers_resubscription() {
     let (listener, to) = listen().await;
     let client = Client::new(HttpClient::new(), ContentType::Protobuf);
     let mut scheduler = Scheduler::start(&Standalone::at(to), client, SessionOptions::new(info(), 7));
@@ -384,7 +384,7 @@ async fn after_a_call_without_a_connection_the_stream_begins_anew() {
 
 /// Event streams of operators have no stream id. They also come from the leading master.
 #[tokio::test]
-async fn operators_hear_of_everything_from_the_leader() {
+async fn operator_stream_receives_all_events_from_the_leader() {
     let (standby, to) = listen().await;
     let (leader, leads) = listen().await;
     let (expected, kind) = (leads.clone(), ContentType::Protobuf.content_type());

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_looked_at_is_opened_wherever_its_name_leads_by_now() {
+    fn checked_file_is_opened_even_if_its_path_is_swapped() {
         let place = tempfile::tempdir().unwrap();
         let path = |name: &str| place.path().join(name);
         let (allowed, other) = (path("allowed"), path("other"));

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_is_needed_and_nothing_else() {
+    fn only_needed_config_fields_are_parsed() {
         let hex = "b".repeat(64);
         let text = format!(
             r#"{{"architecture":"amd64","os":"linux","config":{{"Env":["PATH=/bin","A=b=c","bad","=x"],
@@ -181,14 +181,14 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_entrypoint_is_none() {
+    fn empty_entrypoint_is_treated_as_unset() {
         let text = r#"{"config":{"Entrypoint":[""],"Cmd":["sh",""]},"rootfs":{"type":"layers"}}"#;
         let config = ConfigFile::parse(text.as_bytes()).unwrap().image_config().unwrap();
         assert_eq!((config.entrypoint.len(), config.cmd.len()), (0, 2));
     }
 
     #[test]
-    fn volumes_of_another_form_are_none() {
+    fn malformed_volumes_are_ignored() {
         for volumes in ["null", "[]", r#"["/data"]"#, r#""/data""#, "{}"] {
             let text = format!(r#"{{"config":{{"Volumes":{volumes}}},"rootfs":{{"type":"layers"}}}}"#);
             let config = ConfigFile::parse(text.as_bytes()).unwrap().image_config().unwrap();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_other_roots_nul_bytes_and_machines() {
+    fn invalid_rootfs_nul_bytes_and_foreign_platforms_are_rejected() {
         let parse = |text: &str| ConfigFile::parse(text.as_bytes());
         assert!(matches!(parse("{}"), Err(ConfigError::Malformed(_))));
         assert!(matches!(parse(r#"{"rootfs":{"type":"zfs"}}"#), Err(ConfigError::Rootfs(_))));

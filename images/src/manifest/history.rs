@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_past_that_makes_no_sense_is_no_past() {
+    fn malformed_history_is_ignored() {
         let metadata = ConfigMetadata::parse(br#"{"created":"2026-01-01T00:00:00Z","history":[{"created_by":"COPY a /","x":1},{"empty_layer":true}]}"#);
         assert_eq!((metadata.created.as_deref(), metadata.history.len()), (Some("2026-01-01T00:00:00Z"), 2));
         assert!(metadata.history[1].empty_layer);

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_yields_the_nearest_platform() {
+    fn closest_platform_is_selected_from_an_index() {
         let amd = "linux/amd64";
         assert_eq!(chosen(amd, &["linux/arm64", "linux/amd64"]), Some(1));
         assert_eq!(chosen(amd, &["unknown/unknown", "windows/amd64", "linux/s390x"]), None);

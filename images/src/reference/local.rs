@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_archive_is_asked_by_name_or_tag() {
+    fn archive_image_is_selected_by_name_or_tag() {
         let matches = |wanted: &str, listed: &str, by_tag| {
             let name = ArchiveRef::parse(&format!("/f.tar:{wanted}"), false).unwrap();
             name.matches(listed, by_tag)
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_tells_where_a_directory_ends_and_a_name_begins() {
+    fn layout_path_and_image_name_are_split_by_checking_the_disk() {
         let place = tempfile::tempdir().unwrap();
         let dir = |name: &str| place.path().join(name);
         std::fs::create_dir_all(dir("x")).unwrap();

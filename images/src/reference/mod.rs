@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_registry_of_ones_own_gets_no_library() {
+    fn custom_default_registry_gets_no_library_prefix() {
         let name = ImageName::parse("busybox", "127.0.0.1:5000").unwrap();
         assert_eq!(name.to_string(), "127.0.0.1:5000/busybox:latest");
         let other = ImageName::parse("docker.io/busybox", "127.0.0.1:5000").unwrap();
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_name() {
+    fn invalid_references_are_rejected() {
         let long = "a".repeat(300);
         let tag = format!("a:{}", "b".repeat(129));
         for bad in [

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn challenges_are_read() {
+    fn auth_challenges_are_parsed() {
         let bearer = |realm: &str, service: Option<&str>| {
             Some(Challenge::Bearer { realm: realm.into(), service: service.map(str::to_owned) })
         };
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_stay_at_home() {
+    fn credentials_go_only_to_trusted_token_realms() {
         let host = |name: &str| RegistryHost::new(name, &TrustedHosts::default()).unwrap();
         let (hub, own, plain) =
             (host("registry-1.docker.io"), host("r.example:5000"), host("127.0.0.1:5000"));

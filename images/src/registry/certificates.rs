@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_can_not_be_used_is_named() {
+    fn invalid_certificate_files_are_reported() {
         let place = tempfile::tempdir().unwrap();
         let files = CertificateFiles { dir: place.path().to_owned(), authorities: None };
         assert!(files.read("r.example:5000").unwrap().is_empty());

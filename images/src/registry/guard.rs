@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metadata_and_link_local_are_off_limits() {
+    fn metadata_and_link_local_addresses_are_blocked() {
         for bad in [
             "169.254.169.254",
             "169.254.1.1",

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_lead_nowhere_else() {
+    fn helper_names_cannot_contain_paths_or_shell_syntax() {
         for good in ["ecr-login", "pass", "gcloud", "acr_env.v2"] {
             assert!(is_name(good), "{good}");
         }
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn helpers_are_asked_as_docker_does() {
+    async fn credential_helpers_are_invoked_as_in_docker() {
         let answer = r#"echo '{"ServerURL":"x","Username":"u","Secret":"p"}'"#;
         let (found, place) = scripted(&format!(r#"echo "$1 $(cat)" > asked; {answer}"#)).await;
         assert_eq!(found, Ok(Some(Credential::Password { user: "u".into(), password: "p".into() })));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn helpers_that_fail_cost_little_and_tell_nothing() {
+    async fn failing_helpers_are_bounded_and_leak_no_output() {
         let hostile = [
             ("echo s3cret; exit 3", "it failed"),
             ("echo s3cret", "not JSON"),

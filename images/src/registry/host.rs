@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_http_is_for_the_loopback_and_the_listed() {
+    fn plain_http_is_only_for_loopback_and_insecure_registries() {
         let insecure =
             vec!["r.example:5000".to_owned(), "lan.example".to_owned(), "127.0.0.1:5001".to_owned()];
         let listed = TrustedHosts { insecure, ..TrustedHosts::default() };

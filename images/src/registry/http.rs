@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_are_told_in_seconds_or_by_a_date() {
+    fn retry_after_accepts_seconds_or_a_date() {
         let now = httpdate::parse_http_date("Sun, 06 Nov 1994 08:49:37 GMT").unwrap();
         for (value, seconds) in [
             ("17", Some(17)),

@@ -96,7 +96,7 @@ mod tests {
     use crate::reference::ImageName;
 
     #[test]
-    fn mirrors_are_read_and_name_images_their_way() {
+    fn mirrors_are_parsed_and_rewrite_image_names() {
         let mirrors: Mirrors =
             "docker.io=http://m1:5000, harbor.example/proxy/hub/; ghcr.io=[::1]:5000".parse().unwrap();
         let ImageName::Registry(name) = "busybox:1".parse().unwrap() else { panic!() };

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_a_bound_and_differ() {
+    fn backoff_doubles_up_to_a_limit_with_jitter() {
         let limits = Limits {
             retries: 8,
             first_pause: Duration::from_millis(100),
@@ -109,14 +109,14 @@ mod tests {
     }
 
     #[test]
-    fn a_registry_that_is_started_again_is_waited_for() {
+    fn backoff_outlasts_a_registry_restart() {
         let mut retries = Retries::new(&Limits::default());
         let all: Duration = std::iter::from_fn(|| retries.pause(1, None)).sum();
         assert!(all >= seconds(14) && all <= seconds(30), "{all:?}");
     }
 
     #[test]
-    fn what_a_server_asks_for_is_bounded_in_all() {
+    fn total_retry_after_delay_is_bounded() {
         let limits = Limits { retries: 9, max_retry_after: seconds(60), ..Limits::default() };
         let pause_after = |pause| Retries::new(&limits).pause(1, Some(seconds(pause)));
         assert!(pause_after(60).unwrap() >= seconds(60), "longer than a pause of our own");

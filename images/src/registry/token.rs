@@ -333,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lifetimes_are_numbers_however_they_are_written() {
+    fn token_lifetimes_are_parsed_in_any_number_format() {
         let seconds = |expires: &str| {
             let answer = format!(r#"{{"token":null,"access_token":"t","expires_in":{expires}}}"#);
             parse_token(answer.as_bytes()).unwrap()

@@ -36,7 +36,7 @@ fn real_signatures_of_both_formats_are_verified() {
 }
 
 #[test]
-fn the_longest_prefix_of_whole_path_components_counts() {
+fn rule_with_the_longest_path_prefix_wins() {
     let rules = Rules::parse(
         r#"{"default": "reject", "images": {"docker.io/library": "Accept", "r.example": "accept",
             " R.example/Shop/ ": {"keys": ["shop.pub"]}, "r.example/shop/old": {"keys": []}, "[::1]:5000": "accept"}}"#,
@@ -83,7 +83,7 @@ fn invalid_rules_are_refused_with_the_reason() {
 }
 
 #[test]
-fn unusable_files_fail_the_first_load() {
+fn invalid_policy_files_fail_the_initial_load() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("policy.json");
     let error = || ImagePolicy::load(&path).unwrap_err().to_string();

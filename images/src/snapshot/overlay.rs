@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn lower_directories_are_topmost_first_each_once_down_to_an_opaque_root() {
+    fn lower_dirs_are_ordered_deduplicated_and_stop_at_an_opaque_root() {
         testkit::require_root();
         let place = tempfile::tempdir().unwrap();
         let layer = |name: &str, opaque| {

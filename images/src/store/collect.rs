@@ -118,13 +118,13 @@ mod tests {
     }
 
     #[test]
-    fn without_a_wish_only_orphans_go() {
+    fn default_gc_removes_only_orphans() {
         let plan = choose(&world(), GcTarget::default(), 100);
         assert_eq!(plan, GcPlan { layers: set(&[6]), bytes: 100, ..GcPlan::default() });
     }
 
     #[test]
-    fn old_names_go_with_what_nobody_else_needs() {
+    fn old_images_are_removed_with_their_unshared_layers() {
         let plan = choose(&world(), GcTarget { unused_for: Some(50), bytes: 0 }, 100);
         assert_eq!(plan.names, ["old", "empty"]);
         assert_eq!((plan.layers, plan.bytes), (set(&[2, 6]), 200));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn for_space_the_longest_unused_go_first_and_no_more_than_needed() {
+    fn gc_evicts_least_recently_used_images_until_space_suffices() {
         let names = |bytes| choose(&world(), GcTarget { unused_for: None, bytes }, 100).names;
         assert!(names(100).is_empty(), "the orphan is enough");
         assert_eq!(names(150), ["old"]);
@@ -144,7 +144,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_needed_never_goes(
+        fn gc_never_removes_content_in_use(
             names in prop::collection::vec((0u64..100, any::<bool>(), prop::collection::vec(0u8..12, 0..5)), 0..8),
             uses in prop::collection::vec(prop::collection::vec(0u8..12, 0..5), 0..4),
             unused_for in prop::option::of(0u64..100),

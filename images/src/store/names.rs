@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_left_as_it_is_while_it_is_recent_and_says_the_same() {
+    fn recent_identical_name_record_is_not_rewritten() {
         let digest = |text: &str| Digest::of(crate::digest::Algorithm::Sha256, text.as_bytes());
         let before = ImageRecord {
             name: "oci:/a".into(),

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_change_shows() {
+    fn seal_detects_every_change() {
         let place = tempfile::tempdir().unwrap();
         let path = |name: &str| place.path().join(name);
         std::fs::create_dir(path("d")).unwrap();

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_staging_area_that_was_cleared_is_made_again() {
+    fn deleted_staging_area_is_recreated() {
         let dir = tempfile::tempdir().unwrap();
         let root = Root::open(dir.path()).unwrap();
         let session = StagingArea::create(&root).unwrap();

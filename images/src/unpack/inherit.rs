@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn inheritance_records_round_trip() {
         let path = |text: &str| text.as_bytes().to_vec();
         let whole = Inherited {
             directories: [path("a"), path("a/b\nc")].into(),

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_harmless_attributes_are_kept() {
+    fn only_safe_xattrs_are_kept() {
         for (key, kept) in [
             ("user.mime_type", true),
             ("security.capability", true),

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_cut_and_cleaned() {
+    fn entry_names_are_split_and_normalized() {
         let cut = |raw: &str| {
             let name = EntryPath::parse(raw.as_bytes()).unwrap();
             let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn climbing_and_excess_are_refused() {
+    fn path_traversal_and_oversized_names_are_rejected() {
         let long = "a".repeat(256);
         let deep = "d/".repeat(257);
         let huge = "d/".repeat(2049);

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_cut_by_length() {
+    fn pax_records_are_split_by_length() {
         let inner = record("size", b"99999");
         let data =
             [record("SCHILY.xattr.user.a", &inner), record("path", b"x\ny"), record("mtime", b"-1.25")]
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_values_are_absent() {
+    fn empty_pax_values_are_treated_as_unset() {
         let data = [record("path", b""), record("SCHILY.xattr.user.e", b""), record("size", b"")].concat();
         let pax = Pax::parse(&data).unwrap();
         assert_eq!((pax.path, pax.size), (None, None));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn ambiguity_and_garbage_are_refused() {
+    fn ambiguous_and_malformed_pax_records_are_rejected() {
         let twice = [record("size", b"1"), record("size", b"2")].concat();
         let sparse = record("GNU.sparse.map", b"0,x");
         for invalid in [

@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_mean_what_the_image_specification_says() {
+    fn whiteout_names_follow_the_oci_specification() {
         let meaning = |text: &str| {
             let name = EntryPath::parse(text.as_bytes()).unwrap();
             parse(&name).map(|w| format!("{w:?}")).unwrap_or_else(|_| "refused".into())

@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_and_looks_of_members() {
+    fn zip_times_modes_and_names_are_decoded() {
         // 2021-03-04 05:06:08
         assert_eq!(time(41 << 9 | 3 << 5 | 4, 5 << 11 | 6 << 5 | 4), 1_614_834_368);
         assert_eq!(time(0, 0), 315_532_800);

@@ -37,7 +37,7 @@ fn member(name: &str, data: impl Into<Vec<u8>>) -> Member {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn an_archive_made_by_skopeo_is_the_image() {
+async fn skopeo_archive_yields_the_same_image() {
     testkit::require_root();
     let (place, built) = (tempfile::tempdir().unwrap(), two_layers());
     let (layout, archive) = (place.path().join("layout"), place.path().join("image.tar"));
@@ -75,7 +75,7 @@ async fn an_archive_made_by_skopeo_is_the_image() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn archives_of_other_times_and_tools_are_read() {
+async fn archives_from_older_versions_and_other_tools_are_read() {
     testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let store = open(&place.path().join("store")).await;
@@ -208,7 +208,7 @@ async fn archives_may_be_compressed_as_a_whole() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn archives_that_are_broken_or_lead_away_are_refused() {
+async fn corrupt_or_escaping_archives_are_rejected() {
     testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let layer = tar(&[file("f", "x")]);
@@ -289,7 +289,7 @@ async fn archives_that_are_broken_or_lead_away_are_refused() {
 
 /// Opening a device or a pipe has side effects, so it must not happen.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_file_is_not_opened() {
+async fn non_regular_files_are_not_opened() {
     let place = tempfile::tempdir().unwrap();
     let store = open(&place.path().join("store")).await;
     let (pipe, layout) = (place.path().join("pipe"), place.path().join("layout"));

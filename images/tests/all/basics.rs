@@ -43,7 +43,7 @@ fn three_layers() -> BuiltImage {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn an_image_of_every_compression_is_pulled_and_unpacked() {
+async fn images_are_pulled_with_every_compression_format() {
     testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let built = three_layers();
@@ -97,7 +97,7 @@ async fn an_image_of_every_compression_is_pulled_and_unpacked() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn docker_manifests_and_indexes_lead_to_the_same_image() {
+async fn docker_manifests_and_indexes_resolve_to_the_same_image() {
     testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let own = build(&[(tar(&[file("who", "ours")]), Compression::Gzip)]);
@@ -149,7 +149,7 @@ async fn docker_manifests_and_indexes_lead_to_the_same_image() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_second_pull_needs_no_network_and_force_looks_again() {
+async fn second_pull_is_offline_unless_forced() {
     testkit::require_root();
     let (mut registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let (first, second) = (crate::kit::layout::tiny_image("first"), crate::kit::layout::tiny_image("second"));
@@ -180,7 +180,7 @@ async fn a_second_pull_needs_no_network_and_force_looks_again() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn pulls_at_the_same_time_are_one_pull() {
+async fn concurrent_pulls_are_deduplicated() {
     testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let content = crate::kit::tars::Member { data: noise(4 << 20, 3), ..file("big", "") };
@@ -208,7 +208,7 @@ async fn pulls_at_the_same_time_are_one_pull() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn what_is_missing_is_named() {
+async fn pull_errors_name_the_missing_object() {
     testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     registry.push(&crate::kit::layout::tiny_image("x"), "app:v1");
@@ -230,7 +230,7 @@ async fn what_is_missing_is_named() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn an_image_without_layers_and_one_with_the_same_layer_twice() {
+async fn images_with_no_layers_or_duplicate_layers_are_pulled() {
     testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let layer = || (tar(&[file("f", "f")]), Compression::Gzip);

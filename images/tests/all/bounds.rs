@@ -90,7 +90,7 @@ mod images_of {
 
 #[test]
 #[ignore = "needs root"]
-fn bombs_take_little_memory() {
+fn decompression_bombs_use_bounded_memory() {
     if crate::kit::is_child() {
         return measured();
     }
@@ -106,7 +106,7 @@ fn bombs_take_little_memory() {
 }
 
 /// The test that runs [`measured`] in a child process.
-const CHILD_TEST: &str = "bounds::bombs_take_little_memory";
+const CHILD_TEST: &str = "bounds::decompression_bombs_use_bounded_memory";
 
 /// Runs as a process of its own, to measure only its memory.
 #[tokio::main(flavor = "current_thread")]
@@ -131,7 +131,7 @@ async fn measured() {
 /// The registry sends no layer before all are requested: a pull of one after another would never end.
 #[tokio::test]
 #[ignore = "needs root"]
-async fn layers_come_side_by_side() {
+async fn layers_are_downloaded_in_parallel() {
     testkit::require_root();
     let layer = |n: u64| (tar(&[Member { data: noise(1000, n), ..file("f", "") }]), Compression::Gzip);
     let image = build(&[layer(1), layer(2), layer(3), layer(4), layer(5)]);

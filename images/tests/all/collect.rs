@@ -66,7 +66,7 @@ fn unused_for(time: Duration) -> PrunePolicy {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn names_go_by_the_time_of_their_last_use() {
+async fn images_are_collected_by_last_use() {
     testkit::require_root();
     let setup = Setup::new().await;
     let shared = (tar(&[file("f", "shared")]), Compression::Gzip);
@@ -99,7 +99,7 @@ async fn names_go_by_the_time_of_their_last_use() {
 /// The last use was recorded while the clock was wrong by years.
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_use_in_a_time_to_come_counts_as_one_of_now() {
+async fn future_last_use_time_is_reset_to_now() {
     testkit::require_root();
     let setup = Setup::new().await;
     let name = setup.add("early", &tiny_image("e")).await;
@@ -118,7 +118,7 @@ async fn a_use_in_a_time_to_come_counts_as_one_of_now() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn for_headroom_everything_unused_may_go() {
+async fn gc_may_remove_all_unused_images_for_headroom() {
     testkit::require_root();
     let setup = Setup::new().await;
     let (idle, busy) = (setup.add("idle", &tiny_image("i")).await, setup.add("busy", &tiny_image("b")).await);
@@ -139,7 +139,7 @@ async fn for_headroom_everything_unused_may_go() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn parts_of_blobs_go_when_they_are_old_or_space_is_wanted() {
+async fn partial_blobs_are_removed_by_age_or_disk_pressure() {
     testkit::require_root();
     let setup = Setup::new().await;
     let part = setup.path("store/partial/sha256").join("a".repeat(64));
@@ -165,7 +165,7 @@ async fn parts_of_blobs_go_when_they_are_old_or_space_is_wanted() {
 /// handles of the store remove everything unused as fast as they can.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs root"]
-async fn collection_takes_nothing_from_a_launch() {
+async fn gc_does_not_disturb_a_concurrent_launch() {
     testkit::require_root();
     let setup = Arc::new(Setup::new().await);
     let layer = |text: &str| (tar(&[file(text, text)]), Compression::Gzip);

@@ -34,7 +34,7 @@ impl Progress for Steps {
 }
 
 /// The test that runs [`child`] in a child process.
-const CHILD_TEST: &str = "crash::a_killed_pull_leaves_a_whole_store";
+const CHILD_TEST: &str = "crash::killed_pull_leaves_a_consistent_store";
 
 /// The child process that is killed.
 async fn child() {
@@ -63,7 +63,7 @@ fn kill_after(mut process: Child, steps: usize) -> bool {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_killed_pull_leaves_a_whole_store() {
+async fn killed_pull_leaves_a_consistent_store() {
     if crate::kit::is_child() {
         return child().await;
     }

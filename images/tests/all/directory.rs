@@ -34,7 +34,7 @@ async fn a_layout_made_by_other_tools_is_pulled() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_tag_that_moved_is_seen() {
+async fn moved_tag_is_detected() {
     testkit::require_root();
     let (layout, place) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let store = open(place.path()).await;
@@ -48,7 +48,7 @@ async fn a_tag_that_moved_is_seen() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn names_in_a_layout_are_whole_names() {
+async fn layout_names_must_match_exactly() {
     testkit::require_root();
     let (place, image) = (tempfile::tempdir().unwrap(), tiny_image("named"));
     let (dir, store) = (place.path().join("layout"), open(&place.path().join("store")).await);
@@ -76,7 +76,7 @@ async fn names_in_a_layout_are_whole_names() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn layouts_that_are_broken_or_lead_away_are_refused() {
+async fn corrupt_or_escaping_layouts_are_rejected() {
     testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let store = open(&place.path().join("store")).await;

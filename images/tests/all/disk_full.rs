@@ -9,7 +9,7 @@ use crate::kit::tars::{Member, file, noise, tar};
 use crate::kit::{eventually, leftovers, open, pull, pull_error, rerun_test, run_expecting};
 
 /// The test that runs [`child`] in a child process.
-const CHILD_TEST: &str = "disk_full::a_full_disk_is_named_and_left_clean";
+const CHILD_TEST: &str = "disk_full::full_disk_is_reported_and_cleaned_up";
 
 /// The child process: runs where the store is on a small tmpfs.
 #[tokio::main(flavor = "current_thread")]
@@ -38,7 +38,7 @@ async fn child() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_full_disk_is_named_and_left_clean() {
+fn full_disk_is_reported_and_cleaned_up() {
     if crate::kit::is_child() {
         return child();
     }

@@ -45,7 +45,7 @@ fn part(content: &[u8], request: &Request) -> Response {
 }
 
 #[tokio::test]
-async fn a_download_goes_on_where_it_broke() {
+async fn interrupted_download_resumes() {
     let content = noise(3 << 20, 1);
     let served = content.clone();
     let server =
@@ -58,7 +58,7 @@ async fn a_download_goes_on_where_it_broke() {
 }
 
 #[tokio::test]
-async fn what_can_not_go_on_begins_anew() {
+async fn unresumable_download_restarts() {
     let (old, new) = (noise(1 << 20, 1), noise(1 << 20, 2));
     let content = new.clone();
     // One server responds to the request for the rest with another file, the other one with another range.
@@ -84,7 +84,7 @@ async fn what_can_not_go_on_begins_anew() {
 }
 
 #[tokio::test]
-async fn failures_are_told_and_temporary_ones_tried_again() {
+async fn failures_are_reported_and_transient_ones_retried() {
     let tries = AtomicUsize::new(0);
     let server = Server::start(move |request| match request.path.as_str() {
         "/busy" if tries.fetch_add(1, Ordering::Relaxed) < 2 => {
@@ -122,7 +122,7 @@ async fn failures_are_told_and_temporary_ones_tried_again() {
 }
 
 #[tokio::test]
-async fn a_login_goes_to_its_own_server_only() {
+async fn credentials_are_sent_only_to_their_server() {
     let other = Server::start(|_| Response::new(200, "content"));
     let target = format!("http://{}/f", other.address);
     let own = Server::start(move |request| match request.path.as_str() {

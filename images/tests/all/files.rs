@@ -35,7 +35,7 @@ fn compressed(program: &str, bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 #[ignore = "needs gzip, bzip2, xz"]
-fn archives_of_every_kind_with_odd_names() {
+fn all_archive_types_extract_unusual_names() {
     testkit::require_programs(&["gzip", "bzip2", "xz"]);
     let names = ["plain", "with blank", "ümläut", "-rf", ".wh.name", "a\nb", "deep/er/file", "./dot"];
     let files: Vec<Member> = names.iter().map(|name| file(name, name)).collect();
@@ -62,7 +62,7 @@ fn archives_of_every_kind_with_odd_names() {
 }
 
 #[test]
-fn files_are_the_unpackers_own_without_privileges() {
+fn extracted_files_belong_to_the_caller_and_lose_privileges() {
     let tarred = tar(&[
         dir("closed").mode(0o500).owner(1234, 1234),
         file("closed/tool", "#!").mode(0o6777).owner(1234, 1234),
@@ -89,7 +89,7 @@ fn files_are_the_unpackers_own_without_privileges() {
 }
 
 #[test]
-fn nothing_leaves_the_directory() {
+fn extraction_cannot_escape_the_directory() {
     let outside = tempfile::tempdir().unwrap();
     let canary = outside.path().join("canary");
     fs::write(&canary, "alive").unwrap();
@@ -136,7 +136,7 @@ fn nothing_leaves_the_directory() {
 }
 
 #[test]
-fn of_two_entries_of_one_name_the_last_counts() {
+fn last_duplicate_entry_wins() {
     let files = [("f", "first"), ("other", "other"), ("f", "last")];
     let tarred = tar(&files.map(|(name, content)| file(name, content)));
     let zipped = zip(&files.map(|(name, content)| zipped(name, 0o100644, content)));
@@ -148,7 +148,7 @@ fn of_two_entries_of_one_name_the_last_counts() {
 }
 
 #[test]
-fn a_zip_may_have_a_prefix() {
+fn zip_with_leading_data_is_extracted() {
     let plain = zip(&[zipped("a", 0o100644, "one"), zipped("b", 0o100644, "two")]);
     let place = tempfile::tempdir().unwrap();
     unpack(&[b"#!/usr/bin/env python3\n", &plain[..]].concat(), place.path()).unwrap();
@@ -161,7 +161,7 @@ fn a_zip_may_have_a_prefix() {
 }
 
 #[test]
-fn bombs_and_broken_zips_are_named() {
+fn zip_bombs_and_corrupt_zips_are_reported() {
     let good = || zipped("f", 0o100644, "content");
     let zeros = vec![0; 2 << 20];
     let mut truncated = zip(&[good()]);
@@ -193,7 +193,7 @@ fn bombs_and_broken_zips_are_named() {
 }
 
 #[test]
-fn a_file_that_gzip_packed_alone() {
+fn plain_gzip_file_is_decompressed() {
     let into = || tempfile::tempfile().unwrap();
     let bytes = gzip(b"content");
     assert_eq!(unpack_gzip(&stored(&bytes), &mut into(), 7, &|| false).unwrap(), 7);

@@ -48,7 +48,7 @@ fn faulty_server(is_faulty: RequestFilter, fault: TemporaryFault) -> Server {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn one_hiccup_fails_nothing() {
+async fn pull_survives_one_transient_failure() {
     testkit::require_root();
     let parts: [(&str, RequestFilter); 3] = [
         ("/token", |request| request.path.starts_with("/token")),
@@ -76,7 +76,7 @@ async fn one_hiccup_fails_nothing() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn what_fails_again_and_again_ends_after_all_tries_together() {
+async fn repeated_failures_exhaust_a_shared_retry_budget() {
     testkit::require_root();
     // Each fails half of the time: a request and its body share their retries.
     let count = AtomicUsize::new(0);
@@ -117,7 +117,7 @@ impl Progress for StartsRegistry {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_registry_that_is_away_for_seconds_is_waited_for() {
+async fn pull_survives_a_short_registry_outage() {
     testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let store = ImageStore::open(StoreConfig { limits: Limits::default(), ..config(place.path()) }).await;
@@ -134,7 +134,7 @@ async fn a_registry_that_is_away_for_seconds_is_waited_for() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_body_without_a_length_that_ends_early_is_gone_on_with() {
+async fn truncated_body_without_content_length_is_resumed() {
     testkit::require_root();
     let image = big();
     let total = image.layers[1].len();

@@ -50,7 +50,7 @@ pub async fn assert_refused(server: &Server, expected: &str) {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn blobs_that_are_not_what_the_manifest_says() {
+async fn blobs_that_mismatch_the_manifest_are_rejected() {
     testkit::require_root();
     let image = big();
     // a) truncated, with a correct and with a wrong length header
@@ -129,7 +129,7 @@ async fn blobs_that_are_not_what_the_manifest_says() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn documents_that_are_not_what_they_are_called() {
+async fn digest_and_size_mismatches_in_image_metadata_are_rejected() {
     testkit::require_root();
     // e) the configuration names the digest of another tar
     let wrong_diff_id = |tamper: fn(&mut BuiltImage)| {
@@ -182,7 +182,7 @@ async fn documents_that_are_not_what_they_are_called() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn indexes_and_manifests_without_end() {
+async fn unbounded_indexes_and_manifests_are_rejected() {
     testkit::require_root();
     // An index can't contain itself, but it can lead to ever new ones.
     let mut documents = vec![tiny_image("x").manifest];
@@ -230,7 +230,7 @@ async fn indexes_and_manifests_without_end() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn bombs_end_in_bounded_space() {
+async fn decompression_bombs_use_bounded_disk_space() {
     testkit::require_root();
     let zeros = |length: usize| crate::kit::tars::Member { data: vec![0; length], ..file("zeros", "") };
     let (bomb, place) = (tar(&[zeros(64 << 20)]), tempfile::tempdir().unwrap());
@@ -280,7 +280,7 @@ async fn bombs_end_in_bounded_space() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn foreign_urls_are_never_asked() {
+async fn foreign_layer_urls_are_never_fetched() {
     testkit::require_root();
     let elsewhere = Server::start(|_| Response::new(200, "gotcha"));
     let mut image = tiny_image("x");

@@ -62,7 +62,7 @@ fn base() -> Vec<Member> {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn directories_without_an_entry_look_as_below() {
+async fn implicit_directories_inherit_attributes_from_lower_layers() {
     testkit::require_root();
     let kept = ["tmp|d|1777|0:0", "home|d|755|0:0", "home/app|d|700|1000:1000"];
     for (what, layers) in [
@@ -99,7 +99,7 @@ async fn directories_without_an_entry_look_as_below() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn whiteouts_hide_nothing_of_their_own_layer() {
+async fn whiteouts_do_not_affect_their_own_layer() {
     testkit::require_root();
     let base = || vec![dir("d/"), file("d/x", "1"), file("d/y", "2"), dir("e/"), file("e/x", "3")];
     for (what, layer, expected) in [
@@ -128,7 +128,7 @@ async fn whiteouts_hide_nothing_of_their_own_layer() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn whiteouts_of_nothing_leave_nothing() {
+async fn whiteouts_of_missing_files_leave_no_entry() {
     testkit::require_root();
     let real = || file("d/real", "x");
     for (what, layers) in [
@@ -205,7 +205,7 @@ async fn hard_links_reach_files_of_other_layers() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn everybody_may_enter_the_root() {
+async fn root_directory_is_accessible_to_all_users() {
     testkit::require_root();
     // The root's mode as in the output of `tar -C "$(mktemp -d)" .`.
     for (mode, expected) in [(0o700, "|d|755|"), (0o750, "|d|755|"), (0o711, "|d|711|"), (0o1777, "|d|1777|")]
@@ -219,7 +219,7 @@ async fn everybody_may_enter_the_root() {
 /// are not.
 #[tokio::test]
 #[ignore = "needs root"]
-async fn what_lies_on_top_is_a_layer_and_goes_with_the_rest() {
+async fn generated_top_layer_is_removed_with_its_image() {
     testkit::require_root();
     let fixture =
         LayeredImage::new(&[base(), vec![file("home/app/f", "1"), hardlink("home/app/g", "z")]]).await;

@@ -44,7 +44,7 @@ fn images_with_shared_layer() -> (BuiltImage, BuiltImage) {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn removal_keeps_what_others_need() {
+async fn removal_keeps_shared_layers() {
     testkit::require_root();
     let setup = Setup::new();
     let store = setup.store().await;
@@ -71,7 +71,7 @@ async fn removal_keeps_what_others_need() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn layers_in_use_stay_whoever_asks() {
+async fn layers_in_use_are_never_removed() {
     testkit::require_root();
     let setup = Setup::new();
     let store = setup.store().await;
@@ -104,7 +104,7 @@ async fn layers_in_use_stay_whoever_asks() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_snapshot_whose_directory_vanished_holds_nothing() {
+async fn snapshot_without_a_directory_pins_no_layers() {
     testkit::require_root();
     let setup = Setup::new();
     let store = setup.store().await;
@@ -121,7 +121,7 @@ async fn a_snapshot_whose_directory_vanished_holds_nothing() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_snapshot_whose_record_did_not_reach_the_disk_is_found_and_holds_nothing() {
+async fn snapshot_with_a_lost_record_is_found_and_pins_no_layers() {
     testkit::require_root();
     // What a crash of the host may leave of a record: no file, an empty one, or zeroes.
     for left in [None, Some(vec![]), Some(vec![0; 200])] {
@@ -146,7 +146,7 @@ async fn a_snapshot_whose_record_did_not_reach_the_disk_is_found_and_holds_nothi
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn layers_without_a_name_are_pruned() {
+async fn unreferenced_layers_are_pruned() {
     testkit::require_root();
     let setup = Setup::new();
     let store = setup.store().await;
@@ -206,7 +206,7 @@ async fn a_deferred_sync_is_done_by_the_next_process() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn layers_of_an_earlier_boot_count_only_when_settled() {
+async fn layers_from_an_earlier_boot_are_used_only_if_synced() {
     testkit::require_root();
     let setup = Setup::new();
     let store = setup.store().await;

@@ -17,7 +17,7 @@ fn relabelled(mut image: BuiltImage, from: &str, to: &str) -> BuiltImage {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn the_first_bytes_of_a_layer_say_how_it_is_packed() {
+async fn layer_compression_is_detected_by_magic_bytes() {
     testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let store = open(&place.path().join("store")).await;
@@ -43,7 +43,7 @@ async fn the_first_bytes_of_a_layer_say_how_it_is_packed() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn vague_types_of_manifests_and_configurations_say_nothing() {
+async fn generic_manifest_and_config_media_types_are_accepted() {
     testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let store = open(place.path()).await;
@@ -78,7 +78,7 @@ async fn vague_types_of_manifests_and_configurations_say_nothing() {
 /// Large files of zeros compress by a factor of a thousand; they are no bomb.
 #[tokio::test]
 #[ignore = "needs root"]
-async fn zeros_are_as_small_as_gzip_makes_them() {
+async fn highly_compressible_layer_is_not_treated_as_a_bomb() {
     testkit::require_root();
     let plain = tar(&[Member { data: vec![0; 64 << 20], ..file("zeros", "") }]);
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());

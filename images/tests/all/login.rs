@@ -23,7 +23,7 @@ async fn store_with(place: &std::path::Path, registry: &str, auth: &str) -> Imag
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_real_registry_takes_the_login() {
+async fn real_registry_accepts_the_credentials() {
     testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let passwords = place.path().join("htpasswd");
@@ -48,7 +48,7 @@ async fn a_real_registry_takes_the_login() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn each_repository_gets_the_login_of_its_own_path() {
+async fn each_repository_uses_the_credentials_for_its_path() {
     testkit::require_root();
     let image = tiny_image("x");
     let server = Server::start(move |request| match &request.authorization {
@@ -137,7 +137,7 @@ async fn one_token_serves_all_layers_of_a_repository() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_token_that_stopped_working_is_replaced_once() {
+async fn rejected_token_is_refreshed_once() {
     testkit::require_root();
     let (image, issued) = (tiny_image("x"), Arc::new(AtomicUsize::new(0)));
     let address = Arc::new(std::sync::OnceLock::<String>::new());
@@ -174,7 +174,7 @@ async fn a_token_that_stopped_working_is_replaced_once() {
 /// In every scenario a second server is the attacker's; no login and no token may reach it.
 #[tokio::test]
 #[ignore = "needs root"]
-async fn no_credential_leaves_the_registry() {
+async fn credentials_are_not_sent_to_other_hosts() {
     testkit::require_root();
     let image = tiny_image("x");
     let served = image.clone();
@@ -255,7 +255,7 @@ fn redirected(request: &Request, to: &str) -> Option<Response> {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn identity_tokens_are_exchanged_and_registry_tokens_given_as_they_are() {
+async fn identity_tokens_are_exchanged_and_registry_tokens_sent_verbatim() {
     testkit::require_root();
     let image = tiny_image("x");
     let address = Arc::new(std::sync::OnceLock::<String>::new());
@@ -301,7 +301,7 @@ async fn identity_tokens_are_exchanged_and_registry_tokens_given_as_they_are() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn token_services_elsewhere_are_asked_without_a_login() {
+async fn third_party_token_services_get_no_credentials() {
     testkit::require_root();
     let service = Server::start_on("127.0.0.2:0", |_| {
         Response::new(200, r#"{"token":"anonymous","access_token":null,"expires_in":"300"}"#)
@@ -331,7 +331,7 @@ async fn token_services_elsewhere_are_asked_without_a_login() {
 /// Logins of clouds expire after hours; some registries then respond with 403 and no challenge.
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_login_that_ran_out_is_looked_up_once_more() {
+async fn expired_credentials_are_looked_up_again() {
     testkit::require_root();
     let (image, good) = (tiny_image("x"), Arc::new(AtomicUsize::new(1)));
     let current = good.clone();

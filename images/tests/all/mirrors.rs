@@ -22,7 +22,7 @@ fn large() -> BuiltImage {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn the_first_mirror_that_has_it_serves_it() {
+async fn first_mirror_with_the_image_serves_it() {
     testkit::require_root();
     let (origin, real, place) = (Registry::start(), Registry::start(), tempfile::tempdir().unwrap());
     let image = tiny_image("mirrored");
@@ -42,7 +42,7 @@ async fn the_first_mirror_that_has_it_serves_it() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn mirrors_that_fail_or_lie_are_passed_over() {
+async fn failing_or_corrupt_mirrors_are_skipped() {
     testkit::require_root();
     let (origin, image) = (Registry::start(), large());
     origin.push(&image, "app:v1");
@@ -91,7 +91,7 @@ async fn mirrors_that_fail_or_lie_are_passed_over() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_download_that_a_mirror_began_is_ended_by_the_registry() {
+async fn download_from_a_mirror_resumes_from_the_registry() {
     testkit::require_root();
     let (registry, image, place) = (Registry::start(), large(), tempfile::tempdir().unwrap());
     registry.push(&image, "app:v1");
@@ -112,7 +112,7 @@ async fn a_download_that_a_mirror_began_is_ended_by_the_registry() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn each_server_gets_its_own_login_only() {
+async fn each_server_gets_only_its_own_credentials() {
     testkit::require_root();
     let image = tiny_image("x");
     let guarded = |login: &'static str, image: Option<BuiltImage>| {

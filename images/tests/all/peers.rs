@@ -66,7 +66,7 @@ fn id(server: &Server, repository: &str, image: &BuiltImage) -> ImageId {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_private_blob_is_not_served_for_a_foreign_image_that_lists_it() {
+async fn private_blob_is_not_served_via_another_image_that_lists_it() {
     let image = tiny_image("private");
     let layer = &image.layers[0];
     let own = image.clone();
@@ -108,7 +108,7 @@ async fn a_private_blob_is_not_served_for_a_foreign_image_that_lists_it() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn blobs_are_evicted_by_last_use_and_before_images() {
+async fn cached_blobs_are_evicted_lru_and_before_images() {
     let place = tempfile::tempdir().unwrap();
     let (store, _) = open_with_tracker(place.path()).await;
     let mut all = Vec::new();
@@ -140,7 +140,7 @@ async fn blobs_are_evicted_by_last_use_and_before_images() {
 }
 
 #[tokio::test]
-async fn the_tracker_resolves_names_only_during_an_outage() {
+async fn tracker_resolves_tags_only_during_a_registry_outage() {
     let place = tempfile::tempdir().unwrap();
     let (store, tracker) = open_with_tracker(place.path()).await;
     for (status, force, is_asked) in [

@@ -111,7 +111,7 @@ async fn wrong_credentials_and_damaged_blobs_are_reported() {
 }
 
 #[tokio::test]
-async fn tags_are_collected_from_short_pages() {
+async fn tag_listing_follows_pagination() {
     let server = Server::start(|request| {
         let page = match request.path.split_once("last=") {
             None => r#"["a","b"]"#,

@@ -41,7 +41,7 @@ fn image(numbers: &[u64]) -> BuiltImage {
 }
 
 /// The test that runs [`attacker`] in a child process.
-const CHILD_TEST: &str = "race::directories_that_turn_into_links_while_layers_are_unpacked";
+const CHILD_TEST: &str = "race::symlink_race_during_unpack_cannot_escape_the_store";
 
 /// Runs as a process of its own, until it is killed.
 fn attacker() {
@@ -109,7 +109,7 @@ impl Drop for AttackerProcess {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
-async fn directories_that_turn_into_links_while_layers_are_unpacked() {
+async fn symlink_race_during_unpack_cannot_escape_the_store() {
     if crate::kit::is_child() {
         return attacker();
     }

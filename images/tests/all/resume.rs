@@ -47,7 +47,7 @@ fn is_whole(root: &Path, image: &BuiltImage) -> bool {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_failed_pull_is_gone_on_with_after_a_restart() {
+async fn failed_pull_resumes_after_a_restart() {
     testkit::require_root();
     let (registry, place, image) = (Registry::start(), tempfile::tempdir().unwrap(), image());
     registry.push(&image, "app:v1");
@@ -75,7 +75,7 @@ async fn a_failed_pull_is_gone_on_with_after_a_restart() {
 }
 
 /// The test that runs [`child`] in a child process.
-const CHILD_TEST: &str = "resume::a_killed_pull_is_gone_on_with";
+const CHILD_TEST: &str = "resume::killed_pull_resumes";
 
 /// The child process: pulls until it is killed.
 async fn child() {
@@ -86,7 +86,7 @@ async fn child() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_killed_pull_is_gone_on_with() {
+async fn killed_pull_resumes() {
     if crate::kit::is_child() {
         return child().await;
     }
@@ -116,7 +116,7 @@ async fn a_killed_pull_is_gone_on_with() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn what_is_kept_is_never_believed() {
+async fn cached_blobs_are_verified_before_use() {
     testkit::require_root();
     let (registry, image) = (Registry::start(), image());
     registry.push(&image, "app:v1");
@@ -153,7 +153,7 @@ async fn what_is_kept_is_never_believed() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn servers_that_lie_about_ranges_do_no_harm() {
+async fn wrong_range_responses_do_not_corrupt_blobs() {
     testkit::require_root();
     let (registry, image) = (Registry::start(), image());
     registry.push(&image, "app:v1");
@@ -191,7 +191,7 @@ async fn servers_that_lie_about_ranges_do_no_harm() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_long_blob_survives_more_interruptions_than_retries() {
+async fn progressing_download_survives_more_interruptions_than_the_retry_limit() {
     testkit::require_root();
     let data = noise(6 << 20, 3);
     let image = build(&[(tar(&[Member { data, ..file("data", "") }]), Compression::Plain)]);
@@ -214,7 +214,7 @@ async fn a_long_blob_survives_more_interruptions_than_retries() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn only_what_may_pass_is_tried_again() {
+async fn only_transient_errors_are_retried() {
     testkit::require_root();
     let (registry, image) = (Registry::start(), image());
     registry.push(&image, "app:v1");
@@ -253,7 +253,7 @@ async fn only_what_may_pass_is_tried_again() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_pull_ends_in_time_and_is_gone_on_with() {
+async fn timed_out_pull_can_be_resumed() {
     testkit::require_root();
     let registry = Registry::start();
     let image = image();
@@ -285,7 +285,7 @@ async fn a_pull_ends_in_time_and_is_gone_on_with() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn two_downloads_of_one_blob_do_not_share_what_is_kept() {
+async fn concurrent_downloads_do_not_share_a_partial_blob() {
     testkit::require_root();
     let (registry, place, image) = (Registry::start(), tempfile::tempdir().unwrap(), image());
     registry.push(&image, "app:v1");

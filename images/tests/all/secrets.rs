@@ -42,7 +42,7 @@ async fn open(place: &Path, docker_config: Option<DockerConfig>) -> ImageStore {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_private_image_in_the_store_is_for_those_who_may_have_it() {
+async fn cached_private_image_requires_authorization() {
     testkit::require_root();
     let (image, place) = (tiny_image("private"), tempfile::tempdir().unwrap());
     let server = server_with_logins(image.clone(), &[A]);
@@ -77,7 +77,7 @@ async fn a_private_image_in_the_store_is_for_those_who_may_have_it() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn pulls_with_different_logins_at_the_same_time_are_different_pulls() {
+async fn concurrent_pulls_with_different_credentials_are_not_merged() {
     testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let server = server_with_logins(tiny_image("private"), &[A, B]);
@@ -98,7 +98,7 @@ async fn pulls_with_different_logins_at_the_same_time_are_different_pulls() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_pull_s_own_login_wins_and_the_operator_s_is_for_everybody() {
+async fn pull_credentials_override_the_operators_default() {
     testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let server = server_with_logins(tiny_image("private"), &[A]);
@@ -134,7 +134,7 @@ fn server_with_manifests(image: BuiltImage) -> Server {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn private_layers_and_configurations_belong_to_their_repositories() {
+async fn private_blobs_are_not_shared_across_repositories() {
     testkit::require_root();
     let image = tiny_image("private");
     let place = tempfile::tempdir().unwrap();
@@ -164,7 +164,7 @@ async fn private_layers_and_configurations_belong_to_their_repositories() {
 }
 
 /// The test that runs [`child`] in a child process.
-const CHILD_TEST: &str = "secrets::credential_helpers_are_run_for_the_operator_only";
+const CHILD_TEST: &str = "secrets::credential_helpers_run_only_from_the_operators_config";
 
 /// The child process: runs where the helpers are in the PATH.
 #[tokio::main(flavor = "current_thread")]
@@ -214,7 +214,7 @@ async fn child() {
 
 #[test]
 #[ignore = "needs root"]
-fn credential_helpers_are_run_for_the_operator_only() {
+fn credential_helpers_run_only_from_the_operators_config() {
     if crate::kit::is_child() {
         return child();
     }

@@ -67,7 +67,7 @@ async fn wait_for_request(server: &Server, blob: &Digest) {
 }
 
 #[tokio::test]
-async fn parents_pass_signatures_on_during_and_after_their_pull() {
+async fn peers_forward_signatures_during_and_after_their_pull() {
     let image = tiny_image("shared");
     let digest = image.digest();
     let layer = sha256(&image.layers[0]);

@@ -16,7 +16,7 @@ use crate::kit::{
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn stalls_end_and_do_not_hold_up_others() {
+async fn stalled_pulls_time_out_without_blocking_others() {
     testkit::require_root();
     let image = big();
     let at_99_percent = image.layers[1].len() * 99 / 100;
@@ -61,7 +61,7 @@ async fn stalls_end_and_do_not_hold_up_others() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_trickle_counts_as_a_stall() {
+async fn very_slow_download_counts_as_stalled() {
     testkit::require_root();
     use std::io::{Read as _, Write as _};
     let image = big();
@@ -98,7 +98,7 @@ async fn a_trickle_counts_as_a_stall() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn broken_connections_are_resumed_and_verified_as_one() {
+async fn resumed_download_is_verified_as_a_whole() {
     testkit::require_root();
     let image = big();
     let half = image.layers[1].len() / 2;
@@ -159,7 +159,7 @@ async fn broken_connections_are_resumed_and_verified_as_one() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn busy_registries_are_asked_again() {
+async fn busy_registries_are_retried() {
     testkit::require_root();
     let (image, count) = (tiny_image("x"), Arc::new(AtomicUsize::new(0)));
     let counter = count.clone();
@@ -183,7 +183,7 @@ async fn busy_registries_are_asked_again() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_pull_that_nobody_waits_for_stops_and_cleans_up() {
+async fn abandoned_pull_stops_and_cleans_up() {
     testkit::require_root();
     let image = big();
     let limit = image.layers[1].len() - 10;

@@ -60,7 +60,7 @@ fn layers() -> Vec<Vec<u8>> {
 }
 
 /// The test that runs [`child`] in a child process.
-const CHILD_TEST: &str = "snapshots::overlay_and_copy_agree";
+const CHILD_TEST: &str = "snapshots::overlay_and_copy_snapshots_are_identical";
 
 /// The child process: mounts the overlay and looks at it.
 fn child() {
@@ -146,7 +146,7 @@ pub fn comparable(lines: &[String]) -> Vec<String> {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn overlay_and_copy_agree() {
+async fn overlay_and_copy_snapshots_are_identical() {
     if crate::kit::is_child() {
         return child();
     }
@@ -207,7 +207,7 @@ fn deletion_layers(count: usize) -> Vec<(Vec<u8>, Compression)> {
 
 #[tokio::test]
 #[ignore = "needs root, Linux 6.5"]
-async fn more_layers_than_one_page_of_options_or_one_overlay_holds() {
+async fn snapshots_support_more_layers_than_overlayfs_limits() {
     testkit::require_root();
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     let mut numbers =
@@ -238,7 +238,7 @@ async fn more_layers_than_one_page_of_options_or_one_overlay_holds() {
 }
 
 #[tokio::test]
-async fn more_layers_than_an_image_may_have_are_refused_by_number() {
+async fn images_above_the_layer_limit_are_rejected() {
     let place = tempfile::tempdir().unwrap();
     let image = build(&deletion_layers(20));
     Blobs::of(&image).write(&place.path().join("layout"), "t", OCI_MANIFEST, &image.manifest);

@@ -259,7 +259,7 @@ fn garbled() -> Vec<Case> {
 
 #[test]
 #[ignore = "needs root"]
-fn hostile_tars_change_nothing_outside() {
+fn hostile_tars_cannot_write_outside_the_target() {
     testkit::require_root();
     let guarded = GuardedDirectory::new();
     let canary = guarded.canary();
@@ -280,7 +280,7 @@ fn hostile_tars_change_nothing_outside() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_mode_does_not_follow_a_link() {
+fn chmod_does_not_follow_symlinks() {
     testkit::require_root();
     let guarded = GuardedDirectory::new();
     let canary = guarded.canary();

@@ -38,7 +38,7 @@ fn is_whiteout(path: &Path) -> bool {
 
 #[test]
 #[ignore = "needs root"]
-fn entries_come_in_any_order() {
+fn tar_entries_are_accepted_in_any_order() {
     testkit::require_root();
     let place = unpacked(&[
         file("a/b/c/file", "deep"),
@@ -66,7 +66,7 @@ fn entries_come_in_any_order() {
 
 #[test]
 #[ignore = "needs root"]
-fn attributes_survive() {
+fn file_attributes_are_preserved() {
     testkit::require_root();
     // CAP_NET_RAW, with a newline among its bytes, which breaks readers that split records by lines.
     let capability = [1, 0, 0, 2, 0x0a, 0x20, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -196,7 +196,7 @@ fn whiteouts_hide_lower_layers_only() {
 
 #[test]
 #[ignore = "needs root"]
-fn device_nodes_are_left_out() {
+fn device_nodes_are_omitted() {
     testkit::require_root();
     let members = [
         Member::new(b'4', "sda").device(8, 0),
@@ -211,7 +211,7 @@ fn device_nodes_are_left_out() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_root_has_attributes_too() {
+fn root_directory_attributes_are_applied() {
     testkit::require_root();
     let (place, outcome) = unpack(&tar(&[dir("./").mode(0o750).owner(1, 2), file("./x", "x")]));
     assert_eq!(outcome.unwrap().root, Some((0o750, 1, 2)));
@@ -222,7 +222,7 @@ fn the_root_has_attributes_too() {
 
 #[test]
 #[ignore = "needs root"]
-fn real_tars_of_every_format_come_out_the_same() {
+fn all_tar_formats_unpack_identically() {
     testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let from = place.path().join("from");
@@ -273,7 +273,7 @@ fn real_tars_of_every_format_come_out_the_same() {
 
 #[test]
 #[ignore = "needs root"]
-fn odd_but_honest_streams() {
+fn unusual_but_valid_tar_streams_are_accepted() {
     testkit::require_root();
     let whole = tar(&[file("a", "1"), file("b", "2")]);
     // Without the two blocks at the end, with one, without the last padding, with trailing data.

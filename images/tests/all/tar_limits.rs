@@ -14,7 +14,7 @@ use crate::tar_corpus::{GuardedDirectory, LIMITS};
 
 #[test]
 #[ignore = "needs root"]
-fn depth_and_counts_are_bounded() {
+fn tar_depth_and_entry_counts_are_limited() {
     testkit::require_root();
     let guarded = GuardedDirectory::new();
     let deep = "d/".repeat(2000);
@@ -182,7 +182,7 @@ proptest! {
 
     #[test]
     #[ignore = "needs root"]
-    fn sizes_mean_to_us_what_they_mean_to_gnu_tar(
+    fn entry_sizes_are_interpreted_as_in_gnu_tar(
         sizes in proptest::collection::vec((0u64..1600, proptest::option::of(0u64..1600), 0usize..1600), 1..4),
     ) {
         testkit::require_root();

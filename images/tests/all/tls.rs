@@ -74,7 +74,7 @@ fn certificates(place: &Path) {
 }
 
 /// The test that runs [`child`] in a child process.
-const CHILD_TEST: &str = "tls::registries_on_the_network_need_tls";
+const CHILD_TEST: &str = "tls::remote_registries_require_tls";
 
 /// The child process: runs in a network of its own.
 #[tokio::main(flavor = "current_thread")]
@@ -279,7 +279,7 @@ async fn given(place: &Path, registry: &Registry) {
 
 #[test]
 #[ignore = "needs root"]
-fn registries_on_the_network_need_tls() {
+fn remote_registries_require_tls() {
     if crate::kit::is_child() {
         return child();
     }

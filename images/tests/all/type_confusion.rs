@@ -8,7 +8,7 @@ use crate::kit::{open, pull, pull_error};
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_document_is_one_thing_or_refused() {
+async fn document_with_an_ambiguous_type_is_rejected() {
     testkit::require_root();
     let image = tiny_image("x");
     let (config, layer) =
@@ -63,7 +63,7 @@ async fn a_document_is_one_thing_or_refused() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn an_index_and_what_it_leads_to_have_to_agree() {
+async fn index_entry_must_match_its_manifest() {
     testkit::require_root();
     let image = tiny_image("x");
     let platform = format!(r#","platform":{{"os":"linux","architecture":"{}"}}}}"#, architecture());

@@ -62,7 +62,7 @@ fn corrupt(path: &Path) {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_sound_store_is_called_sound() {
+async fn intact_store_passes_verification() {
     testkit::require_root();
     let setup = Setup::new();
     let store = setup.pulled().await;
@@ -78,7 +78,7 @@ async fn a_sound_store_is_called_sound() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn damage_is_named_removed_and_fetched_again() {
+async fn corrupt_content_is_reported_removed_and_pulled_again() {
     testkit::require_root();
     let setup = Setup::new();
     let mut store = setup.pulled().await;
@@ -144,7 +144,7 @@ async fn damage_is_named_removed_and_fetched_again() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn damaged_documents_and_names_are_found_too() {
+async fn corrupt_manifests_and_name_records_are_detected() {
     testkit::require_root();
     let setup = Setup::new();
     let store = setup.pulled().await;
@@ -170,7 +170,7 @@ async fn damaged_documents_and_names_are_found_too() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn what_is_in_use_stays_though_it_is_damaged() {
+async fn corrupt_content_in_use_is_kept() {
     testkit::require_root();
     let setup = Setup::new();
     let store = setup.pulled().await;

@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcards_stand_for_anything() {
+    fn wildcards_match_anything() {
         assert!(
             fit("a\nb", "a\nb\n\n") && fit("", "") && fit("ID  NAME", "ID NAME  ") && fit("a\n\n", "a\n")
         );
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_does_not_fit() {
+    fn different_output_does_not_match() {
         assert!(!fit("a", "b") && !fit("a", "a\nb") && !fit("a\nb", "a") && !fit("", "a"));
         assert!(!fit("a...c", "abbd") && !fit("a...b...c", "acb") && !fit("aXa...aXa", "aXa"));
     }

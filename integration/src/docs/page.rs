@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn terminals_are_read() {
+    fn terminal_blocks_are_parsed() {
         let text = "# A\n```sh\n$ not this\n```\n```console retry\n$ a \\\n> b\nout $ x\n> out\nm1$ c\n```\n\
                     <!-- norun: why -->\n```console norun\n$ d\n```\n";
         let found = blocks("p", text);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_hold_hidden_terminals() {
+    fn hidden_terminal_blocks_are_parsed_from_comments() {
         let found = blocks("p", "<!-- test retry\n$ a\nout\n-->\n\n```console\n$ b\n```\n");
         let [hidden, shown] = &found[..] else { panic!("{found:?}") };
         assert!(hidden.is_hidden && hidden.retries() && !shown.is_hidden);

@@ -51,7 +51,7 @@ fn expect_same_id(cluster: &mut Cluster, flags: Vec<String>, id: &str) {
 
 #[test]
 #[ignore = "needs root"]
-fn an_agent_id_belongs_to_its_principal_also_after_a_restart_of_the_master() {
+fn agent_id_stays_bound_to_its_principal_after_a_master_restart() {
     needs!();
     let mut cluster = Cluster::empty(Options::default());
     let logins = secret(&cluster, "logins", "agents hush-1\nweb hush-2\n");
@@ -78,7 +78,7 @@ fn an_agent_id_belongs_to_its_principal_also_after_a_restart_of_the_master() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_agent_id_belongs_to_the_names_in_its_certificate() {
+fn agent_id_is_bound_to_its_certificate_names() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());
     let authority = Authority::new(&cluster.path("tls"), "authority");
@@ -115,7 +115,7 @@ fn an_agent_id_belongs_to_the_names_in_its_certificate() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_agent_with_another_address_needs_a_certificate_that_has_the_old_one() {
+fn readdressed_agent_needs_a_certificate_with_its_old_address() {
     needs!("openssl", "ip", "nft", "nsenter", "unshare");
     let network = Network::with_hosts(1);
     let mut host = network.host(0);

@@ -54,7 +54,7 @@ fn login(registry: &Registry, user: &str, password: &str) -> impl Fn(&mut Value)
 
 #[test]
 #[ignore = "needs root"]
-fn the_registry_login_of_a_task_is_not_used_for_other_tasks() {
+fn registry_credentials_are_not_shared_between_tasks() {
     needs!("docker-registry", "skopeo");
     let (registry, password) = Registry::with_password();
     let image = registry.push("private", &busybox().layer(Layer::new().file("secret", "treasure")));
@@ -188,7 +188,7 @@ impl Drop for StopOnDrop<'_> {
 /// images/tests.
 #[test]
 #[ignore = "needs root"]
-fn collection_while_the_same_image_is_launched() {
+fn gc_does_not_break_concurrent_launches_of_the_image() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let base = busybox();
@@ -250,7 +250,7 @@ mod system {
     /// More layers than one overlay can have on any kernel: the lowest ones are copied into one.
     #[test]
     #[ignore = "needs root"]
-    fn a_container_of_very_many_layers() {
+    fn image_with_520_layers_runs() {
         needs!();
         // Linux: OVL_MAX_STACK is 500.
         const LAYERS: usize = 520;

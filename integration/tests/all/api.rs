@@ -45,7 +45,7 @@ fn assert_responses(at: SocketAddr, process: &str, encoded: &str, page: &str, fi
 
 #[test]
 #[ignore = "needs root"]
-fn the_masters_pages_in_every_spelling() {
+fn master_serves_all_endpoint_aliases() {
     needs!();
     let cluster = Cluster::start();
     let state = [
@@ -95,7 +95,7 @@ fn the_masters_pages_in_every_spelling() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_agents_pages_in_every_spelling() {
+fn agent_serves_all_endpoint_aliases() {
     needs!();
     let cluster = Cluster::start();
     let state = [
@@ -190,7 +190,7 @@ fn the_state_shows_agents_frameworks_and_tasks() {
 
 #[test]
 #[ignore = "needs root"]
-fn v1_calls_of_a_master() {
+fn master_answers_v1_calls() {
     needs!();
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
@@ -284,7 +284,7 @@ fn v1_calls_are_checked_in_mesos_order() {
 
 #[test]
 #[ignore = "needs root"]
-fn v1_calls_of_an_agent() {
+fn agent_answers_v1_calls() {
     needs!();
     let cluster = Cluster::start();
     let send = |call: &Value| post(cluster.agent(), "/slave(1)/api/v1", call);
@@ -301,7 +301,7 @@ fn v1_calls_of_an_agent() {
 
 #[test]
 #[ignore = "needs root"]
-fn files_of_a_sandbox() {
+fn sandbox_files_are_served() {
     needs!();
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
@@ -386,7 +386,7 @@ fn files_of_a_sandbox() {
 
 #[test]
 #[ignore = "needs root"]
-fn teardown_by_an_operator() {
+fn operator_can_tear_down_a_framework() {
     needs!();
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();

@@ -242,7 +242,7 @@ fn the_progress_of_a_pull_is_shown() {
 
 #[test]
 #[ignore = "needs root"]
-fn problems_are_explained() {
+fn app_problems_are_explained() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let image = format!("--image={}", registry.push("busybox", &busybox()).name);

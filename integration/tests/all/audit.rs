@@ -19,7 +19,7 @@ fn entries(page: &Value) -> Vec<String> {
 
 #[test]
 #[ignore = "needs root"]
-fn each_server_records_its_changes_without_their_contents() {
+fn each_server_audits_changes_without_request_bodies() {
     needs!();
     let mut cluster = Cluster::start();
     let agent = cluster.agent_id();

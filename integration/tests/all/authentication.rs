@@ -85,7 +85,7 @@ fn assert_login_required(to: SocketAddr, realm: &str, paths: &[(&str, &str)]) {
 
 #[test]
 #[ignore = "needs root"]
-fn each_realm_of_a_master_requires_a_login() {
+fn each_master_realm_requires_authentication() {
     needs!("openssl");
     let mut cluster = cluster(&[
         "--authenticate_http_readonly",
@@ -126,7 +126,7 @@ fn each_realm_of_a_master_requires_a_login() {
 
 #[test]
 #[ignore = "needs root"]
-fn each_realm_of_an_agent_requires_a_login() {
+fn each_agent_realm_requires_authentication() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());
     let logins = file(&cluster, "logins", "ops hush-1\nweb hush-2\n");
@@ -168,7 +168,7 @@ fn each_realm_of_an_agent_requires_a_login() {
 
 #[test]
 #[ignore = "needs root"]
-fn invalid_login_files_prevent_the_start_and_readable_ones_cause_a_warning() {
+fn invalid_credential_files_prevent_startup_and_world_readable_ones_warn() {
     needs!("openssl");
     let mut cluster = cluster(&["--authenticate_http_readwrite"]);
     let start = |credentials: &str| {
@@ -256,7 +256,7 @@ fn a_framework_has_the_principal_of_its_scheduler() {
 
 #[test]
 #[ignore = "needs root"]
-fn agents_and_commands_log_in() {
+fn agents_and_commands_authenticate() {
     needs!("openssl");
     let mut cluster = cluster(&[
         "--authenticate_agents",

@@ -76,7 +76,7 @@ fn a_token_is_sent_only_to_its_own_authority() {
 
 #[test]
 #[ignore = "needs root"]
-fn servers_outlive_their_first_certificates() {
+fn servers_keep_working_after_their_first_certificates_expire() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());
     let _authority = start_authority(&cluster, "ca", "12secs");

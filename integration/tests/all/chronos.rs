@@ -138,7 +138,7 @@ fn failed_runs_are_retried_and_reported() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_job_from_an_image_over_the_paths_of_all_versions() {
+fn image_job_works_through_all_api_versions() {
     needs!("curl");
     let cluster = Cluster::start();
     let layout = cluster.path("layout");
@@ -185,7 +185,7 @@ fn leader(chronos: &Chronos) -> Option<String> {
 
 #[test]
 #[ignore = "needs root"]
-fn another_process_continues_the_same_jobs() {
+fn standby_process_takes_over_the_jobs() {
     needs!("java");
     let (ensemble, cluster) = (Ensemble::shared(), Cluster::start());
     let flags = [format!("--zk={}", ensemble.url("/chronos")), session_timeout_flag()];

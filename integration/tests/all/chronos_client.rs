@@ -70,7 +70,7 @@ fn run_all_calls(version: Option<&str>) {
 
 #[test]
 #[ignore = "needs root"]
-fn chronos_python_creates_runs_changes_and_deletes() {
+fn chronos_python_client_manages_jobs() {
     needs!("python3");
     run_all_calls(Some("v1"));
 }

@@ -329,7 +329,7 @@ fn an_occupied_port_is_reported() {
 
 #[test]
 #[ignore = "needs root"]
-fn run_has_the_exit_code_of_its_task() {
+fn run_exits_with_its_tasks_exit_code() {
     needs!();
     let cluster = Cluster::start();
     for (line, code) in [
@@ -543,7 +543,7 @@ fn a_store_is_inspected_pruned_and_verified() {
 
 #[test]
 #[ignore = "needs root"]
-fn dev_runs_a_whole_cluster_and_leaves_nothing() {
+fn dev_runs_a_whole_cluster_and_leaves_nothing_behind() {
     needs!();
     let env = TestEnv::new();
     let (port, agent_port) = (testkit::reserve_port(), testkit::reserve_port());

@@ -84,7 +84,7 @@ fn development_clusters_run_side_by_side() {
 /// Each host has its own 127.0.0.1.
 #[test]
 #[ignore = "needs root"]
-fn agents_of_several_hosts_need_no_address() {
+fn agents_on_several_hosts_need_no_address_flag() {
     needs!("ip", "nft", "nsenter", "unshare");
     for address in [None, Some("0.0.0.0")] {
         let (network, env) = (Network::with_hosts(2), TestEnv::new());

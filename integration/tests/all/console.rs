@@ -36,7 +36,7 @@ pub fn page_text(browser: &ThirdPartyClient, name: &str) -> String {
 
 #[test]
 #[ignore = "needs root, chromium"]
-fn people_see_and_change_a_cluster_in_a_browser() {
+fn cluster_can_be_viewed_and_changed_in_a_browser() {
     needs!("node", "chromium");
     let clients = installed();
     // The master gets the addresses of proxies, whose targets are set when Marathon and Chronos run.
@@ -92,7 +92,7 @@ fn the_root_redirects_only_browsers() {
 /// master through it.
 #[test]
 #[ignore = "needs root"]
-fn the_console_requires_the_login_of_its_server() {
+fn console_requires_its_servers_credentials() {
     needs!();
     let cluster = Cluster::start();
     let marathon = Marathon::start(&cluster, &["--http_credentials=ops:secret".to_owned()]);
@@ -113,7 +113,7 @@ fn the_console_requires_the_login_of_its_server() {
 /// The agent's own port requires a login that clients don't have. They send requests through the master.
 #[test]
 #[ignore = "needs root"]
-fn requests_to_agents_go_through_the_master_without_the_login() {
+fn console_proxies_agent_requests_without_user_credentials() {
     needs!();
     let file = |login: &str| {
         let file = tempfile::NamedTempFile::new().or_fail("a file");

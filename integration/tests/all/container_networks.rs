@@ -76,7 +76,7 @@ fn local(port: u16) -> SocketAddr {
 /// and `gpus:0`. It has the parameter `volume-driver` unless it has volumes.
 #[test]
 #[ignore = "needs root"]
-fn services_of_mesos_compose_run() {
+fn mesos_compose_services_run() {
     needs!("ip", "nft", "nsenter", "unshare");
     let setup = Setup::new(Options::default());
     let script = "pwd; hostname; ip -o address show eth0 | grep -c 'inet 10.215.'; ls -d /data";
@@ -197,7 +197,7 @@ fn a_mapped_port_is_reachable_while_its_task_runs() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_host_with_containers_is_no_router_for_others() {
+fn container_host_does_not_route_foreign_traffic() {
     needs!("ip", "nft", "nsenter", "unshare");
     let setup = Setup::new(Options::default());
     // A new network namespace takes this setting from the machine.
@@ -374,7 +374,7 @@ fn a_container_with_a_user_namespace_has_a_network() {
 
 #[test]
 #[ignore = "needs root"]
-fn without_container_networks_other_tasks_run() {
+fn other_tasks_run_when_container_networking_is_unavailable() {
     needs!("ip", "nft", "nsenter", "unshare", "setpriv");
     let powerless = Options {
         agent_prefix: ["setpriv", "--bounding-set=-net_admin", "--"].map(str::to_owned).to_vec(),

@@ -96,7 +96,7 @@ fn get_json(at: SocketAddr, path: &str) -> Option<Value> {
 
 #[test]
 #[ignore = "needs root"]
-fn several_agents_share_a_machine_and_leave_nothing() {
+fn several_agents_share_a_machine_and_leave_nothing_behind() {
     needs!("java", "/usr/share/java/zookeeper.jar");
     let task_ports = testkit::PortBlock::reserve();
     let dev = Dev::start(TestEnv::new(), &task_ports);

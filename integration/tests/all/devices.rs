@@ -95,7 +95,7 @@ fn opened(sandbox: &Path) -> String {
 
 #[test]
 #[ignore = "needs root"]
-fn each_gpu_has_one_container_even_after_the_agent_was_killed() {
+fn gpu_assignments_stay_exclusive_after_an_agent_crash() {
     let host = GpuHost::new();
     let mut cluster = host.cluster("gpu/nvidia");
     let mut scheduler = gpu_scheduler(&cluster);
@@ -164,7 +164,7 @@ mod system {
 
     #[test]
     #[ignore = "needs root, idmapped mounts"]
-    fn drivers_work_in_a_user_namespace() {
+    fn gpu_drivers_work_in_a_user_namespace() {
         let host = GpuHost::new();
         check_driver(&host, &host.cluster("gpu/cdi,namespaces/user"));
     }

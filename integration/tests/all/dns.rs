@@ -149,7 +149,7 @@ fn tasks_are_found_by_name_while_they_run() {
 /// The TLS files for the connection to the master are reloaded, as by all servers. SIGHUP never ends a server.
 #[test]
 #[ignore = "needs root"]
-fn a_changed_authority_is_trusted() {
+fn replaced_ca_is_trusted() {
     needs!("dig", "openssl");
     let mut cluster = Cluster::empty(Options::default());
     let [old, new] = ["old", "new"].map(|name| Authority::new(&cluster.path(name), name));
@@ -185,7 +185,7 @@ fn a_changed_authority_is_trusted() {
 /// A new leader doesn't know the agents and tasks at first.
 #[test]
 #[ignore = "needs root"]
-fn names_are_kept_without_a_master_and_with_the_next_one() {
+fn dns_records_survive_master_outage_and_failover() {
     needs!("dig", "java");
     let mut masters = Masters::start(2, &[]);
     let mut cluster = masters.agent(Options::default());

@@ -87,7 +87,7 @@ fn a_detached_task_runs_until_it_is_stopped() {
 
 #[test]
 #[ignore = "needs root"]
-fn published_ports_lead_to_the_task() {
+fn published_ports_reach_the_task() {
     needs!("ip", "nft", "nsenter", "unshare", "docker-registry", "skopeo");
     let _network = Network::with_hosts(2);
     let cluster = Cluster::start();
@@ -138,7 +138,7 @@ fn options_of_docker_run_work() {
 
 #[test]
 #[ignore = "needs root"]
-fn logs_have_both_streams_in_their_order() {
+fn logs_interleave_stdout_and_stderr_in_order() {
     needs!();
     let cluster = Cluster::start();
     let script =
@@ -162,7 +162,7 @@ fn logs_have_both_streams_in_their_order() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_detach_keys_leave_a_terminal() {
+fn detach_keys_detach_from_the_terminal() {
     needs!("setsid");
     let cluster = Cluster::start();
     let mut terminal = cluster.cli_at_terminal(&["run", "-it", "--name=shell", "--", "sh"]);

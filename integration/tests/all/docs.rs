@@ -265,7 +265,7 @@ fn exactly_the_pages_with_commands_are_run() {
 }
 
 #[test]
-fn few_examples_are_not_run_and_each_has_a_reason() {
+fn skipped_examples_are_few_and_have_a_reason() {
     let pages = documents();
     let blocks = pages.iter().flat_map(|page| page.blocks.iter().map(move |block| (page, block)));
     let left_out: Vec<_> = blocks.filter(|(_, block)| !block.runs()).collect();
@@ -278,7 +278,7 @@ fn few_examples_are_not_run_and_each_has_a_reason() {
 }
 
 #[test]
-fn readers_see_no_steps_that_only_a_test_needs() {
+fn test_only_steps_are_hidden_from_readers() {
     let mut wrong = Vec::new();
     for page in documents() {
         for step in page.blocks.iter().filter(|block| !block.is_hidden).flat_map(|block| &block.steps) {

@@ -223,7 +223,7 @@ fn write_calls(page: &mut String) {
 }
 
 #[test]
-fn the_page_of_endpoints_is_current() {
+fn endpoint_reference_is_up_to_date() {
     let mut page = HEAD.to_owned();
     write_paths(&mut page);
     page.push_str(CALLS_HEAD);

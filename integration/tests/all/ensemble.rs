@@ -144,7 +144,7 @@ fn start_master(host: &Host, servers: &[Host], env: &TestEnv) -> Daemon {
 
 #[test]
 #[ignore = "needs root"]
-fn members_lose_a_disk_and_are_replaced_while_a_master_leads() {
+fn ensemble_members_are_replaced_after_disk_loss_without_failover() {
     needs!("java", "ip", "nft", "nsenter", "unshare");
     let network = Network::with_hosts(4);
     let mut members = Members::start(&network, 4);
@@ -182,7 +182,7 @@ fn members_lose_a_disk_and_are_replaced_while_a_master_leads() {
 
 #[test]
 #[ignore = "needs root"]
-fn without_a_majority_of_disks_nothing_begins_anew_until_a_backup_is_restored() {
+fn ensemble_that_lost_most_disks_waits_for_a_restore() {
     needs!("java", "ip", "nft", "nsenter", "unshare");
     let network = Network::with_hosts(3);
     let mut members = Members::start(&network, 3);
@@ -215,7 +215,7 @@ fn without_a_majority_of_disks_nothing_begins_anew_until_a_backup_is_restored() 
 
 #[test]
 #[ignore = "needs root"]
-fn a_single_server_answers_as_exhibitor_and_ends_in_order() {
+fn single_server_serves_the_exhibitor_api_and_stops_cleanly() {
     needs!("java");
     let env = TestEnv::new();
     let (client, http) = (env.socket(0), env.socket(1));

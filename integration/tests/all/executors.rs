@@ -167,7 +167,7 @@ fn an_executor_that_does_not_subscribe_is_killed() {
 
 #[test]
 #[ignore = "needs root"]
-fn executors_prove_who_they_are() {
+fn executors_are_authenticated() {
     needs!("python3");
     let mut cluster = Cluster::empty(Options::default());
     let key = file(&cluster, "key", KEY);
@@ -208,7 +208,7 @@ fn an_executor_in_a_network_of_its_own_reaches_its_agent() {
 /// The executor's container has a loopback interface of its own, so only tasks in it reach each other there.
 #[test]
 #[ignore = "needs root"]
-fn tasks_in_a_group_share_a_directory_and_localhost_and_their_fate() {
+fn grouped_tasks_share_a_directory_and_localhost_and_fail_together() {
     needs!("python3");
     let options = Options::default().agent("--isolation=cgroups,namespaces,namespaces/net");
     let cluster = Cluster::start_with(options);

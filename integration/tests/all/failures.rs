@@ -38,7 +38,7 @@ fn assert_failure(cluster: &Cluster, working_image: &str, arguments: &[&str], ex
 
 #[test]
 #[ignore = "needs root"]
-fn an_unknown_image() {
+fn unknown_image_fails_the_task() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
     let at = registry.address();
@@ -60,7 +60,7 @@ fn an_unknown_image() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_name_that_is_no_image() {
+fn invalid_image_name_is_reported() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, working_image) = setup();
     assert_failure(&cluster, &working_image, &["--image", "UPPER/case::x", "--", "true"], &["UPPER/case::x"]);
@@ -74,7 +74,7 @@ fn a_name_that_is_no_image() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_unreachable_registry() {
+fn unreachable_registry_fails_the_task() {
     needs!("docker-registry", "skopeo");
     let (cluster, mut registry, working_image) = setup();
     cluster.run(&["--image", &working_image, "--", "true"]).expect(0);
@@ -93,7 +93,7 @@ fn an_unreachable_registry() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_server_that_is_no_registry() {
+fn non_registry_server_fails_the_task() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, working_image) = setup();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -118,7 +118,7 @@ fn a_server_that_is_no_registry() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_blob_that_does_not_match_its_digest() {
+fn blob_digest_mismatch_fails_the_task() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
     for packing in [Packing::Plain, Packing::Gzip] {
@@ -152,7 +152,7 @@ fn a_blob_that_does_not_match_its_digest() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_configuration_or_manifest_that_does_not_match_its_digest() {
+fn config_or_manifest_digest_mismatch_fails_the_task() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
     let image = registry.push("tampered", &busybox().config("Cmd", json!(["false"])));
@@ -178,7 +178,7 @@ fn a_configuration_or_manifest_that_does_not_match_its_digest() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_layer_with_a_link_to_a_file_of_the_host() {
+fn layer_with_a_hard_link_to_a_host_file_is_rejected() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
     let stolen = busybox().layer(Layer::new().hard_link("stolen", "../../../../../../../../etc/hostname"));
@@ -195,7 +195,7 @@ fn a_layer_with_a_link_to_a_file_of_the_host() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_missing_program() {
+fn missing_program_fails_the_task() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
     let expected = ["TASK_FAILED", "no-such-program"];
@@ -232,7 +232,7 @@ fn a_missing_program() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_unknown_user_and_a_missing_directory() {
+fn unknown_user_or_invalid_working_directory_fails_the_task() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
     assert_failure(
@@ -253,7 +253,7 @@ fn an_unknown_user_and_a_missing_directory() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_full_disk() {
+fn full_disk_fails_the_task_and_the_agent_recovers() {
     needs!("docker-registry", "skopeo", "unshare");
     let registry = Registry::start();
     let working_image = registry.push("busybox", &busybox()).name;
@@ -283,7 +283,7 @@ fn a_full_disk() {
 
 #[test]
 #[ignore = "needs root"]
-fn unsupported_features_are_named() {
+fn unsupported_features_are_reported() {
     needs!();
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
@@ -303,7 +303,7 @@ fn unsupported_features_are_named() {
 
 #[test]
 #[ignore = "needs root"]
-fn many_failures_at_once_leave_nothing() {
+fn many_failures_at_once_leave_nothing_behind() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
     cluster.run(&["--image", &working_image, "--", "true"]).expect(0);

@@ -45,7 +45,7 @@ fn a_task_can_be_killed_while_its_files_are_fetched() {
 
 #[test]
 #[ignore = "needs root"]
-fn files_too_large_for_the_disk_are_refused_and_leave_nothing() {
+fn files_too_large_for_the_disk_are_refused_and_leave_nothing_behind() {
     needs!("nsenter", "unshare");
     let cluster = Cluster::start_with(Options { disk_mb: Some(16), ..Options::default() });
     let (server, mut scheduler) = (FileServer::start(), cluster.scheduler());

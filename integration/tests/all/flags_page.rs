@@ -77,6 +77,6 @@ fn page() -> String {
 }
 
 #[test]
-fn the_page_of_all_flags_is_current() {
+fn flag_reference_is_up_to_date() {
     check_generated(PATH, &page());
 }

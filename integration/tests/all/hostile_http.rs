@@ -112,7 +112,7 @@ fn invalid_requests_are_refused_and_others_are_served() {
 
 #[test]
 #[ignore = "needs root"]
-fn odd_requests_that_are_http_are_answered() {
+fn unusual_but_valid_http_requests_are_answered() {
     needs!();
     let mut cluster = Cluster::start();
     for to in [cluster.master(), cluster.agent()] {

@@ -127,7 +127,7 @@ fn register(to: SocketAddr, name: &str, more: &[u8]) -> Connection {
 
 #[test]
 #[ignore = "needs root"]
-fn hostile_agents() {
+fn master_survives_malformed_agent_messages() {
     needs!();
     let mut cluster = Cluster::start();
     let (to, pid) = (cluster.master(), cluster.master_process().pid());
@@ -239,7 +239,7 @@ fn scripts() -> Vec<(&'static str, Script, bool)> {
 
 #[test]
 #[ignore = "needs root"]
-fn hostile_masters() {
+fn agent_survives_malformed_master_messages() {
     needs!();
     let all = scripts();
     // Several agents share the work, since each waits longer and longer between attempts.
@@ -283,7 +283,7 @@ fn test_agent(scripts: Vec<(&'static str, Script, bool)>) {
 
 #[test]
 #[ignore = "needs root"]
-fn unregistered_agents_with_large_messages_take_turns() {
+fn large_messages_from_unregistered_agents_use_bounded_memory() {
     needs!();
     const BYTES_PER_PEER: usize = 6 << 20;
     let mut cluster = Cluster::empty(Options::default());

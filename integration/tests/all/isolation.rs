@@ -163,7 +163,7 @@ fn a_container_has_the_host_name_it_is_given() {
 
 #[test]
 #[ignore = "needs root"]
-fn cgroups_can_not_be_changed_from_inside() {
+fn cgroups_cannot_be_changed_from_inside() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
     let script = "find /sys/fs/cgroup -name cgroup.procs -o -name memory.limit_in_bytes -o -name memory.max | while read f; do

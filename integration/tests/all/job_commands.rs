@@ -73,7 +73,7 @@ fn a_job_is_managed_with_commands() {
 
 #[test]
 #[ignore = "needs root"]
-fn mistakes_are_reported() {
+fn job_command_errors_are_reported() {
     needs!();
     let dev = Dev::start();
     for (arguments, code, expect) in [

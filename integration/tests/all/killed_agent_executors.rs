@@ -267,7 +267,7 @@ impl Load {
 
 #[test]
 #[ignore = "needs root"]
-fn no_container_is_lost_or_doubled_when_the_agent_is_killed() {
+fn no_container_is_lost_or_duplicated_when_the_agent_is_killed() {
     needs!("python3");
     let mut load = Load::start();
     let kills = if testkit::is_soak() { SOAK_KILLS } else { KILLS };

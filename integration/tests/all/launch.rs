@@ -13,7 +13,7 @@ use serde_json::json;
 
 #[test]
 #[ignore = "needs root"]
-fn run_has_the_output_and_exit_code_of_its_task() {
+fn run_returns_its_tasks_output_and_exit_code() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let image = registry.push("busybox", &busybox()).name;
@@ -78,7 +78,7 @@ fn without_an_image_the_task_sees_the_host() {
 
 #[test]
 #[ignore = "needs root"]
-fn entrypoint_cmd_environment_and_directory_of_an_image() {
+fn image_entrypoint_cmd_env_and_workdir_are_applied() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let cluster = Cluster::start();

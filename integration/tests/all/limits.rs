@@ -76,7 +76,7 @@ fn limits_are_set_in_the_hosts_cgroups() {
 
 #[test]
 #[ignore = "needs root"]
-fn requested_resources_are_limits_if_no_others_are_given() {
+fn limits_default_to_requested_resources() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
     let mut scheduler = cluster.scheduler();
@@ -149,7 +149,7 @@ fn the_number_of_processes_is_limited() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_fork_bomb_is_ended_by_a_kill() {
+fn kill_stops_a_fork_bomb() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
     cluster.run(&["--image", &image, "--", "true"]).expect(0);
@@ -258,7 +258,7 @@ fn a_second_kill_can_shorten_the_grace_period() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_task_that_runs_too_long_is_ended() {
+fn task_is_killed_at_its_time_limit() {
     needs!();
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();

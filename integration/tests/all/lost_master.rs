@@ -40,7 +40,7 @@ fn end_task_as_advised(cluster: &mut Cluster, stderr: &str) {
 
 #[test]
 #[ignore = "needs root"]
-fn run_stops_waiting_for_a_master_that_stays_away() {
+fn run_gives_up_on_a_master_that_stays_down() {
     needs!();
     let (mut cluster, run) = run_without_master(&["--reconnect_timeout=9secs"]);
     let result = run.wait().expect(1);
@@ -85,7 +85,7 @@ fn a_run_without_its_master_can_be_interrupted() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_master_that_comes_back_in_time_kills_the_interrupted_task() {
+fn interrupted_task_is_killed_once_the_master_returns() {
     needs!();
     let (mut cluster, run) = run_without_master(&[]);
     run.signal(Signal::INT);
@@ -100,7 +100,7 @@ fn a_master_that_comes_back_in_time_kills_the_interrupted_task() {
 
 #[test]
 #[ignore = "needs root"]
-fn kill_after_passes_without_a_master() {
+fn kill_after_expires_without_a_master() {
     needs!();
     // The task must start and the master must be killed within this time.
     let kill_after = format!("--kill_after={}secs", testkit::timeout_secs(8).as_secs());
@@ -117,7 +117,7 @@ fn kill_after_passes_without_a_master() {
 /// The master responds, but the task's agent doesn't.
 #[test]
 #[ignore = "needs root"]
-fn run_stops_waiting_for_a_kill_when_the_agent_is_away() {
+fn run_stops_waiting_for_a_kill_when_the_agent_is_down() {
     needs!();
     let mut cluster = Cluster::start();
     let run = cluster.cli(&["run", "--kill_grace=1secs", "--command", "echo up; exec sleep 1000"]);
@@ -137,7 +137,7 @@ fn run_stops_waiting_for_a_kill_when_the_agent_is_away() {
 /// Marathon and Chronos, commands and pages all show the same message.
 #[test]
 #[ignore = "needs root"]
-fn schedulers_report_since_when_they_have_no_master() {
+fn schedulers_report_when_they_lost_the_master() {
     needs!();
     let mut cluster = Cluster::start();
     let proxy = Proxy::to(cluster.master());

@@ -264,7 +264,7 @@ fn a_standby_process_forwards_requests_to_the_leader() {
 
 #[test]
 #[ignore = "needs root"]
-fn marathon_logs_in_at_the_master_with_its_own_flags() {
+fn marathon_authenticates_to_the_master_with_its_own_flags() {
     needs!();
     let mut cluster = Cluster::empty(Options::default());
     let logins = file(&cluster, "logins", r#"{"credentials": [{"principal": "keeper", "secret": "hush"}]}"#);
@@ -367,7 +367,7 @@ fn options_of_docker_run_reach_the_container() {
 /// The TLS library doesn't support RSA key exchange, so Marathon checks such servers with curl.
 #[test]
 #[ignore = "needs root"]
-fn a_server_with_old_ciphers_is_healthy() {
+fn health_check_passes_with_legacy_tls_ciphers() {
     needs!("openssl", "curl");
     let cluster = Cluster::start();
     let marathon = Marathon::start(&cluster, &[]);

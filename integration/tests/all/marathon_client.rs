@@ -26,7 +26,7 @@ fn wait_unless_received(client: &mut ThirdPartyClient, event: &str, about: (&str
 
 #[test]
 #[ignore = "needs root"]
-fn marathon_python_creates_watches_scales_restarts_and_deletes() {
+fn marathon_python_client_manages_apps() {
     needs!("python3");
     let clients = installed();
     let cluster = Cluster::start();

@@ -69,7 +69,7 @@ fn differences(daemon: &str, page: &Value, prometheus: &str) -> Vec<String> {
 
 #[test]
 #[ignore = "needs root"]
-fn metrics_are_those_of_mesos() {
+fn metrics_match_mesos() {
     needs!();
     let cluster = Cluster::start();
     // Some keys appear with the first event: a task that ends with a reason, and a pull.

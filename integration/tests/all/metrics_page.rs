@@ -29,7 +29,7 @@ const SECTIONS: [(&str, &str); 7] = [
 const TABLE_STARTS: [&str; 2] = [": &Descriptions = &[", "DESCRIPTIONS: &[(&str, &str)] = &["];
 
 #[test]
-fn the_page_of_metrics_is_current() {
+fn metrics_reference_is_up_to_date() {
     let mut sections: BTreeMap<&str, BTreeMap<&str, &str>> = BTreeMap::new();
     let sources = product_sources();
     for (path, text) in &sources {

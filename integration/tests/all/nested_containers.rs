@@ -39,7 +39,7 @@ fn wait(cluster: &Cluster, id: &Value) -> Value {
 
 #[test]
 #[ignore = "needs root"]
-fn a_container_within_a_task_has_a_sandbox_and_an_end_of_its_own() {
+fn nested_container_has_its_own_sandbox_and_exit_status() {
     needs!();
     let cluster = Cluster::start();
     let (scheduler, outer) = start_long_task(&cluster);
@@ -64,7 +64,7 @@ fn a_container_within_a_task_has_a_sandbox_and_an_end_of_its_own() {
 
 #[test]
 #[ignore = "needs root"]
-fn containers_end_with_the_task_around_them() {
+fn nested_containers_stop_with_their_parent_task() {
     needs!();
     let cluster = Cluster::start();
     let (mut scheduler, outer) = start_long_task(&cluster);

@@ -88,7 +88,7 @@ mod system {
 
     #[test]
     #[ignore = "needs lintian"]
-    fn a_package_of_a_candidate_is_older_than_the_release_and_passes_lintian() {
+    fn release_candidate_package_sorts_before_the_release_and_passes_lintian() {
         testkit::require_programs(&["lintian"]);
         let dir = tempfile::tempdir().or_fail("a directory");
         let script = repository().join("tools/scripts/packages.sh");

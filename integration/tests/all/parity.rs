@@ -288,7 +288,7 @@ fn area(file: &str) -> usize {
 }
 
 #[test]
-fn enough_of_what_applies_is_pinned() {
+fn enough_applicable_mesos_tests_are_covered() {
     let rows = rows();
     let all = count(&rows);
     println!(

@@ -81,7 +81,7 @@ fn check_page(instance: &Value) {
 
 #[test]
 #[ignore = "needs root"]
-fn a_container_that_dies_takes_its_instance_along() {
+fn dead_container_kills_its_pod_instance() {
     needs!("docker-registry", "skopeo");
     let (registry, orders) = (Registry::start(), tempfile::tempdir().or_fail("a directory"));
     let image = registry.push("busybox", &busybox()).name;
@@ -124,7 +124,7 @@ fn a_container_that_dies_takes_its_instance_along() {
 
 #[test]
 #[ignore = "needs root"]
-fn app_commands_have_pods() {
+fn app_commands_support_pods() {
     needs!("docker-registry", "skopeo");
     let (registry, orders) = (Registry::start(), tempfile::tempdir().or_fail("a directory"));
     let image = registry.push("busybox", &busybox()).name;

@@ -104,7 +104,7 @@ fn silent_and_lost_agents_are_shown() {
 
 #[test]
 #[ignore = "needs root"]
-fn logs_have_the_reason_of_each_end_and_the_principal_of_each_change() {
+fn logs_record_task_exit_reasons_and_who_made_each_change() {
     needs!();
     let mut cluster = Cluster::empty(Options::default());
     let logins = file(&cluster, "logins", "ops hush\n");

@@ -60,7 +60,7 @@ fn two_layers() -> Image {
 
 #[test]
 #[ignore = "needs root"]
-fn a_line_for_each_layer() {
+fn progress_prints_one_line_per_layer() {
     needs!("docker-registry", "skopeo");
     let setup = Setup::new();
     let (name, layers) = setup.push("image", &two_layers());
@@ -92,7 +92,7 @@ fn a_line_for_each_layer() {
 
 #[test]
 #[ignore = "needs root"]
-fn progress_bars_on_a_terminal() {
+fn progress_bars_are_drawn_on_a_terminal() {
     needs!("docker-registry", "skopeo", "script");
     let setup = Setup::new();
     let (name, layers) = setup.push("image", &two_layers());

@@ -9,7 +9,7 @@ use serde_json::json;
 
 #[test]
 #[ignore = "needs root"]
-fn a_second_task_needs_no_registry() {
+fn second_task_uses_the_cached_image() {
     needs!("docker-registry", "skopeo");
     let mut registry = Registry::start();
     let image = registry.push("busybox", &busybox());
@@ -37,7 +37,7 @@ fn a_second_task_needs_no_registry() {
 
 #[test]
 #[ignore = "needs root"]
-fn tasks_that_start_together_pull_together() {
+fn concurrent_tasks_share_one_pull() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let noise: Vec<u8> = (0..3_u32 << 20).map(|i| i.wrapping_mul(2_654_435_761).to_be_bytes()[1]).collect();
@@ -85,7 +85,7 @@ fn a_moved_tag_is_pulled_again_on_request() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_default_registry_and_a_directory() {
+fn images_are_pulled_from_the_default_registry_and_a_local_layout() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     registry.push("library/plain", &busybox().config("Cmd", json!(["echo", "by its short name"])));

@@ -82,7 +82,7 @@ fn recovered_agents(cluster: &Cluster) -> Option<Vec<Value>> {
 
 #[test]
 #[ignore = "needs root"]
-fn master_and_agent_read_the_data_of_releases() {
+fn master_and_agent_read_data_from_earlier_releases() {
     needs!("tar");
     for archive in archives() {
         let mut cluster = Cluster::empty(options());
@@ -119,7 +119,7 @@ fn master_and_agent_read_the_data_of_releases() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_master_reads_the_data_of_releases_in_zookeeper() {
+fn master_reads_zookeeper_data_from_earlier_releases() {
     needs!("tar", "java");
     for archive in archives() {
         let mut ensemble = Ensemble::start(1);

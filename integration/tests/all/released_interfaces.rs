@@ -173,7 +173,7 @@ fn collect_keys(value: &Value, path: &str, keys: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn flags_of_releases_are_accepted() {
+fn flags_of_earlier_releases_are_accepted() {
     let mut wrong = Vec::new();
     for (name, flags) in released() {
         let Some(command) = name.strip_prefix("tepui ") else { continue };
@@ -195,7 +195,7 @@ fn flags_of_releases_are_accepted() {
 
 #[test]
 #[ignore = "needs root"]
-fn pages_have_the_keys_of_releases() {
+fn endpoints_keep_the_keys_of_earlier_releases() {
     needs!();
     let servers = Servers::start();
     let mut gone = Vec::new();

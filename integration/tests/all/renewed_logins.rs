@@ -16,7 +16,7 @@ fn replace(path: &Path, content: &str) {
 
 #[test]
 #[ignore = "needs root"]
-fn renewed_logins_replace_the_old_ones() {
+fn rotated_credentials_replace_the_old_ones() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());
     let logins = file(&cluster, "logins", "ops hush-1\nagents hush-3\n");

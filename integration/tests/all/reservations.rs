@@ -243,7 +243,7 @@ fn a_task_that_fills_its_volume_is_killed_and_the_files_stay() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_operation_that_the_disk_refuses_fails_with_what_depends_on_it() {
+fn disk_error_fails_an_operation_and_its_dependents() {
     needs!();
     let cluster = Cluster::start();
     call(&cluster, "RESERVE_RESOURCES", json!({"resources": [reserved(2.0)]}), 202);
@@ -263,7 +263,7 @@ fn an_operation_that_the_disk_refuses_fails_with_what_depends_on_it() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_console_shows_and_releases_what_is_left_over() {
+fn console_shows_and_releases_leftover_reservations() {
     needs!();
     let cluster = Cluster::start();
     create(&cluster, &volume("<b>", "data"));

@@ -235,7 +235,7 @@ fn no_update_or_rollback_kills_an_instance_whose_successor_cannot_start() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_database_grows_and_comes_back_from_the_trash() {
+fn database_volume_is_resized_and_restored_from_the_trash() {
     needs!();
     let fixture = Fixture::start();
     let marathon = &fixture.marathon;

@@ -128,7 +128,7 @@ fn tasks_keep_running_when_their_agent_is_killed_and_restarted() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_task_that_ends_without_its_agent_has_the_right_status() {
+fn task_that_exits_while_its_agent_is_down_has_the_right_status() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, _registry, image) = setup();
     cluster.run(&["--image", &image, "--", "true"]).expect(0);
@@ -172,7 +172,7 @@ fn a_task_that_ends_without_its_agent_has_the_right_status() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_agent_killed_during_launches_ends_each_task_once() {
+fn agent_crash_during_launches_yields_one_terminal_update_per_task() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, registry, image) = setup();
     let agent = cluster.agent_id();
@@ -277,7 +277,7 @@ fn find_dirs(from: &[PathBuf], name: &str) -> Vec<PathBuf> {
 /// Mesos: `--recover=cleanup` ends all earlier tasks and forgets the agent, which then exits.
 #[test]
 #[ignore = "needs root"]
-fn an_agent_that_cleans_up_ends_its_tasks_and_gets_a_new_id() {
+fn agent_cleanup_kills_tasks_and_assigns_a_new_id() {
     needs!();
     let (mut cluster, _registry, image) = setup();
     let id = cluster.agent_id();
@@ -425,7 +425,7 @@ fn tasks_keep_running_when_master_and_agent_are_killed() {
 
 #[test]
 #[ignore = "needs root"]
-fn sigterm_leaves_the_tasks_of_checkpointing_frameworks_and_only_those() {
+fn sigterm_keeps_only_tasks_of_checkpointing_frameworks() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, _registry, image) = setup();
     let agent = cluster.agent_id();
@@ -466,7 +466,7 @@ fn sigterm_leaves_the_tasks_of_checkpointing_frameworks_and_only_those() {
 
 #[test]
 #[ignore = "needs root"]
-fn sigusr1_makes_an_agent_leave_and_ends_its_tasks() {
+fn sigusr1_unregisters_the_agent_and_kills_its_tasks() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, _registry, image) = setup();
     let agent = cluster.agent_id();
@@ -490,7 +490,7 @@ fn sigusr1_makes_an_agent_leave_and_ends_its_tasks() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_scheduler_that_stays_away_too_long_loses_its_tasks() {
+fn tasks_are_killed_after_the_failover_timeout() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
     let mut info = framework();

@@ -59,7 +59,7 @@ fn an_offer_has_all_resources_and_attributes_of_the_agent() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_declined_offer_comes_back_after_its_filter() {
+fn declined_offer_returns_when_its_filter_expires() {
     needs!();
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
@@ -347,7 +347,7 @@ fn updates_are_sent_in_order_and_repeated_until_acknowledged() {
 
 #[test]
 #[ignore = "needs root"]
-fn task_ids_can_be_used_again_after_their_end_but_not_before() {
+fn task_ids_are_reusable_only_after_termination() {
     needs!();
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
@@ -390,7 +390,7 @@ fn teardown_ends_the_tasks_and_the_framework() {
 
 #[test]
 #[ignore = "needs root"]
-fn several_tasks_of_one_call_on_two_offers() {
+fn one_call_launches_several_tasks_on_two_offers() {
     needs!();
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();

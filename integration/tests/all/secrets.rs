@@ -92,7 +92,7 @@ fn start_workloads(marathon: &Marathon, chronos: &Chronos) {
 
 #[test]
 #[ignore = "needs root"]
-fn a_secret_is_nowhere_in_the_clear() {
+fn secrets_never_appear_in_plaintext() {
     needs!("prlimit");
     let verbose = vec![("RUST_LOG".to_owned(), "trace".to_owned())];
     let mut cluster = Cluster::start_with(Options {
@@ -226,7 +226,7 @@ fn an_image_is_pulled_with_a_secret() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_missing_or_wrong_key_is_named_and_loses_nothing() {
+fn missing_or_wrong_key_is_reported_without_data_loss() {
     needs!();
     let mut cluster = Cluster::start();
     set(&cluster, "/shop/db", CANARY).expect(0);
@@ -259,7 +259,7 @@ fn a_missing_or_wrong_key_is_named_and_loses_nothing() {
 
 #[test]
 #[ignore = "needs root"]
-fn several_masters_share_secrets_by_one_key() {
+fn masters_share_secrets_through_a_common_key() {
     needs!("java");
     let keyless = Masters::start(1, &[]);
     let put = Request::new("PUT", "/secrets/a").body("x").send(keyless.address(0)).unwrap();

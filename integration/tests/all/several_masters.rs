@@ -115,7 +115,7 @@ fn tasks_keep_running_when_the_leader_is_killed() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_leader_that_was_stopped_until_its_session_ended_stops_leading() {
+fn leader_paused_past_its_session_timeout_steps_down() {
     needs!("java");
     let masters = Masters::start(2, &[]);
     let mut cluster = agent(&masters);

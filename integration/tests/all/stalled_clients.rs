@@ -49,7 +49,7 @@ fn assert_served(to: SocketAddr) {
 
 #[test]
 #[ignore = "needs root"]
-fn clients_that_never_read_large_responses() {
+fn unread_large_responses_do_not_block_other_clients() {
     needs!();
     let mut cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
@@ -95,7 +95,7 @@ mod system {
 
     #[test]
     #[ignore = "needs root"]
-    fn clients_that_never_read_their_downloads() {
+    fn unread_downloads_use_bounded_memory() {
         needs!();
         let mut cluster = Cluster::empty(Options::default());
         let log = cluster.path("large.log");

@@ -143,7 +143,7 @@ fn an_invalid_framework_gets_one_error() {
 
 #[test]
 #[ignore = "needs root"]
-fn events_and_calls_in_protobuf() {
+fn events_and_calls_work_in_protobuf() {
     needs!();
     let cluster = Cluster::start();
     use wire::v1::FrameworkInfo;

@@ -103,7 +103,7 @@ fn large_input_of_a_command_is_passed_completely() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_shell_at_a_terminal() {
+fn interactive_shell_gets_a_resizable_terminal() {
     needs!("setsid");
     let cluster = Cluster::start();
     let _scheduler = start_long_task(&cluster);
@@ -118,7 +118,7 @@ fn a_shell_at_a_terminal() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_command_ends_with_its_client() {
+fn exec_command_is_killed_when_its_client_disconnects() {
     needs!();
     let cluster = Cluster::start();
     let mut scheduler = start_long_task(&cluster);
@@ -229,7 +229,7 @@ fn a_task_reads_the_input_of_tepui_run() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_task_ends_with_its_client_although_its_standard_error_is_closed() {
+fn task_stops_with_its_client_even_if_stderr_is_closed() {
     needs!();
     let cluster = Cluster::start();
     let mut command = pdeathsig_command(binary());

@@ -31,7 +31,7 @@ fn network_state() -> (std::path::PathBuf, usize) {
 
 #[test]
 #[ignore = "needs root"]
-fn connections_are_cut_and_restored_and_the_machine_is_not_changed() {
+fn test_network_cuts_and_restores_links_without_touching_the_host() {
     needs!("ip", "nft", "nsenter", "unshare");
     let before = network_state();
     let network = Network::with_hosts(2);

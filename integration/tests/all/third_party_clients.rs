@@ -139,7 +139,7 @@ fn an_executor_of_pymesos_runs_two_tasks_and_outlives_its_agent() {
 
 #[test]
 #[ignore = "needs root"]
-fn mesos_framework_of_npm_launches_reconciles_and_kills() {
+fn npm_mesos_framework_launches_reconciles_and_kills() {
     needs!("node");
     let clients = installed();
     let cluster = Cluster::start();

@@ -308,7 +308,7 @@ const INCOMPLETE_HELLO: &[u8] = &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3, 7, 7, 7
 
 #[test]
 #[ignore = "needs root"]
-fn incomplete_handshakes_use_little_memory_and_are_cut() {
+fn incomplete_handshakes_use_little_memory_and_time_out() {
     needs!("openssl", "curl");
     let (mut cluster, certificates) = Certificates::cluster();
     let authority = &certificates.authority;

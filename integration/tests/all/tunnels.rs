@@ -30,7 +30,7 @@ fn start() -> (Proxy, Cluster, Scheduler) {
 
 #[test]
 #[ignore = "needs root"]
-fn pages_that_follow_a_log_open_no_connections() {
+fn following_a_log_opens_no_new_connections() {
     needs!();
     let (proxy, cluster, scheduler) = start();
     let to = cluster.master();

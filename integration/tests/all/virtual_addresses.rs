@@ -231,7 +231,7 @@ fn an_unhealthy_instance_keeps_its_connections_but_gets_no_new_ones() {
 
 #[test]
 #[ignore = "needs root"]
-fn addresses_outlive_agents_and_firewall_rules() {
+fn vips_survive_agent_restarts_and_firewall_flushes() {
     needs!("dig", "ip", "nft", "nsenter", "python3", "unshare");
     let mut fixture = Fixture::start(2);
     let instances = fixture.start_app(1, &["/web:80", FIXED]);

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clear_texts_are_read() {
+    fn unambiguous_bodies_are_parsed() {
         let expected = json!({"id": "/é", "cmd": "a"});
         let text = "{\"id\": \"/é\",\r\n \"cmd\": \"a\"}\r\n";
         let units: Vec<u16> = text.encode_utf16().collect();
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cause_is_named() {
+    fn parse_errors_give_the_cause() {
         let check = |text: &[u8], expect: &str| {
             let why = read_body(text).unwrap_err().to_string();
             assert!(why.contains(expect), "{why:?} lacks {expect:?}");

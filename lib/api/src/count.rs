@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_are_numbers_or_all() {
+    fn instance_count_is_a_number_or_all() {
         for (count, text) in [(Count::Number(3), "3"), (Count::All, "\"all\"")] {
             assert_eq!(serde_json::to_string(&count).unwrap(), text);
             assert_eq!(serde_json::from_str::<Count>(text).unwrap(), count);

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_message_counts_only_without_a_header() {
+    fn error_code_falls_back_to_the_message_without_a_header() {
         for (code, _, text) in CODES {
             assert_eq!(ErrorCode::read(Some(code.name().as_bytes()), b"reworded"), Some(code));
             assert_eq!(ErrorCode::read(None, text.as_bytes()), Some(code));

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_are_known_by_marathons_names() {
+    fn reasons_use_marathons_names() {
         assert_eq!(Mismatch::from_name("InsufficientCpus"), Some(Mismatch::Cpus));
         assert_eq!(Mismatch::from_name("UnfulfilledConstraint"), Some(Mismatch::Constraint(0)));
         assert_eq!(Mismatch::from_name("AgentMaintenance"), Some(Mismatch::Maintenance));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_remedy_is_given_once() {
+    fn duplicate_remedies_are_shown_once() {
         let explained = Explanation::new("it waits").with_remedy(LESS).with_remedy(LESS);
         assert_eq!(explained.remedies, [LESS]);
     }

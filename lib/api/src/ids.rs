@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_resolved_in_their_group() {
+    fn relative_ids_resolve_against_their_group() {
         let check = |group: &str, text: &str, expect: &str| {
             assert_eq!(PathId::new(group).resolve(text).as_str(), expect, "{text} in {group}");
         };
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_holds_what_is_below_it() {
+    fn group_contains_its_descendants() {
         let all = ["/a", "/a-b", "/a.b", "/a/b", "/a/b/c", "/a0", "/b"].map(PathId::new);
         let below: Vec<&PathId> = all
             .iter()
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn task_ids_name_their_app() {
+    fn task_ids_contain_their_app_id() {
         let uuid = Uuid::from_bytes(*b"0123456789abcdef");
         for app in ["/web", "/prod/db.x/pg-1"] {
             let id = InstanceId { app: PathId::new(app), uuid };
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn task_ids_of_pods_name_their_container() {
+    fn pod_task_ids_contain_their_container_name() {
         let id = InstanceId { app: PathId::new("/prod/db.x"), uuid: Uuid::from_bytes(*b"0123456789abcdef") };
         let task = id.task_id_of(Some("web-1"));
         let text = "prod_db.x.instance-30313233-3435-3637-3839-616263646566.web-1";
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_times_and_never_repeat() {
+    fn versions_are_unique_timestamps() {
         let version: Version = "2017-06-23T16:39:35.297Z".parse().unwrap();
         assert_eq!(version.to_string(), "2017-06-23T16:39:35.297Z");
         assert!(version.next(Timestamp::ZERO) > version);

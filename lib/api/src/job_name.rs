@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_chronos() {
+    fn job_names_follow_chronos_rules() {
         for good in ["a", "Nightly_backup-2.0", "old job #2", "..."] {
             assert_eq!(JobName::new(good).unwrap().as_str(), good);
         }

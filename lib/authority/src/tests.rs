@@ -18,7 +18,7 @@ fn certificates_are_due_after_a_third_of_their_lifetime() {
 }
 
 #[test]
-fn names_and_tokens_are_read_as_people_copy_them() {
+fn pasted_names_and_tokens_are_normalized() {
     let read = names("A1.Example.com.,10.0.0.2 [FD00:0::1] a1.example.com").unwrap();
     assert_eq!(read.to_string(), "a1.example.com,10.0.0.2,fd00::1");
     for bad in ["", "10.0.0.2:5051", "10.0.0.256", "a/b", "..", "*.example.com", "bücher"] {
@@ -30,7 +30,7 @@ fn names_and_tokens_are_read_as_people_copy_them() {
 }
 
 #[test]
-fn a_key_is_certified_only_for_its_address_by_its_ca_while_valid() {
+fn certificate_is_valid_only_for_its_address_ca_and_lifetime() {
     let ca = Signer::generate(now()).unwrap();
     let signer = Signer::from_pem(&ca.key).unwrap();
     let key = HostKey::generate().unwrap().public();

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_read_as_people_copy_and_save_them() {
+    fn pasted_and_saved_tokens_are_normalized() {
         let token = JoinToken {
             kind: TokenKind::Server,
             servers: ServerAddress::parse_list("10.0.0.1,fd00::2,[fd00::3]:1,a.example:2").unwrap(),

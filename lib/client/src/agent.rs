@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn streams_go_through_a_master_that_passes_them_on() {
+    async fn agent_streams_are_proxied_by_the_master_if_supported() {
         let passed =
             "HTTP/1.1 200 OK\r\nTepui-Agent: S 1\r\nContent-Length: 2\r\nConnection: close\r\n\r\nhi";
         let older = "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_master_says_explains_why_an_agent_is_not_reached() {
+    async fn unreachable_agent_error_includes_the_masters_reason() {
         let refusal = "HTTP/1.1 403 Forbidden\r\nContent-Length: 4\r\nConnection: close\r\n\r\nwhy?";
         let (master, _master_requests) = server(refusal).await;
         let login = "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";

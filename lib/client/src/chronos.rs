@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_say_what_is_wrong_and_what_helps() {
+    fn errors_give_the_cause_and_remedy() {
         let refusal = |status, body: &'static [u8]| {
             let from = "chronos:4400".parse().unwrap();
             refusal(&HttpResponse { status, headers: Default::default(), body: body.into(), from })

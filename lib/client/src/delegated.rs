@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_marathon_refuses_is_told_by_field() {
+    fn marathon_errors_are_shown_per_field() {
         let body = r#"{"message":"Object is not valid","details":[{"path":"/id","errors":["error.pattern","a","b"]}]}"#;
         let from = "m:8080".parse().unwrap();
         let status = StatusCode::UNPROCESSABLE_ENTITY;

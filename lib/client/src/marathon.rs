@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_say_what_is_wrong_and_what_helps() {
+    fn errors_give_the_cause_and_remedy() {
         let check = |status: u16, body: Value, expect: &str| {
             let status = StatusCode::from_u16(status).unwrap();
             assert_eq!(refusal(status, body.to_string().as_bytes()), expect);

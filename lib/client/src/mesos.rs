@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn terminal_states() {
+    fn terminal_states_are_recognized() {
         assert!(view::<Task>(&json!({"state": "TASK_FAILED"})).is_terminal());
         assert!(!view::<Task>(&json!({"state": "TASK_RUNNING"})).is_terminal());
     }

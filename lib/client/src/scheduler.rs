@@ -222,13 +222,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_have_a_text() {
+    fn warning_header_text_is_extracted() {
         assert_eq!(warning_text("299 - \"No agent fits\""), "No agent fits");
         assert_eq!(warning_text("other"), "other");
     }
 
     #[test]
-    fn a_scheduler_is_at_one_of_several_addresses_or_where_zookeeper_says() {
+    fn scheduler_is_located_by_address_list_or_zookeeper() {
         let shown = |text: &str| match SchedulerLocator::parse(text)? {
             SchedulerLocator::At(all) => {
                 Some(all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))

@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_mesos_act_as_commands() {
+    fn mesos_binary_names_select_subcommands() {
         let read = |words: &[&str]| {
             let call = Invocation::read(words.iter().map(OsString::from).collect());
             let words: Vec<_> =
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_is_to_be_run_keeps_its_dashes() {
+    fn task_command_keeps_its_dashes() {
         let words = ["tepui", "exec", "--no-tty", "web", "ls", "--full-time"];
         let invocation = Invocation::read(words.iter().map(OsString::from).collect());
         let restored = invocation.with_last_as_typed(2).unwrap();

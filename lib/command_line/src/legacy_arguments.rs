@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_for_scripts_and_java_are_no_flags() {
+    fn wrapper_script_and_jvm_arguments_are_not_treated_as_flags() {
         for (line, flags, others) in [
             ("run_jar --master a:1 --zk=zk://b/c", "--master a:1 --zk=zk://b/c", &["run_jar"][..]),
             ("--no_logger --http_port 1", "--http_port 1", &["--no_logger"]),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_read_from_the_file_of_a_package() {
+    fn variables_are_read_from_the_packages_defaults_file() {
         let file = "# MARATHON_ZK=old\r\nMARATHON_MASTER=\"zk://a:1/mesos\" # ours\r\n export MARATHON_ZK=zk://a:1/m \n\
                     MARATHON_HOSTNAME=$(hostname -i)\nMARATHON_HA=\nif true; then\nA='$1'";
         let read = variables(file);

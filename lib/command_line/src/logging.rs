@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_one_line_whatever_stands_in_it() {
+    fn log_event_is_always_one_line() {
         for (event, line, coloured) in [
             (
                 "INFO a: framework added name=x\n",
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn every_level_is_a_filter() {
+    fn every_log_level_is_a_valid_filter() {
         assert_eq!(directives(0), None);
         for level in [1, 2, u32::MAX] {
             assert!(EnvFilter::try_new(directives(level).unwrap()).is_ok(), "{level}");

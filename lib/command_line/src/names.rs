@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_typed_and_what_is_meant() {
+    fn aliases_expand_to_full_commands() {
         for (typed, meant) in [
             ("tepui ps -a", "tepui task list -a"),
             ("tepui logs -f web", "tepui task logs -f web"),

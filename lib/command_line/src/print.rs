@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_line_up_and_nothing_steers_the_terminal() {
+    fn columns_align_and_control_characters_are_neutralized() {
         let mut table = TextTable::new(&["ID", "NAME"]);
         table.row(["long-id".to_owned(), "a\x1b[2Jb".to_owned()]);
         assert_eq!(table.text(usize::MAX), "ID       NAME\nlong-id  a\\u{1b}[2Jb\n");
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_cut_to_the_terminal() {
+    fn tables_are_truncated_to_terminal_width() {
         for (widths, room, expected) in [
             ([20, 10, 30], 100, [20, 10, 30]),
             ([20, 10, 30], 64, [20, 10, 30]),
@@ -235,14 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_connection_is_no_closed_output() {
+    fn broken_connection_is_not_mistaken_for_closed_stdout() {
         let broken = || io::Error::from(io::ErrorKind::BrokenPipe);
         assert!(is_closed_pipe(&anyhow::Error::new(mark_closed(broken())).context("cannot write")));
         assert!(!is_closed_pipe(&anyhow::Error::new(broken()).context("no answer")));
     }
 
     #[test]
-    fn sizes() {
+    fn sizes_are_formatted_in_binary_units() {
         assert_eq!(bytes(999), "999 B");
         assert_eq!(bytes(1234), "1.2 KiB");
         assert_eq!([bytes(0), bytes(96 << 20), mebibytes(1536.0)], ["0 B", "96 MiB", "1.5 GiB"]);

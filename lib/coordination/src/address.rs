@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_masters() {
+    fn master_addresses_are_parsed() {
         for (text, host, port) in [
             ("127.0.0.1:5050", "127.0.0.1", 5050),
             ("m1.example:80", "m1.example", 80),

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_candidates() {
+    fn candidate_node_names_are_parsed() {
         let number = |name: &str| Candidate::parse(name).map(|candidate| candidate.number);
         assert_eq!(number("json.info_0000000012"), Some(12));
         assert_eq!(number("info_0000000003"), Some(3));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_number_leads_for_two_thirds_of_a_session() {
+    fn lowest_sequence_number_gets_a_lease_of_two_thirds_of_the_session() {
         let mut election = Election::new(TEN * 3);
         assert_eq!(election.update(at(1), ["json.info_0000000002"]), ElectionResult::Absent);
         election.set_own("json.info_0000000007");
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leaders_content_is_read_once_and_forgotten_with_it() {
+    fn leader_data_is_cached_until_the_leader_changes() {
         let mut election = Election::new(TEN);
         election.update(at(1), ["json.info_0000000002", "json.info_0000000003"]);
         let content = br#"{"address":{"hostname":"m2.example","ip":"10.0.0.2","port":5050},"hostname":"m2.example","id":"x","ip":33554442,"pid":"master@10.0.0.2:5050","port":5050,"version":"1.11.0"}"#;
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn contents_of_every_age_are_read() {
+    fn leader_data_of_all_mesos_versions_is_parsed() {
         let json = |text: &str| leader_in_json(text.as_bytes()).map(|leader| leader.address.to_string());
         assert_eq!(
             json(r#"{"pid":"master@10.0.0.1:5050","hostname":"h"}"#).as_deref(),

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_ends_by_time_or_by_order() {
+    fn lease_expires_or_is_revoked() {
         let now = BootInstant::now();
         assert!(Lease::endless().holds());
         assert!(!Lease::until(now).holds());

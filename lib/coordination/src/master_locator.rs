@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_kinds_are_read_and_shown_without_a_password() {
+    fn addresses_and_zk_urls_are_displayed_without_a_password() {
         let shown = |text: &str| text.parse::<MasterLocator>().map(|found| found.to_string());
         assert_eq!(shown("10.0.0.1:5050").unwrap(), "10.0.0.1:5050");
         assert_eq!(shown("zk://me:secret@h:1/m").unwrap(), "zk://me:…@h:1/m");

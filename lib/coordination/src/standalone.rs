@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_only_master_leads() {
+    fn standalone_master_is_the_leader() {
         let alone = Standalone::new();
         let detected = alone.leader();
         assert_eq!(*detected.borrow(), None);

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_read() {
+    fn zookeeper_urls_are_parsed() {
         let url: ZooKeeperUrl = "zk://me:pa@ss:w@h1:2181,h2,[::1]:7/chroot/mesos/".parse().unwrap();
         assert_eq!(url.servers(), "h1:2181,h2:2181,[::1]:7");
         assert_eq!((url.login(), url.path()), (Some("me:pa@ss:w"), "/chroot/mesos"));
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_behind_a_path_are_shown() {
+    fn servers_listed_after_the_path_are_reported() {
         for list in
             ["zk://me:secret@h1:2181/mesos,h2:2181/mesos", "zk://h1/mesos,h2/mesos", "zk://h1/mesos,h2:2181"]
         {
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_line_has_the_old_password() {
+    fn second_url_line_supplies_the_old_password() {
         let both = "zk://me:new@h1,h2/mesos\r\n\r\n zk://me:old@h1:2181,h2/mesos/\r\n";
         let url: ZooKeeperUrl = both.parse().unwrap();
         assert_eq!(

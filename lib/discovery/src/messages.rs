@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tasks_are_read() {
+    fn task_messages_are_parsed() {
         let status = |state: &str, at: u32, ip: &str| {
             format!(
                 r#"{{"task_id": {{"value": "T"}}, "state": "{state}", "timestamp": {at}, "healthy": {},
@@ -239,14 +239,14 @@ mod tests {
     }
 
     #[test]
-    fn the_first_path_of_a_task_counts() {
+    fn first_path_label_of_a_task_wins() {
         let label = |path: &str| v1::Label { key: PATH_LABEL.to_owned(), value: Some(path.to_owned()) };
         let labels = Some(v1::Labels { labels: vec![label("/shop"), label("/bank")] });
         assert_eq!(task(&v1::Task { labels, ..Default::default() }).1.labels[PATH_LABEL], "/shop");
     }
 
     #[test]
-    fn schedulers_are_found_by_their_host_or_page() {
+    fn schedulers_are_located_by_hostname_or_web_ui_url() {
         for (hostname, url, host, port) in [
             (None, None, "", None),
             (Some("m1"), None, "m1", None),
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_follow_the_name_in_a_pid() {
+    fn address_is_parsed_from_a_pid() {
         for (pid, address) in [
             ("slave(1)@10.0.0.1:5051", Some("10.0.0.1:5051")),
             ("slave(1)@[fd00::1]:5051", Some("[fd00::1]:5051")),

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_names_are_requested_until_they_have_an_address() {
+    fn vip_names_are_polled_until_they_have_an_address() {
         let mut schedule = Schedule::new(REFRESH);
         let [web, both] = [answer(&["web.marathon"]), answer(&["web.marathon", "db.marathon"])];
         assert_eq!(schedule.on_answer(web.as_ref()), REFRESH);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_for_names_without_an_address_end() {
+    fn requests_for_unassigned_vip_names_eventually_stop() {
         let mut schedule = Schedule::new(REFRESH);
         schedule.add(names(&["web.marathon"]));
         let pauses: Vec<Duration> = (0..12).map(|_| schedule.on_answer(answer(&[]).as_ref())).collect();
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn named_addresses_are_read() {
+    fn named_vips_are_parsed() {
         let row = |name: &str, address: &str| VirtualAddress {
             name: name.to_owned(),
             address: address.to_owned(),
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn names_end_with_the_name_of_the_framework() {
+    fn vip_names_end_with_the_framework_name() {
         let labels = |key: &str, value: &str| {
             let label = v1::Label { key: key.to_owned(), value: Some(value.to_owned()) };
             Some(v1::Labels { labels: vec![label] })

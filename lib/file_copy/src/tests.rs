@@ -69,7 +69,7 @@ fn a_tree_with_unusual_names_is_copied() {
 }
 
 #[test]
-fn the_content_of_a_directory_goes_into_another() {
+fn directory_contents_are_copied_into_another_directory() {
     for (path, is_its_content) in [
         (".", true),
         ("./", true),
@@ -163,7 +163,7 @@ fn standard_input_becomes_a_file() {
 }
 
 #[test]
-fn a_copy_under_another_name_is_refused() {
+fn copy_with_an_unexpected_name_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let stream = [entry(FILE, b".profile", &[0; 4]), vec![END]].concat();
     let asking = |name: &str| {

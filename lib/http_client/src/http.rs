@@ -447,7 +447,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn requests_of_others_keep_their_login_and_their_redirects() {
+    async fn forwarded_requests_keep_their_credentials_and_redirects() {
         use std::io::{Read as _, Write as _};
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let to = HostPort { host: "127.0.0.1".to_owned(), port: listener.local_addr().unwrap().port() };
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn redirects_are_read() {
+    fn redirect_locations_are_parsed() {
         let of = |scheme: &str, text: &str| target(scheme, text).map(|(to, path)| format!("{to} {path}"));
         let read = |text: &str| of("http", text);
         assert_eq!(of("https", "//m1:1/x").as_deref(), Some("m1:1 /x"));

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_is_for_one_driver_at_one_address_for_a_while() {
+    fn authentication_is_bound_to_one_driver_and_address_and_expires() {
         let mut exchange = Exchange::new();
         exchange.get_challenge();
         assert_eq!(exchange.respond("hush"), "AuthenticationCompletedMessage");
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_challenge_gets_one_response_in_time() {
+    fn challenge_accepts_one_response_before_it_expires() {
         let mut exchange = Exchange::new();
         exchange.get_challenge();
         assert_eq!(exchange.respond("wrong"), "AuthenticationFailedMessage");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_cannot_take_all_places() {
+    fn one_address_cannot_take_all_authentication_slots() {
         let mut exchange = Exchange::new();
         for number in 0..=MAX_ATTEMPTS_OF_ADDRESS {
             exchange.helper = peer(&format!("helper({number})@127.0.0.1:7"));

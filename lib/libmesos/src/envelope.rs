@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn only_posts_with_a_sender_and_a_message_name_are_messages() {
+    fn message_requires_post_a_sender_and_a_name() {
         let from = [("libprocess-from", "x@127.0.0.1:1")];
         let receiver = |request| Envelope::of(&request).map(|envelope| envelope.receiver);
         assert_eq!(receiver(post("/slave%281%29/mesos.internal.X", &from)).as_deref(), Some("slave(1)"));

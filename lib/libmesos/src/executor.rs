@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reregistration_has_a_limit() {
+    fn reregistration_size_is_limited() {
         let tasks = vec![encode_v1(&v1::TaskInfo::default()); MAX_UNACKNOWLEDGED + 1];
         let body = messages::ReregisterExecutor { tasks, ..Default::default() }.encode_to_vec().into();
         let refusal = FromExecutor::decode("mesos.internal.ReregisterExecutorMessage", body).unwrap_err();

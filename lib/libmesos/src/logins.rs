@@ -94,7 +94,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn only_the_whole_digest_with_the_own_secret_is_accepted() {
+    fn only_a_complete_digest_with_the_right_secret_is_accepted() {
         let logins = logins("tim old\ntim tanstaaftanstaaf\na secret");
         assert_eq!(logins.verify(CHALLENGE, RESPONSE).unwrap().principal, "tim");
         assert!(logins.verify("<1.2@other>", RESPONSE).is_none());
@@ -107,7 +107,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_login_ends_with_its_secret() {
+    fn authentication_is_revoked_with_its_secret() {
         let login = logins("tim tanstaaftanstaaf").verify(CHALLENGE, RESPONSE).unwrap();
         assert!(logins("tim new\ntim tanstaaftanstaaf").accepts(&login));
         assert!(!logins("tim new").accepts(&login) && !logins("").accepts(&login));

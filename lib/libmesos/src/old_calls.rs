@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_launch_without_tasks_declines() {
+    fn launch_without_tasks_declines_the_offers() {
         let mut message =
             LaunchTasks { offer_ids: vec![encode_v1(&v1::OfferId::default())], ..Default::default() };
         assert_eq!(call_of("LaunchTasksMessage", &message).0.decline.unwrap().offer_ids.len(), 1);

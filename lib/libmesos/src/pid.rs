@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_cannot_change_the_request_of_a_reply() {
+    fn pid_cannot_inject_into_the_reply_request() {
         let long = "x".repeat(MAX_ID + 1);
         for id in ["", "a/b", "..", "a?b", "a b", "a\r\nb", "a%2f", "a#", "é", &long] {
             assert!(format!("{id}@127.0.0.1:1").parse::<Pid>().is_err(), "{id}");

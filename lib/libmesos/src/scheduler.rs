@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn subscribe_has_other_field_numbers_than_in_v1() {
+    fn subscribe_field_numbers_differ_from_v1() {
         // type SUBSCRIBE; subscribe { framework_info { user "u" name "n" } force true suppressed_roles "r" }
         let body = b"\x10\x01\x1a\x0d\x0a\x06\x0a\x01u\x12\x01n\x10\x01\x1a\x01r";
         let decoded = FromScheduler::decode("mesos.scheduler.Call", Bytes::from_static(body)).unwrap();

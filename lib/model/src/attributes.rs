@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_attribute_is_refused() {
+    fn invalid_attributes_are_rejected() {
         for bad in ["rack", ":x", "rack:", "a:[1", "a:{x", "a:[5-3]", "a:[]"] {
             assert!(
                 parse(bad).unwrap_err().to_string().contains("is not a valid attribute; expected"),

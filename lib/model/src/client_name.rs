@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_have_the_principal() {
+    fn client_names_include_the_principal() {
         let address: IpAddr = "::ffff:10.0.0.5".parse().unwrap();
         assert_eq!(client_name(Some("ops"), address), "ops at 10.0.0.5");
         assert_eq!(client_name(None, address), "an unauthenticated client at 10.0.0.5");

@@ -297,7 +297,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn like_a_btree_map_and_snapshots_stay(ops in proptest::collection::vec(op(), 0..1500), at in 0u16..700) {
+        fn cow_map_matches_btree_map_and_snapshots_are_immutable(ops in proptest::collection::vec(op(), 0..1500), at in 0u16..700) {
             let (mut table, mut model) = (CowMap::new(), BTreeMap::new());
             let mut snapshots = Vec::new();
             for op in ops {
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_shed_chunk_by_chunk_and_others_keep_what_they_show() {
+    fn chunks_are_reclaimed_incrementally_without_affecting_snapshots() {
         let mut table: CowMap<usize, Arc<()>> = CowMap::new();
         let row = Arc::new(());
         (0..CHUNK * 20).for_each(|key| drop(table.insert(key, row.clone())));

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_region_and_a_zone_are_needed() {
+    fn fault_domain_requires_region_and_zone() {
         let domain = parse(r#"{"fault_domain":{"region":{"name":"eu"},"zone":{"name":"a"}}}"#).unwrap();
         assert_eq!(region(Some(&domain)), Some("eu"));
         assert_eq!(region(None), None);

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tasks_are_rated_by_their_state_and_their_agent() {
+    fn endpoint_status_depends_on_task_state_and_agent() {
         let ready = TaskFacts {
             state: TaskState::Running,
             is_being_killed: false,

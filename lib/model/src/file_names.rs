@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_become_names_and_come_back() {
+    fn ids_round_trip_through_file_names() {
         for (id, name) in [
             ("web.1", "web.1"),
             ("a b:c,d", "a b:c,d"),

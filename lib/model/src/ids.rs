@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_of_users_are_checked() {
+    fn user_supplied_ids_are_validated() {
         for good in ["a", "...", "-", "a b", "é", &"x".repeat(255)] {
             assert_eq!(check(good), Ok(()), "{good}");
         }

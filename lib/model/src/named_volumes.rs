@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_resolve_to_paths_that_cover_the_workload() {
+    fn volume_names_resolve_within_the_workloads_path() {
         let path = |name, workload, home| NamedVolume::new(name)?.path(workload, home);
         for (name, workload, home, expected, role) in [
             (" data ", "/", "/", "/data", "*"),

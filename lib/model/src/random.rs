@@ -75,14 +75,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_seed_decides() {
+    fn same_seed_gives_the_same_sequence() {
         let (mut a, mut b) = (SeededRng::new(7), SeededRng::new(7));
         assert!((0..100).all(|_| a.next_u64() == b.next_u64()));
         assert_ne!(SeededRng::new(7).next_u64(), SeededRng::new(8).next_u64());
     }
 
     #[test]
-    fn uuids_look_like_uuids() {
+    fn generated_uuids_are_well_formed() {
         let text = uuid_text(&SeededRng::new(1).uuid());
         assert_eq!(text.len(), 36);
         assert_eq!(&text[14..15], "4");

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_that_label_counts() {
+    fn stdin_is_opened_only_by_its_label() {
         let mut task = TaskInfo::default();
         assert!(!is_open(&task));
         let other =

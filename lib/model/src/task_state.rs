@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_ends_and_what_a_plain_framework_sees() {
+    fn terminal_and_partition_aware_states_are_classified() {
         let names = |of: &dyn Fn(&TaskState) -> bool| {
             TaskState::ALL.into_iter().filter(|s| of(s)).map(TaskState::name).collect::<Vec<_>>().join(" ")
         };

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_name_is_found() {
+    fn closest_matching_name_is_suggested() {
         let names = ["work_dir", "port", "ip", "hostname"];
         assert_eq!(nearest("wrok_dir", names.into_iter()), Some("work_dir"));
         assert_eq!(nearest("hostnam", names.into_iter()), Some("hostname"));
@@ -35,7 +35,7 @@ mod tests {
     }
 
     #[test]
-    fn words_for_a_shell_are_quoted_if_need_be() {
+    fn shell_words_are_quoted_when_needed() {
         for (word, quoted) in [("a=b", "a=b"), ("", "''"), ("it's", "'it'\\''s'"), ("a;b", "'a;b'")] {
             assert_eq!(shell_word(word), quoted);
         }

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_need_no_leading_zero() {
+    fn time_fields_need_no_leading_zero() {
         for (text, padded) in [
             ("2017-6-3T4:5:6Z", "2017-06-03T04:05:06.000Z"),
             ("2017-06-3T14:05:6.7Z", "2017-06-03T14:05:06.700Z"),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_are_applied() {
+    fn utc_offsets_are_applied() {
         for text in ["2017-06-23T17:39:35+01:00", "2017-06-24T02:09:35+09:30", "2017-06-23T11:39:35-05:00"] {
             assert_eq!(parse_millis(text), Some(1_498_235_975_000), "{text}");
         }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn time_saturates() {
+    fn time_arithmetic_saturates() {
         assert_eq!(Timestamp::FAR.to_string(), "9999-12-31T23:59:59Z");
         assert_eq!(Timestamp::FAR + Duration::from_secs(1), Timestamp::FAR);
         assert_eq!(Timestamp::ZERO.since(Timestamp::from_micros(5)), Duration::ZERO);

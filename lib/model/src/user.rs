@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_goes_first_if_it_names_somebody() {
+    fn command_user_overrides_the_framework_user() {
         assert_eq!(of_task(Some("me"), "www"), "me");
         assert_eq!(of_task(Some(""), "www"), "www");
         assert_eq!(of_task(None, "www"), "www");
@@ -33,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn root_by_any_name() {
+    fn root_is_recognized_in_every_form() {
         for root in ["root", "0", "00", "+0", "-0", "root:root", "0:0", "0:web", "root:", "", ":", ":web"] {
             assert!(names_root(root), "{root}");
         }

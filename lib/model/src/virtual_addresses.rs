@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_of_dns() {
+    fn vip_names_follow_dns_rules() {
         for (value, expected) in [
             ("/web:80", "web.marathon:80/tcp 0"),
             ("web:80", "web.marathon:80/tcp 0"),
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_ignored() {
+    fn invalid_vip_labels_are_ignored() {
         let long = format!("{}:80", vec!["a".repeat(60); 4].join("."));
         for value in [
             "",
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_may_have_the_older_labels() {
+    fn legacy_vip_labels_are_accepted() {
         let discovery = discovery(&[("tcp", &[]), ("tcp", &[])]);
         let all = labels(&[
             ("vip_PORT1", "tcp://11.1.2.3:80"),
@@ -311,13 +311,13 @@ mod tests {
     }
 
     #[test]
-    fn keys_begin_with_vip() {
+    fn vip_label_keys_must_begin_with_vip() {
         assert!(["VIP", "VIP_0", "vip_0", "Vip0"].into_iter().all(is_label));
         assert!(!["", "VI", "_VIP", "network-scope", "v\u{ef}p_0"].into_iter().any(is_label));
     }
 
     #[test]
-    fn names_are_read_as_they_are_written() {
+    fn vip_names_are_parsed_as_fixed_or_named() {
         let fixed = |text: &str| VirtualName::Fixed(text.parse().unwrap());
         let named = VirtualName::Named("web.marathon".to_owned());
         for name in [named, fixed("11.1.2.3"), fixed("fd01::1")] {

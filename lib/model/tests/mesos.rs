@@ -74,7 +74,7 @@ fn scalars_are_equal_by_name_and_value_whatever_their_order() {
 }
 
 #[test]
-fn scalars_contain_no_more_than_they_have() {
+fn scalars_do_not_contain_larger_amounts() {
     assert!(of("cpus:3;mem:3072").contains(&of("cpus:1;mem:512")));
     assert!(!of("cpus:1;mem:512").contains(&of("cpus:3;mem:3072")));
     // One insufficient resource is enough.
@@ -97,7 +97,7 @@ fn scalars_add_and_subtract_by_name_and_role() {
 }
 
 #[test]
-fn decimals_are_three_and_arithmetic_is_exact() {
+fn scalar_arithmetic_is_exact_to_three_decimals() {
     // Mesos: the precision of cpus is 0.001.
     assert_eq!(of("cpus:1.001").cpus(), Milli::from_millis(1001));
     assert_eq!(of("cpus:1.0004"), of("cpus:1"));
@@ -117,7 +117,7 @@ fn decimals_are_three_and_arithmetic_is_exact() {
 }
 
 #[test]
-fn ranges_are_equal_by_what_they_hold() {
+fn ranges_are_compared_by_content() {
     assert_eq!(of("ports:[20-40]"), of("ports:[20-30,31-40]"));
     assert_eq!(of("ports:[20-40]"), of("ports:[31-40,20-30]"));
     assert_eq!(of("ports:[20-40]"), of("ports:[20-35,25-40]"));
@@ -125,7 +125,7 @@ fn ranges_are_equal_by_what_they_hold() {
 }
 
 #[test]
-fn ranges_contain_pieces_of_themselves() {
+fn ranges_contain_their_subranges() {
     let all = of("ports:[2-2,4-5,7-9]");
     for inside in ["ports:[2-2]", "ports:[4-5]", "ports:[8-9]", "ports:[2-2,4-4,9-9]"] {
         assert!(all.contains(&of(inside)), "{inside}");
@@ -147,7 +147,7 @@ fn ranges_are_joined_when_added() {
 }
 
 #[test]
-fn ranges_are_cut_when_subtracted() {
+fn ranges_are_split_when_subtracted() {
     subtracted("ports:[20000-40000]", "ports:[20000-40000]", "");
     subtracted("ports:[50-60]", "ports:[50-60]", "");
     subtracted("ports:[1-30]", "ports:[10-15]", "ports:[1-9, 16-30]");
@@ -177,7 +177,7 @@ fn ranges_of_pairs_are_sorted_and_coalesced() {
 }
 
 #[test]
-fn sets_are_joined_and_cut() {
+fn sets_add_and_subtract() {
     assert_eq!(of("disks:{sda1,sdb1}"), of("disks:{sdb1,sda1}"));
     assert_ne!(of("disks:{sda1}"), of("disks:{sda1,sdb1}"));
     assert!(of("disks:{sda1,sdb1}").contains(&of("disks:{sda1}")));
@@ -189,7 +189,7 @@ fn sets_are_joined_and_cut() {
 }
 
 #[test]
-fn nothing_is_empty_and_unlike_something() {
+fn zero_resources_are_empty() {
     assert!(Resources::none().is_empty() && Resources::default().is_empty());
     assert!(of("").is_empty());
     assert!(of("cpus:0").is_empty(), "Mesos: a resource of zero is none");
@@ -197,7 +197,7 @@ fn nothing_is_empty_and_unlike_something() {
 }
 
 #[test]
-fn text_is_read_with_roles_and_printed_as_mesos_does() {
+fn resources_with_roles_parse_and_print_as_in_mesos() {
     assert_eq!(of("cpus:45.55").to_string(), "cpus:45.55");
     assert_eq!(of("ports:[10000-20000, 30000-50000]").to_string(), "ports:[10000-20000, 30000-50000]");
     assert_eq!(of("disks:{sda1}").to_string(), "disks:{sda1}");
@@ -208,7 +208,7 @@ fn text_is_read_with_roles_and_printed_as_mesos_does() {
 }
 
 #[test]
-fn what_is_no_text_of_resources_is_refused() {
+fn invalid_resource_strings_are_rejected() {
     for bad in [
         "cpus",
         "cpus:",
@@ -236,7 +236,7 @@ fn what_is_no_text_of_resources_is_refused() {
 }
 
 #[test]
-fn messages_that_are_no_resources_are_refused() {
+fn invalid_resource_messages_are_rejected() {
     let wrong = |change: &dyn Fn(&mut v1::Resource)| {
         let mut one = message("cpus", 1.0);
         change(&mut one);
@@ -264,7 +264,7 @@ fn messages_that_are_no_resources_are_refused() {
 }
 
 #[test]
-fn the_older_form_with_a_role_is_a_static_reservation() {
+fn legacy_role_field_means_a_static_reservation() {
     use v1::resource::reservation_info::Type;
     let old = v1::Resource { role: Some("web".to_owned()), ..message("cpus", 2.0) };
     let new = reserved(message("cpus", 2.0), Type::Static, "web");
@@ -316,7 +316,7 @@ fn refined_reservations_are_kept_in_their_order() {
 }
 
 #[test]
-fn a_role_may_use_what_is_reserved_for_it_or_above_it() {
+fn role_may_use_its_own_and_its_ancestors_reservations() {
     let all = of("cpus:1;cpus(a):2;cpus(a/b):4;cpus(c):8");
     let usable = |role: &str| all.usable_by(&Role::new(role).unwrap()).cpus();
     assert_eq!(usable("a"), Milli::from_millis(3000));
@@ -335,7 +335,7 @@ fn volume(id: &str, megabytes: f64) -> v1::Resource {
 }
 
 #[test]
-fn volumes_never_add_up() {
+fn volumes_are_never_merged() {
     let (one, other) = (volume("1", 10.0), volume("2", 10.0));
     let both = of_wire(&[one.clone(), other.clone()]);
     assert_eq!(both.iter().count(), 2, "volumes never add up");
@@ -346,7 +346,7 @@ fn volumes_never_add_up() {
 }
 
 #[test]
-fn revocable_resources_are_of_their_own_kind() {
+fn revocable_resources_are_distinct() {
     let revocable = |amount| v1::Resource { revocable: Some(RevocableInfo {}), ..message("cpus", amount) };
     let all = of_wire(&[message("cpus", 1.0), revocable(2.0), revocable(3.0)]);
     assert_eq!(all.iter().count(), 2);
@@ -358,7 +358,7 @@ fn revocable_resources_are_of_their_own_kind() {
 }
 
 #[test]
-fn shared_resources_are_of_their_own_kind() {
+fn shared_resources_are_distinct() {
     let shared = || v1::Resource { shared: Some(SharedInfo {}), ..volume("1", 10.0) };
     assert_ne!(of_wire(&[shared()]), of_wire(&[volume("1", 10.0)]));
     assert!(!of_wire(&[volume("1", 10.0)]).contains(&of_wire(&[shared()])));
@@ -366,7 +366,7 @@ fn shared_resources_are_of_their_own_kind() {
 }
 
 #[test]
-fn what_is_allocated_to_a_role_is_of_its_own_kind() {
+fn allocated_resources_are_distinct_per_role() {
     let to = |role: &str| {
         let info = AllocationInfo { role: Some(role.to_owned()) };
         of_wire(&[v1::Resource { allocation_info: Some(info), ..message("cpus", 1.0) }])
@@ -391,14 +391,14 @@ fn quantities_count_scalars_of_all_kinds_by_name() {
 }
 
 #[test]
-fn a_shortfall_takes_what_is_there() {
+fn subtract_up_to_saturates_at_zero() {
     let mut have = of("cpus:3;ports:[1-5]");
     have.subtract_up_to(&of("cpus:5;mem:7;ports:[4-9]"));
     assert_eq!(have, of("ports:[1-3]"));
 }
 
 #[test]
-fn a_scalar_is_made_by_name() {
+fn scalar_resource_is_constructed_by_name() {
     let one = Resource::scalar("cpus", Milli::from_millis(500));
     assert_eq!([one].into_iter().collect::<Resources>(), of("cpus:0.5"));
 }

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_become_labels() {
+    fn names_are_converted_to_dns_labels() {
         let long = "a".repeat(70);
         let dashes = format!("hello{}f", "-".repeat(56));
         let cut_at_dashes = format!("hello{}f", "-".repeat(58));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_are_names_in_the_group() {
+    fn aliases_are_scoped_to_the_group() {
         assert_eq!(alias_names("/prod/shop/db", " My_DB ,, a.b"), ["my_db.shop.prod", "a.b.shop.prod"]);
         assert_eq!(alias_names("/db", "pg"), ["pg"]);
         for bad in ["a b", "a..b", "*", &"a".repeat(64)] {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn dots_separate_the_labels_of_frameworks() {
+    fn framework_names_are_split_into_labels_at_dots() {
         for (name, expected) in [
             ("marathon", "marathon"),
             ("Marathon-0.7.5", "marathon-0.7.5"),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn some_names_can_be_asked_for_as_they_are() {
+    fn valid_dns_names_are_usable_verbatim() {
         assert_eq!(verbatim("pg.DB_1.prod").as_deref(), Some("pg.db_1.prod"));
         assert_eq!(verbatim("/prod"), None);
     }

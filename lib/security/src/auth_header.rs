@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_flags_for_a_login_are_read() {
+    fn all_credential_flags_are_parsed() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("secret");
         fs::write(&file, "hush").unwrap();
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_is_read_from_its_file_and_hidden() {
+    fn credentials_are_read_from_a_file_and_redacted() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("who");
         fs::write(&file, "me hush\n").unwrap();

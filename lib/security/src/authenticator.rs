@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_scheme_of_a_login_is_case_insensitive() {
+    fn auth_scheme_is_case_insensitive() {
         let basic = parse_list("me s:e:c").unwrap()[0].basic();
         let code = basic.strip_prefix("Basic ").unwrap().to_owned();
         for header in [basic.clone(), format!("basic  {code}"), format!("BASIC {code}")] {
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_realm_and_the_accepted_schemes() {
+    fn errors_name_the_realm_and_the_accepted_schemes() {
         let refused = |authenticator: &Authenticator, headers: &HeaderMap| {
             authenticator.authenticate("mesos-master-readonly", headers).unwrap_err().challenges
         };

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_stands_for_a_login_until_its_session_ends() {
+    fn session_cookie_authenticates_until_the_session_ends() {
         let sessions = BrowserSessions::new(5050, "/ui", true);
         let cookie = sessions.begin(b"Basic bWU6eA==", HERE).unwrap();
         let text = cookie.to_str().unwrap();
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn cookies_of_others_do_not_hide_the_right_one() {
+    fn unrelated_cookies_do_not_hide_the_session_cookie() {
         let sessions = BrowserSessions::new(8080, "/ui", false);
         let cookie = sessions.begin(b"login", HERE).unwrap();
         let mut headers = HeaderMap::new();

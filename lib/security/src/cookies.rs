@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn non_ascii_cookies_hide_no_others_and_are_kept_unchanged() {
+    fn non_ascii_cookies_are_preserved_and_do_not_hide_others() {
         let sent = [&b"city=Z\xc3\xbcrich; id=1;idle=2; old=\xfc"[..], b"id=\xff; id=a=b;"];
         let mut headers = HeaderMap::new();
         for header in sent {

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_of_mesos_are_read() {
+    fn both_mesos_credential_formats_are_parsed() {
         let json =
             r#"{"credentials": [{"principal": "a", "secret": "b c"}, {"principal": "d", "secret": "e"}]}"#;
         let all = parse_list(json).unwrap();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_are_compared() {
+    fn credentials_are_verified() {
         let logins = CredentialStore::new(parse_list("a one\na two\nb three").unwrap()).unwrap();
         for (principal, secret) in [("a", "one"), ("a", "two"), ("b", "three")] {
             assert!(logins.verify_secret(principal, secret), "{principal}:{secret}");

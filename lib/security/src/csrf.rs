@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_from_elsewhere_read_no_scripts() {
+    fn cross_origin_pages_cannot_load_scripts() {
         let refused = |site, dest, page: &str| {
             let mut pairs =
                 vec![("host", "127.0.0.1:5050"), ("sec-fetch-site", site), ("sec-fetch-dest", dest)];
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_from_elsewhere_read_no_jsonp_with_credentials() {
+    fn cross_origin_pages_cannot_read_authenticated_jsonp() {
         let refused = |uri: &str, pairs: &[_]| {
             let sent = headers(&[&[("host", "m1:5050"), ("user-agent", "Mozilla/5.0")], pairs].concat());
             refuses_jsonp(&uri.parse().unwrap(), &sent).is_some()
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_from_elsewhere_change_nothing() {
+    fn cross_origin_writes_are_rejected() {
         let refused = |method: Method, pairs: &[_]| refuses(&method, &headers(pairs)).is_some();
         let (host, evil) = (("host", "m1:5050"), ("origin", "http://evil.example"));
         assert!(refused(Method::POST, &[host, evil]));

@@ -144,7 +144,7 @@ mod tests {
     use crate::file::BadFile;
 
     #[test]
-    fn invalid_files_change_nothing() {
+    fn invalid_file_keeps_the_previous_value() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("cert");
         let read = |path: &Path| match fs::read_to_string(path) {

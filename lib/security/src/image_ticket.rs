@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ticket_opens_one_image_at_one_agent() {
+    fn ticket_grants_one_image_on_one_agent() {
         let scope = TicketScope { repository: "r.example/shop", digest: "sha256:1" };
         let ticket = scope.issue(b"key");
         assert!(scope.is_opened_by(&ticket, b"key"));

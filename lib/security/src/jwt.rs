@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn good_tokens_name_their_principal() {
+    fn valid_tokens_yield_their_principal() {
         assert_eq!(verified(&token(HEADER, r#"{"sub":"me","exp":1001}"#)), Ok(Some("me".to_owned())));
         assert_eq!(verified(&token(r#"{"alg":"HS256"}"#, r#"{"exp":1e9,"nbf":1004,"fid":"x"}"#)), Ok(None));
     }
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_with_other_signatures_or_invalid_claims_are_refused() {
+    fn tokens_with_bad_signatures_or_claims_are_rejected() {
         let claims = r#"{"sub":"me","exp":2000}"#;
         let good = token(HEADER, claims);
         let (signed, _) = good.rsplit_once('.').unwrap();

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_carries_its_login_to_all_servers_with_the_key() {
+    fn token_is_valid_on_all_servers_with_the_key() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");
         let [first, second] = [(); 2].map(|()| TokenKey::of_file("token_key", &path).unwrap());
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_may_be_for_one_client() {
+    fn token_can_be_bound_to_one_client() {
         let key = TokenKey::random().unwrap();
         let login = TokenLogin { client: Some(HERE), ..login() };
         let token = key.issue(&login, Duration::from_secs(1000)).unwrap();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn unusable_files_are_named() {
+    fn unusable_files_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");
         fs::write(&path, "short\n").unwrap();

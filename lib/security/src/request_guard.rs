@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_can_be_given_in_the_flag_itself() {
+    fn credentials_can_be_given_inline_in_the_flag() {
         let with = |login: &str, ip: [u8; 4]| {
             let mut flags = Flags::default();
             flags.http_credentials.set(login);
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn closed_endpoints_come_before_logins() {
+    fn disabled_endpoints_are_checked_before_authentication() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "me secret").unwrap();
         let rules = r#"{"disabled_endpoints": {"paths": ["/x"]}}"#;

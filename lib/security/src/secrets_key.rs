@@ -140,7 +140,7 @@ mod tests {
     const NEW: &str = "fedcba9876543210fedcba9876543210";
 
     #[test]
-    fn a_value_opens_only_with_its_key_at_its_path() {
+    fn secret_decrypts_only_with_its_key_and_path() {
         let old = SecretsKeys::parse(OLD).unwrap();
         let sealed = old.seal("/a", b"hush").unwrap();
         assert_ne!(sealed, old.seal("/a", b"hush").unwrap());

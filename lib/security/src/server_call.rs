@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_call_needs_the_certificate_and_the_proof() {
+    fn server_to_server_call_requires_certificate_and_proof() {
         assert!(is_accepted(&header(&key(1)), true));
         assert!(!is_accepted(&header(&key(1)), false));
         let token = key(1).issue("anna", &TokenScope::default(), u64::MAX);
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_server_call_has_the_rights_of_servers() {
+    fn server_principal_cannot_be_impersonated() {
         let policy = AccessPolicy { acls: None, grants: AccessRecord::closed().into() };
         let may = |subject: &Subject| policy.may(subject, Action::ChangeGrants, &Object::cluster());
         assert!(may(&Subject::named(SERVER_PRINCIPAL)) && !may(&Subject::named("admin")));

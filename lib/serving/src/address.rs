@@ -129,14 +129,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_loopback_is_localhost() {
+    async fn loopback_address_is_named_localhost() {
         assert_eq!(name_of(Ipv4Addr::LOCALHOST.into()).await.as_deref(), Some("localhost"));
         assert_eq!(advertised_ip(Ipv4Addr::LOCALHOST.into()), Ipv4Addr::LOCALHOST);
         assert!(!advertised_ip(Ipv4Addr::UNSPECIFIED.into()).is_unspecified());
     }
 
     #[test]
-    fn own_addresses_are_known() {
+    fn local_addresses_are_recognized() {
         assert!(
             is_own(Ipv4Addr::new(127, 0, 0, 9).into()) && is_own(advertised_ip(Ipv4Addr::UNSPECIFIED.into()))
         );

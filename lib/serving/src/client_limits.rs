@@ -201,7 +201,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_client_may_use_its_limit_at_once_and_gets_it_back_evenly() {
+    fn rate_limit_allows_a_burst_and_refills_evenly() {
         let (limits, start) = (Buckets::default(), Instant::now());
         let take = |at: u32| limits.take(start + SECOND * at, Client::Others, (3, 6 * SECOND));
         assert_eq!([0, 0, 0, 0, 1].map(take), [Ok(()), Ok(()), Ok(()), Err(2 * SECOND), Err(SECOND)]);

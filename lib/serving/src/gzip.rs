@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_takes_gzip() {
+    fn gzip_is_negotiated_from_accept_encoding() {
         let accepted = |value: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT_ENCODING, value.parse().unwrap());
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_compressed_comes_out_again() {
+    fn gzip_round_trips() {
         let body = "tepui ".repeat(1000);
         let small = compress(body.as_bytes());
         assert!(small.len() < body.len() / 10);

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_are_called() {
+    fn jsonp_callback_must_be_an_identifier() {
         let of = |query: &str| callback(&Query::parse(query));
         assert_eq!(of("x=1"), Ok(None));
         assert_eq!(of("jsonp=angular.callbacks._0"), Ok(Some("angular.callbacks._0".to_owned())));

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_of_it_comes_in_parts() {
+    async fn large_body_is_sent_completely_in_chunks() {
         let (mut sending, _) = sending(&ResponseBudget::default(), 200_000).await;
         assert_eq!(sending.left(), 200_000);
         let parts: Vec<usize> = sending.by_ref().map(|part| part.len()).collect();
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_takes_nothing_is_cut_and_who_takes_something_is_not() {
+    async fn stalled_reader_is_disconnected_but_a_slow_one_is_not() {
         let room = room(Duration::from_millis(200), Duration::from_millis(40));
         let (stalled, cut) = sending(&room, 10_000).await;
         until(|| cut.load(Ordering::Relaxed)).await;
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_room_gets_it_from_those_who_take_nothing() {
+    async fn stalled_readers_are_evicted_when_others_wait_for_memory() {
         let room = room(Duration::from_secs(3600), Duration::from_millis(40));
         let (stalled, cut) = sending(&room, 90 << 10).await;
         // There is room for this one.

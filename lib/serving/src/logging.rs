@@ -136,7 +136,7 @@ mod tests {
 
     /// The level is global to the process, so all checks are in one test.
     #[tokio::test]
-    async fn levels_are_set_for_a_while() {
+    async fn log_level_changes_are_temporary() {
         let toggle = |query: &str| toggle(&Query::parse(query));
         // http.md section 5: without both, the current verbosity.
         assert_eq!(toggle(""), Ok("0\n".to_owned()));

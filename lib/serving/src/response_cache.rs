@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waiting_requests_share_a_response_that_is_newer_than_they_are() {
+    async fn waiting_requests_share_one_fresh_response() {
         let server = Server::with_room_for(4);
         let requests = (0..10).map(|_| async {
             server.change();
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn kept_responses_give_way_to_others() {
+    async fn cached_responses_are_evicted_for_new_ones() {
         let server = Server::with_room_for(2);
         for key in 0..3 * MAX_KEYS {
             server.number(key).await;
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_frees_the_memory() {
+    async fn state_change_frees_cached_responses() {
         let server = Server::with_room_for(1);
         server.number(0).await;
         assert!(server.cache.budget.try_reserve(1).is_none());

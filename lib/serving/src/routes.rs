@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_route_that_a_path_begins_with_is_taken() {
+    fn longest_matching_route_prefix_wins() {
         assert_eq!(route("/api/v1/scheduler/x"), Ok(2));
         assert_eq!(route("/api/v1/x"), Ok(1));
         assert_eq!(route("/state/a/b/c/d/e/f"), Ok(3));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_not_found() {
+    fn unknown_paths_are_not_found() {
         for path in [
             "/",
             "/slave(1)",

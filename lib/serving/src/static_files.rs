@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_browser_that_has_the_file_gets_only_its_name() {
+    fn cached_static_file_is_not_sent_again() {
         let file = StaticFile::new("/console.js", b"1");
         assert_eq!(file.content_type, "application/javascript; charset=utf-8");
         assert_eq!(StaticFile::new("/a.b/", b"").content_type, "text/html; charset=utf-8");

@@ -66,14 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_field_of_meminfo_is_read_by_itself() {
+    fn meminfo_fields_are_parsed_independently() {
         let with = |text: &str| System { meminfo: text.to_owned(), ..System::default() };
         assert_eq!(with("MemTotal:       16384 kB\n").total_memory(), Some(16 << 20));
         assert_eq!(with("MemTotal: much\nMemFree:  1 kB\n").json(), br#"{"mem_free_bytes":1024.0}"#);
     }
 
     #[test]
-    fn what_the_kernel_writes_is_read() {
+    fn kernel_statistics_are_parsed() {
         let load = LoadAverage::from_read(&b"0.10 1.50 2.00 1/234 5678\n"[..]).ok();
         let system = System { load, ..System::default() };
         assert_eq!(system.values().map(|(_, _, value)| value).collect::<Vec<_>>(), [0.1, 1.5, 2.0]);

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
+    fn timestamps_are_formatted_as_calendar_dates() {
         for (seconds, text) in [
             (0, "1970-01-01 00:00:00"),
             (951_782_399, "2000-02-28 23:59:59"),
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_is_one_that_clients_of_mesos_can_compare() {
+    fn version_is_comparable_by_mesos_clients() {
         let parts: Vec<u32> = VERSION.split('.').map(|part| part.parse().unwrap()).collect();
         assert!(parts.len() == 3 && parts[0] >= 1);
         assert!(info().git_tag().starts_with("tepui-"));

@@ -140,7 +140,7 @@ async fn answers_and_errors_are_json() {
 /// An unread request body is read before the response. Otherwise the connection would have to be closed after the
 /// response, which some clients then lose.
 #[tokio::test]
-async fn the_body_of_a_refused_request_is_read() {
+async fn rejected_request_body_is_drained() {
     let (server, _) = start(settings(&[("http_credentials", "me:secret")]));
     let mut client = TcpStream::connect(server.address()).await.unwrap();
     let body = vec![b' '; 1 << 20];
@@ -203,7 +203,7 @@ async fn events_come_with_heartbeats_until_the_server_ends() {
 }
 
 #[tokio::test]
-async fn files_are_sent_once_to_a_browser() {
+async fn static_files_are_cacheable_by_browsers() {
     let (server, _) = start(settings(&[]));
     let (status, headers, body) = ask(server.address(), request(Method::GET, "/console.css", &[], "")).await;
     assert_eq!((status, &body[..]), (StatusCode::OK, STYLE));
@@ -217,7 +217,7 @@ async fn files_are_sent_once_to_a_browser() {
 }
 
 #[tokio::test]
-async fn logins_are_required_but_for_public_paths() {
+async fn authentication_is_required_except_on_public_paths() {
     let (server, _) = start(settings(&[("http_credentials", "me:secret")]));
     let to = server.address();
     let with = |login: &'static str| request(Method::GET, "/v2/apps", &[("authorization", login)], "");
@@ -235,7 +235,7 @@ async fn logins_are_required_but_for_public_paths() {
 }
 
 #[tokio::test]
-async fn a_running_request_is_answered_at_the_end() {
+async fn in_flight_request_completes_during_shutdown() {
     let (server, apps) = start(settings(&[]));
     let to = server.address();
     let answer = tokio::spawn(ask(to, request(Method::GET, "/slow", &[], "")));
@@ -248,7 +248,7 @@ async fn a_running_request_is_answered_at_the_end() {
 }
 
 #[tokio::test]
-async fn idle_connections_stay_as_long_as_there_is_room() {
+async fn idle_connections_stay_open_below_the_connection_limit() {
     let limits =
         ServerLimits { connections: 3, first_request: testkit::timeout_secs(2), ..Default::default() };
     let (server, _) = start(HttpSettings { limits, ..settings(&[]) });
@@ -278,7 +278,7 @@ async fn idle_connections_stay_as_long_as_there_is_room() {
 
 /// Otherwise clients without a login could occupy all connections.
 #[tokio::test]
-async fn a_refused_request_with_a_slow_body_makes_room() {
+async fn rejected_request_with_a_slow_body_frees_its_slot() {
     let limits = ServerLimits { connections: 1, ..Default::default() };
     let (server, _) = start(HttpSettings { limits, ..settings(&[("http_credentials", "me:secret")]) });
     let mut slow = TcpStream::connect(server.address()).await.unwrap();
@@ -302,7 +302,7 @@ async fn a_refused_request_with_a_slow_body_makes_room() {
 }
 
 #[test]
-fn an_open_address_needs_logins() {
+fn public_address_requires_authentication() {
     let with = |flags: &[(&str, &str)]| {
         let mut values = FlagValues::default();
         flags.iter().for_each(|(name, value)| values.set(name, *value));

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_challenge_is_that_of_the_rfc() {
+    fn pkce_challenge_matches_the_rfc() {
         // Example from RFC 7636, appendix B.
         let derived = Derived::new("dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk");
         assert_eq!(derived.challenge, "E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM");
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn only_verified_addresses_become_principals() {
+    fn only_verified_emails_become_principals() {
         let names = ClaimNames { name: "email".to_owned(), groups: "groups".to_owned() };
         let person = |claims: Value| names.person(claims.as_object().unwrap());
         let anna = person(json!({"email": "Anna@Shop.example", "groups": ["/ops", 1, "dev"]})).unwrap();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_domain_admits_only_google_accounts_that_it_manages() {
+    fn domain_rule_admits_only_managed_google_accounts() {
         let names = ClaimNames { name: "email".to_owned(), groups: "groups".to_owned() };
         for (email, organization, list, is_admitted) in [
             ("anna@shop.example", Some("shop.example"), "@shop.example", true),

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_issuer_is_read_as_people_paste_it() {
+    fn pasted_issuer_url_is_normalized() {
         for end in ["", "/", " ", "/.well-known/openid-configuration"] {
             let settings = with("oidc_issuer", &format!("https://login.example/staff{end}"));
             assert_eq!(settings.unwrap().unwrap().issuer, "https://login.example/staff");
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_flags_are_named() {
+    fn missing_flags_are_reported() {
         for (name, _) in COMPLETE {
             let error = with(name, "").unwrap_err().to_string();
             assert!(error.contains(&format!("this needs --{name}")), "{error}");

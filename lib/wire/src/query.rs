@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pairs_are_decoded() {
+    fn query_pairs_are_decoded() {
         let query = Query::parse("a=1&b=x%20y+z&a=2&flag&%zz=1&bad=%&n=%ff");
         assert_eq!(query.get("a"), Some("2"));
         assert_eq!(query.all("a").collect::<Vec<_>>(), ["1", "2"]);

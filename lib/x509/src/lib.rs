@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn only_p256_keys_have_a_point() {
+    fn ec_point_is_extracted_only_from_p256_keys() {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         assert_eq!(p256_point(&key.subject_public_key_info()).unwrap(), key.der_bytes());
         let other = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();

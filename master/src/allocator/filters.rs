@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_end_in_order_and_leave_nothing_behind() {
+    fn filters_expire_in_order_without_leaks() {
         let mut filters = Filters::default();
         filters.add(0, 7, of("cpus:4"), at(5));
         filters.add(0, 7, of("mem:4"), at(9));
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn covered_filters_are_not_kept_and_the_rest_is_bounded() {
+    fn redundant_filters_are_dropped_and_the_rest_bounded() {
         let mut filters = Filters::default();
         filters.add(0, 0, of("cpus:2"), at(5));
         filters.add(0, 0, of("cpus:4"), at(6));

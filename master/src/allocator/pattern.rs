@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_match_whole_texts() {
+    fn patterns_must_match_the_whole_string() {
         let matches = |pattern, text| compile(pattern, 100).unwrap().is_match(text);
         assert!(matches("a.c", "abc") && !matches("a", "abc") && !matches("a|b", "ab"));
         assert!(matches(r"rack[\d_]+\w", "rack1_x") && !matches(r"\w", "é") && matches(r"\\d", r"\d"));

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_stay_sorted_through_any_changes() {
+    fn sort_order_is_maintained_through_random_changes() {
         let (mut random, mut places, mut of_id) = (SeededRng::new(1), Places::default(), [None; 3]);
         for step in 0..1000 {
             let id = usize::try_from(random.next_u64() % 3).unwrap();

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_count_as_the_usual_ones() {
+    fn custom_resources_behave_like_standard_ones() {
         let sum = of("cpus:1;fpga:2;ports:[1-2]").plus(&of("cpus(a):2;net:5"));
         assert_eq!(sum.to_string(), "cpus:3; fpga:2; net:5");
         assert_eq!(sum.clone().minus(&of("fpga:2;net:5")), of("cpus:3"));
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_binds_only_the_names_that_it_has() {
+    fn limit_applies_only_to_its_listed_resources() {
         let limit = Quantities::unlimited().with([("cpus", Milli::ZERO), ("net", Milli::from_millis(1000))]);
         assert_eq!(of("cpus:4;mem:9;net:5;x:7").at_most(&limit), of("mem:9;net:1;x:7"));
         assert!(of("x:7").fits_in(&limit.minus(&of("x:1000"))));

@@ -138,7 +138,7 @@ fn the_smallest_dominant_share_comes_first() {
 }
 
 #[test]
-fn equal_shares_take_turns_also_with_a_new_framework() {
+fn frameworks_with_equal_shares_alternate_including_new_ones() {
     let mut cluster = many(1, TEN);
     cluster.open(&["f"]);
     let mut turns = String::new();
@@ -155,7 +155,7 @@ fn equal_shares_take_turns_also_with_a_new_framework() {
 }
 
 #[test]
-fn each_level_of_the_tree_shares_by_its_weights() {
+fn role_tree_is_weighted_at_each_level() {
     let mut cluster = many(24, TEN);
     cluster.allocator.configure_role(&role("eng"), 2.0, Quota::default());
     cluster.allocator.configure_role(&role("eng/b"), 2.0, Quota::default());
@@ -182,7 +182,7 @@ fn unsuitable_resources_go_to_the_next_framework() {
 }
 
 #[test]
-fn a_round_looks_only_at_agents_that_changed() {
+fn allocation_considers_only_changed_agents() {
     let mut cluster = many(200, "cpus:4");
     assert!(cluster.round().is_empty());
     cluster.open(&["f"]);
@@ -198,7 +198,7 @@ fn a_round_looks_only_at_agents_that_changed() {
 }
 
 #[test]
-fn declined_resources_come_back_after_the_filter_or_with_more() {
+fn declined_resources_are_reoffered_on_filter_expiry_or_growth() {
     let mut cluster = Cluster::new(&[("a", "cpus:4"), ("b", "cpus:4"), ("c", "cpus:4")]);
     cluster.open(&["f"]);
     cluster.round();
@@ -234,7 +234,7 @@ fn offers(total: &str, quotas: &[(&str, &str, &str)], roles: &[&str]) -> Vec<Str
 }
 
 #[test]
-fn guarantees_hold_resources_back() {
+fn quota_guarantees_withhold_resources() {
     let both = ["r1", "r2"];
     assert_eq!(
         offers(TEN, &[("r1", "cpus:3", ""), ("r2", "cpus:3", "")], &both),
@@ -254,7 +254,7 @@ fn guarantees_hold_resources_back() {
 }
 
 #[test]
-fn limits_are_kept_and_reservations_count() {
+fn quota_limits_are_enforced_including_reservations() {
     assert_eq!(
         offers(TEN, &[("r1", "cpus:3", "cpus:3")], &["r1", "r2"]),
         ["r1 cpus:3; mem:10000", "r2 cpus:7"]
@@ -275,7 +275,7 @@ fn quota_covers_subroles_and_guarantees_nest() {
 }
 
 #[test]
-fn agents_that_quota_held_back_are_offered_when_it_eases() {
+fn agents_withheld_by_quota_are_offered_when_it_is_relaxed() {
     let mut cluster = many(3, "cpus:4");
     cluster.quota("f", "", "cpus:1;mem:0");
     cluster.open(&["f"]);
@@ -293,7 +293,7 @@ fn agents_that_quota_held_back_are_offered_when_it_eases() {
 }
 
 #[test]
-fn missing_agents_count_against_limits() {
+fn unrecovered_agents_count_against_quota_limits() {
     let mut cluster = many(1, "cpus:10");
     cluster.allocator.add_missing_agent(&"away".into(), &of("cpus:4"));
     cluster.quota("f", "", "cpus:5");
@@ -304,7 +304,7 @@ fn missing_agents_count_against_limits() {
 }
 
 #[test]
-fn offers_beyond_new_quota_are_found() {
+fn offers_exceeding_a_new_quota_are_detected() {
     for (quotas, is_excess) in [
         (vec![("ops", "cpus:1", "")], true),
         (vec![("ops", "gpus:1", ""), ("eng", "", "cpus:4")], false),
@@ -327,7 +327,7 @@ fn offers_beyond_new_quota_are_found() {
 }
 
 #[test]
-fn roles_that_nothing_needs_are_removed() {
+fn unused_roles_are_removed() {
     let mut cluster = Cluster::new(&[("a", "cpus:4;cpus(db/x):1")]);
     cluster.quota("q/r", "", "cpus:1");
     cluster.open(&["eng/a/b"]);
@@ -385,7 +385,7 @@ mod properties {
     proptest! {
         /// After any history, a round passes no limit and leaves nothing that a framework could be offered.
         #[test]
-        fn rounds_miss_nothing(steps in proptest::collection::vec((0u8..9, 0usize..6, 0u32..8, 0u32..8), 1..60)) {
+        fn allocation_rounds_miss_no_possible_offer(steps in proptest::collection::vec((0u8..9, 0usize..6, 0u32..8, 0u32..8), 1..60)) {
             let mut cluster = Cluster::new(&[]);
             let mut limits = BTreeMap::new();
             for (number, (kind, which, first, second)) in steps.into_iter().enumerate() {
@@ -429,7 +429,7 @@ mod properties {
 }
 
 #[test]
-fn an_early_round_offers_only_the_agents_on_which_tasks_ended() {
+fn early_allocation_covers_only_agents_with_finished_tasks() {
     let mut cluster = Cluster::new(&[("ended", TEN), ("declined", TEN)]);
     cluster.open(&["a"]);
     assert_eq!(cluster.round().len(), 2);

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn challenges_expire_and_take_turns_with_a_host_name() {
+    fn acme_challenges_expire_and_are_serialized_per_host_name() {
         let challenge = |is_alpn| Challenge { name: "a.b".to_owned(), response: "t.k".to_owned(), is_alpn };
         let mut all = Challenges::default();
         let start = Instant::now();

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_name_an_agent_and_its_own_path() {
+    fn proxy_path_splits_into_agent_id_and_agent_path() {
         assert_eq!(target("/agent/M-S0/files/read"), Some(("M-S0", "/files/read")));
         assert_eq!(target("/master/agent/M-S0/slave(1)/state"), Some(("M-S0", "/slave(1)/state")));
         for other in ["/agent", "/agent/", "/agent/M-S0", "/agent/M-S0/", "/agent//state", "/agents/a/b", "/"]
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_may_change_something_and_pages_do_not() {
+    fn proxied_calls_are_writes_and_pages_are_reads() {
         for path in ["/api/v1", "/slave(1)/api/v1", "/logging/toggle"] {
             assert!(may_change(path), "{path}");
         }
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_has_no_headers_that_act_for_this_master() {
+    fn proxied_response_drops_headers_that_affect_the_masters_origin() {
         let sent = [("set-cookie", "a=b"), ("content-type", "text/html"), ("refresh", "0; url=//x")];
         let sent: HeaderMap =
             sent.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_route_that_a_path_begins_with_is_taken() {
+    fn longest_matching_route_prefix_wins() {
         assert_eq!(find("/api/v1/scheduler/x"), Ok(Route::Scheduler));
         assert_eq!(find("/api/v1/x"), Ok(Route::Operator));
         assert_eq!(find("/state/a/b/c/d"), Ok(Route::Legacy(LegacyEndpoint::State)));

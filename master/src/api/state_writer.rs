@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_written_as_their_messages() {
+    fn rows_serialize_like_their_protobuf_messages() {
         let bare = Task { statuses: Vec::new(), unacknowledged: None, info: Arc::default(), ..row(1) };
         // The lengths of these take one to four bytes.
         let rows = [bare, row(10), row(20_000), row(3_000_000)];

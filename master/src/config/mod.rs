@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_mesos() {
+    fn defaults_match_mesos() {
         let config = with(&[]).unwrap();
         assert_eq!(config.ip.to_string(), "127.0.0.1");
         assert_eq!(config.port, 5050);
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn all_refused_flags_are_named_at_once() {
+    fn all_invalid_flags_are_reported_together() {
         let refused =
             with(&[("modules", "{}"), ("hooks", "x"), ("modules_dir", "/m"), ("whitelist", "")]).unwrap_err();
         let message = refused.to_string();
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_address_without_authentication_is_refused() {
+    fn public_address_without_authentication_is_rejected() {
         for ip in ["0.0.0.0", "10.0.0.1", "::"] {
             let message = with(&[("ip", ip)]).unwrap_err().to_string();
             assert!(
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ensemble_keeps_the_registry_and_its_password_is_not_shown() {
+    fn zk_flag_selects_the_registry_and_hides_the_password() {
         let zk = ("zk", "zk://me:hush@localhost:2181,127.0.0.1:2182/chroot/mesos");
         let config = with(&[zk]).unwrap();
         assert_eq!(config.registry, RegistryBackend::Ensemble);

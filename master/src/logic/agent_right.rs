@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn people_cannot_register_agents_in_a_closed_cluster() {
+    fn users_cannot_register_agents_under_rbac() {
         let anna = peer(Some("anna"), None);
         assert!(anna.require_agent_right(&AccessPolicy::default(), || false).is_ok());
         assert!(!may(&anna, false) && !may(&anna, true));
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_of_released_setups_keep_their_right() {
+    fn agents_from_earlier_releases_can_still_register() {
         assert!(may(&peer(None, None), false) && may(&peer(Some("ops"), None), false));
         assert!(may(&PeerAuthentication { has_agent_credentials: true, ..peer(Some("anna"), None) }, false));
         for agent in [peer(Some("a1"), None), peer(None, Some("a1.example"))] {

@@ -417,7 +417,7 @@ mod tests {
     use super::is_semver;
 
     #[test]
-    fn versions() {
+    fn agent_versions_must_be_semver() {
         assert!(["0.1.0", "1.12.0", "1.0.0-rc1+b5"].into_iter().all(is_semver));
         assert!(["", "1", "1.0", "1.0.x", "v1.0.0", "1..0"].into_iter().all(|version| !is_semver(version)));
     }

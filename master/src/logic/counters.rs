@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_counter_has_its_own_place_and_key() {
+    fn every_counter_has_a_unique_index_and_key() {
         for (at, (count, key)) in CounterName::ALL.iter().enumerate() {
             assert_eq!(*count as usize, at);
             assert_eq!(CounterName::ALL.iter().filter(|(_, other)| other == key).count(), 1, "{key}");

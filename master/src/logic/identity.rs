@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_id_belongs_to_its_owner() {
+    fn agent_id_is_bound_to_its_owner() {
         let known = who(Some("agents"), &["a.example", "b.example"]);
         for (other, right) in [
             (proof(Some("agents"), &["b.example", "c.example"]), true),

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_usual_form_of_a_uuid_is_an_id() {
+    fn only_canonical_uuids_are_parsed_as_ids() {
         let launch = LaunchId::random(&mut SeededRng::new(1));
         let text = launch.to_string();
         assert_eq!(LaunchId::parse(&text), Some(launch));

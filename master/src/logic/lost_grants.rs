@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_with_principals_of_their_own_come_back_after_the_first_has_closed_the_cluster() {
+    fn agents_with_own_principals_reregister_after_rbac_is_restored() {
         let mut state = open_master();
         send_copy(&mut state, 1, 1);
         assert!(!state.policy.grants.is_open());
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_from_another_cluster_does_not_close_an_open_one() {
+    fn agent_from_another_cluster_does_not_enable_rbac() {
         let mut state = open_master();
         assert!(comes_back(&mut state, 700, 2, "a2"));
         send_copy(&mut state, 700, 2);

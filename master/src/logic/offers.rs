@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_of_filters() {
+    fn filter_durations_are_defaulted_and_clamped() {
         let seconds = |given| refusal(given).map(|length| length.as_secs_f64());
         assert_eq!(seconds(None), Some(5.0));
         assert_eq!(seconds(Some(0.0)), None);

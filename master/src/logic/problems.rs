@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_offered_of_an_agent_with_a_problem() {
+    fn agent_with_a_problem_is_not_offered() {
         let mut cluster = Cluster::new(None);
         assert_eq!((cluster.state.offers.len(), cluster.problem()), (1, None));
         assert_eq!(cluster.pong(Some("disk full")), (0, 1));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_agent_is_shown_and_stays() {
+    fn silent_agent_is_reported_and_stays_registered() {
         let mut cluster = Cluster::new(None);
         let since = Some(cluster.now);
         assert_eq!(cluster.give(Event::LinkSilence { link: LinkId(1), since }), (0, 0));

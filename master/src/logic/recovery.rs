@@ -187,7 +187,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn agents_that_dont_come_back_are_marked_a_few_at_a_time_each_once() {
+    fn missing_agents_are_marked_unreachable_once_in_batches() {
         let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
         let agents: Vec<AgentId> =
             (0..3 * MAX_TIMERS_PER_STEP + 7).map(|n| AgentId::new(format!("a{n:03}"))).collect();
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn many_due_timers_fire_in_several_steps() {
+    fn many_due_timers_fire_in_batches() {
         let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
         let mut out = Vec::new();
         state.step(Timestamp::ZERO, Event::Elected(Box::default()), &mut out);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn old_and_surplus_entries_go() {
+    fn old_and_surplus_registry_entries_are_pruned() {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         let now = Timestamp::from_micros(30 * 24 * 3_600_000_000);
         let entry = |n: usize, days: u32| (AgentId::new(format!("a{n:06}")), now - DAY * days);

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_capability_selects_the_field_with_the_roles() {
+    fn multi_role_capability_selects_the_roles_field() {
         let names = |info| roles(&info).map(|r| r.iter().map(Role::to_string).collect::<Vec<_>>().join(","));
         assert_eq!(names(info(None, &[], false)).unwrap(), "*");
         assert_eq!(names(info(Some("web"), &[], false)).unwrap(), "web");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_that_can_be_kept() {
+    fn failover_timeout_is_clamped_or_rejected() {
         let of = |seconds| {
             failover_timeout(&FrameworkInfo { failover_timeout: Some(seconds), ..Default::default() })
         };

@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn networks_are_checked_and_may_be_missing() {
+    fn imported_networks_are_optional_and_validated() {
         let mut all: Value = serde_json::from_str(&to_text(&some())).unwrap();
         let import = |all: &Value| from_text(&all.to_string()).map(|contents| contents.networks);
         let mut changed = all.clone();
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn virtual_addresses_are_checked_and_may_be_missing() {
+    fn imported_vips_are_optional_and_validated() {
         let mut all: Value = serde_json::from_str(&to_text(&some())).unwrap();
         let import = |all: &Value| from_text(&all.to_string()).map(|contents| contents.virtual_addresses);
         for (key, value) in [("name", ""), ("address", "x"), ("address", "fd01::1"), ("address", "11.1.2.3")]

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn needs_in_networks_are_checked() {
+    fn network_requests_from_agents_are_validated() {
         let need =
             |name: &str| link::NetworkNeed { network: name.to_owned(), addresses: 1, ..Default::default() };
         let needs = |networks, endpoint: &str| link::NetworkNeeds {

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_view_is_dropped_after_encoding_and_the_encoded_forms_count() {
+    fn encoded_event_releases_its_view_and_accounts_for_its_size() {
         let name = "n".repeat(100_000);
         for first in [ContentType::Json, ContentType::Protobuf] {
             let view = ViewReclaimer::new().share(View::default(), Default::default());

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn queued_items_arrive_before_the_end() {
+    async fn queued_items_are_delivered_before_close() {
         let (outbox, receiver) = outbox(&budget(1 << 20, 1 << 20, Duration::from_secs(60)));
         for n in 0..3u32 {
             outbox.push(n).unwrap();
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_receiver_is_woken_by_an_item_and_by_the_end() {
+    fn waiting_receiver_wakes_on_an_item_or_close() {
         let budget = budget(1 << 20, 1 << 20, Duration::from_secs(60));
         let (outbox, mut receiver) = outbox(&budget);
         let woken = Arc::new(Woken(AtomicUsize::new(0)));
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_does_not_drain_is_cut() {
+    async fn stalled_reader_is_disconnected() {
         let budget = budget(5000, 1 << 20, Duration::from_secs(60));
         let (outbox, mut receiver) = outbox(&budget);
         let fitted = (0..100u32).take_while(|n| outbox.push(*n).is_ok()).count();
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_lower_while_all_outboxes_together_exceed_theirs() {
+    fn outbox_limits_shrink_when_the_global_limit_is_exceeded() {
         let budget = budget(1 << 20, 4000, Duration::from_secs(60));
         let boxes: Vec<_> = (0..5).map(|_| outbox::<u32>(&budget)).collect();
         for (outbox, _) in &boxes {
@@ -377,14 +377,14 @@ mod tests {
     }
 
     #[test]
-    fn an_outbox_with_an_old_message_is_full() {
+    fn outbox_with_an_overdue_message_counts_as_full() {
         let (outbox, _drain) = outbox(&budget(1 << 20, 1 << 20, Duration::ZERO));
         assert_eq!(outbox.push(1u32), Ok(()));
         assert_eq!(outbox.push(2), Err(Full));
     }
 
     #[test]
-    fn a_peer_that_is_gone_takes_no_memory() {
+    fn disconnected_peer_uses_no_memory() {
         let budget = budget(5000, 1 << 20, Duration::from_secs(60));
         let (outbox, receiver) = outbox(&budget);
         outbox.push(1u32).unwrap();

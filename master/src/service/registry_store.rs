@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn networks_are_kept_without_removed_agents() {
+    async fn stored_networks_omit_removed_agents() {
         let mut store = RegistryStore::new(MemoryStore::default());
         store.lead(0).await.unwrap();
         for operation in network_operations() {
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn virtual_addresses_are_kept() {
+    async fn vips_are_persisted() {
         let kept = |address: &str, owner: Option<&str>, unused: Option<i64>| StoredVip {
             address: address.parse().unwrap(),
             owner: owner.map(|role| VipOwner { framework: "F".into(), role: role.to_owned() }),
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_stores_agree() {
+    async fn file_and_memory_stores_behave_the_same() {
         let directory = tempfile::tempdir().unwrap();
         let mut file = RegistryStore::file(directory.path()).unwrap();
         let mut memory = RegistryStore::new(MemoryStore::default());
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_file_survives_and_the_epoch_grows() {
+    async fn registry_file_persists_and_the_epoch_increases() {
         let directory = tempfile::tempdir().unwrap();
         let work_dir = directory.path().join("a/b");
         let mut registry = RegistryStore::file(&work_dir).unwrap();
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_record_that_is_no_agent_is_named() {
+    async fn invalid_agent_record_is_reported() {
         let mut store = MemoryStore::default();
         store.lead(0).await.unwrap();
         let damaged = RecordChange::Put { key: "A".to_owned(), value: vec![0xff; 3] };

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_takes_little_memory_for_its_request() {
+    fn agent_link_request_uses_little_memory() {
         let size = size(super::dispatch);
         assert!(size <= 1024, "{size} bytes");
     }

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_view_comes_back_when_its_last_reader_is_done_and_is_freed_bit_by_bit() {
+    async fn view_is_freed_incrementally_after_its_last_reader() {
         let mut reclaimer = ViewReclaimer::new();
         let agents = agents(5_000);
         let row = Arc::downgrade(agents.get("000007").unwrap());
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_loop_a_view_goes_with_its_reader() {
+    fn view_is_freed_by_its_reader_without_an_event_loop() {
         let reclaimer = ViewReclaimer::new();
         let agents = agents(1);
         let shared = reclaimer.share(view(&agents), DataVersion::default());

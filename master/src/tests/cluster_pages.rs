@@ -25,7 +25,7 @@ fn each(page: &Value, list: &str, field: &str) -> Vec<Value> {
 
 /// http.md 5: empty lists are included.
 #[tokio::test]
-async fn pages_of_an_empty_cluster() {
+async fn endpoints_describe_an_empty_cluster() {
     let master = start(config()).await;
     let to = master.address();
     for (path, page) in [
@@ -55,7 +55,7 @@ async fn pages_of_an_empty_cluster() {
 }
 
 #[tokio::test]
-async fn two_agents_of_which_one_is_away() {
+async fn endpoints_list_connected_and_disconnected_agents() {
     let master = start(config()).await;
     let to = master.address();
     let stays = Agent::registered(to, agent::register("a1")).await;
@@ -86,7 +86,7 @@ fn of_roles(name: &str, roles: &[&str]) -> v1::FrameworkInfo {
 /// http.md 5, F and /roles: connected, disconnected and completed frameworks; each role of one of them with all its
 /// parents, by name.
 #[tokio::test]
-async fn several_frameworks_and_their_roles() {
+async fn endpoints_list_frameworks_and_their_roles() {
     let master = start(config()).await;
     let to = master.address();
     let here = Scheduler::subscribed(to, ContentType::Json, of_roles("here", &["web", "eng/dev"])).await;
@@ -127,7 +127,7 @@ async fn several_frameworks_and_their_roles() {
 /// http.md 5, /roles: resources of a role include those of its child roles. behaviour.md 12: reservations and other
 /// allocations count against a quota.
 #[tokio::test]
-async fn roles_have_what_the_roles_below_have() {
+async fn roles_include_the_resources_of_subroles() {
     let master = start(config()).await;
     let to = master.address();
     let mut hello = agent::register("a1");
@@ -163,7 +163,7 @@ async fn roles_have_what_the_roles_below_have() {
 
 /// Mesos: an empty id counts as missing.
 #[tokio::test]
-async fn an_empty_framework_id_is_none() {
+async fn empty_framework_id_is_treated_as_unset() {
     let master = start(config()).await;
     let info = v1::FrameworkInfo { id: Some(v1::FrameworkId::default()), ..scheduler::info(&[]) };
     let scheduler = Scheduler::subscribed(master.address(), ContentType::Json, info).await;
@@ -237,7 +237,7 @@ async fn completed_tasks_are_kept_up_to_their_limit() {
 /// behaviour.md 13: pages, metrics and offers show the new total of an agent that came back with more or less
 /// resources.
 #[tokio::test]
-async fn an_agent_with_another_total_is_shown_with_it() {
+async fn changed_agent_total_is_reported() {
     let master = start(config()).await;
     let to = master.address();
     let mut agent = Agent::registered(to, agent::register("a1")).await;
@@ -266,7 +266,7 @@ async fn an_agent_with_another_total_is_shown_with_it() {
 
 /// http.md 4: GET_AGENTS includes recovered agents. metrics.txt: size of the registry.
 #[tokio::test]
-async fn agents_that_are_not_back_yet() {
+async fn recovered_agents_are_listed_until_they_reregister() {
     let directory = tempfile::tempdir().unwrap();
     let master = start(with_file(directory.path())).await;
     let id = Agent::registered(master.address(), agent::register("a1")).await.id;
@@ -333,7 +333,7 @@ fn container_status() -> v1::ContainerStatus {
 
 /// http.md 5, T: labels and networks of a status. metrics.txt: transitions in the older spelling.
 #[tokio::test]
-async fn a_status_with_everything() {
+async fn all_task_status_fields_are_reported() {
     let master = start(config()).await;
     let to = master.address();
     let mut agent = Agent::registered(to, agent::register("a1")).await;

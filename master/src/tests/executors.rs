@@ -57,7 +57,7 @@ async fn launch_two(agent: &mut Agent, scheduler: &mut Scheduler) -> Vec<link::R
 }
 
 #[tokio::test]
-async fn pages_and_offers_list_executors_of_frameworks() {
+async fn endpoints_and_offers_list_custom_executors() {
     let master = start(config()).await;
     let to = master.address();
     let mut agent = Agent::registered(to, agent::register("a1")).await;
@@ -78,7 +78,7 @@ async fn pages_and_offers_list_executors_of_frameworks() {
 }
 
 #[tokio::test]
-async fn an_executor_of_a_framework_gets_messages_and_ends() {
+async fn custom_executor_gets_messages_and_exits() {
     let master = start(config()).await;
     let to = master.address();
     let mut agent = Agent::registered(to, agent::register("a1")).await;
@@ -129,7 +129,7 @@ async fn an_executor_of_a_framework_gets_messages_and_ends() {
 }
 
 #[tokio::test]
-async fn a_task_group_is_sent_whole() {
+async fn task_group_is_sent_in_one_message() {
     let master = start(config()).await;
     let to = master.address();
     let mut agent = Agent::registered(to, agent::register("a1")).await;

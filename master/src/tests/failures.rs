@@ -105,7 +105,7 @@ async fn an_agent_that_does_not_read_is_disconnected_and_may_come_back() {
 }
 
 #[tokio::test]
-async fn stopping_ends_streams_and_links_properly_and_frees_the_registry() {
+async fn shutdown_closes_streams_and_links_and_releases_the_registry() {
     let directory = tempfile::tempdir().unwrap();
     let master = start(with_file(directory.path())).await;
     let to = master.address();
@@ -123,7 +123,7 @@ async fn stopping_ends_streams_and_links_properly_and_frees_the_registry() {
 }
 
 #[tokio::test]
-async fn dropping_a_master_ends_it() {
+async fn dropping_a_master_stops_it() {
     let master = start(config()).await;
     let to = master.address();
     drop(master);
@@ -136,7 +136,7 @@ async fn dropping_a_master_ends_it() {
 }
 
 #[tokio::test]
-async fn failed_starts_have_a_reason() {
+async fn startup_failures_include_a_reason() {
     let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = taken.local_addr().unwrap().port();
     let error = Master::start(Config { port, ..config() }).await.unwrap_err();
@@ -283,7 +283,7 @@ async fn standby_masters_redirect_clients_and_a_lost_leadership_ends_all_streams
 }
 
 #[tokio::test]
-async fn without_a_lease_nothing_leaves_the_master() {
+async fn master_sends_nothing_without_a_lease() {
     let contest = Contest::new();
     let master = Master::start_with(config(), contest.clone()).await.unwrap();
     let to = master.address();
@@ -305,7 +305,7 @@ async fn without_a_lease_nothing_leaves_the_master() {
 }
 
 #[tokio::test]
-async fn connections_that_bring_no_request_are_closed() {
+async fn connections_without_a_request_are_closed() {
     let server_limits = ServerLimits { first_request: testkit::timeout_secs(2), ..server_limits() };
     let master = start(Config { server_limits, ..config() }).await;
     let to = master.address();
@@ -368,7 +368,7 @@ async fn the_idle_connection_of_a_subscribed_scheduler_stays() {
 }
 
 #[tokio::test]
-async fn a_stopped_client_frees_its_request() {
+async fn abandoned_requests_do_not_block_the_master() {
     let master = start(config()).await;
     let to = master.address();
     for _ in 0..20 {

@@ -78,7 +78,7 @@ async fn truncated_and_damaged_bodies_are_refused() {
 }
 
 #[tokio::test]
-async fn noise_on_every_route_is_answered() {
+async fn random_input_on_every_route_gets_a_response() {
     let master = start(config()).await;
     let mut random = SeededRng::new(8);
     let routes = ROUTES.iter().map(|(name, _)| format!("/{name}"));
@@ -97,7 +97,7 @@ async fn noise_on_every_route_is_answered() {
 }
 
 #[tokio::test]
-async fn bodies_have_a_limit_and_depth_has_one() {
+async fn body_size_and_depth_are_limited() {
     let master = start(config()).await;
     let to = master.address();
     let large = " ".repeat(MAX_BODY + 1);
@@ -122,7 +122,7 @@ async fn bodies_have_a_limit_and_depth_has_one() {
 }
 
 #[tokio::test]
-async fn what_is_not_http_is_refused() {
+async fn non_http_input_is_rejected() {
     let master = start(config()).await;
     let to = master.address();
     let long_header = format!("GET /state HTTP/1.1\r\nhost: m\r\nx: {}\r\n\r\n", "y".repeat(200_000));
@@ -166,7 +166,7 @@ async fn what_is_not_http_is_refused() {
 }
 
 #[tokio::test]
-async fn noise_on_the_link_is_refused() {
+async fn random_input_on_the_link_is_rejected() {
     let master = start(config()).await;
     let to = master.address();
     let mut random = SeededRng::new(9);

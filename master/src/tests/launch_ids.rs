@@ -36,7 +36,7 @@ fn ended(run: &link::RunTask, uuid: [u8; 16]) -> v1::Task {
 }
 
 #[tokio::test]
-async fn the_end_of_an_earlier_launch_is_not_taken_for_that_of_the_next() {
+async fn terminal_update_of_an_earlier_launch_does_not_affect_the_next() {
     let master = start(config()).await;
     let to = master.address();
     let mut agent = Agent::registered(to, agent::register("a1")).await;

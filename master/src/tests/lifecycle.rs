@@ -17,7 +17,7 @@ use super::scheduler::{self, Scheduler, part, task};
 use super::{config, start, with_file, with_settings};
 
 #[tokio::test]
-async fn a_task_from_offer_to_acknowledged_end() {
+async fn task_runs_from_offer_to_acknowledged_terminal_update() {
     for media in [ContentType::Json, ContentType::Protobuf] {
         let master = start(config()).await;
         let to = master.address();
@@ -52,7 +52,7 @@ async fn a_task_from_offer_to_acknowledged_end() {
 }
 
 #[tokio::test]
-async fn calls_must_name_the_current_stream() {
+async fn calls_must_carry_the_current_stream_id() {
     let master = start(config()).await;
     let to = master.address();
     let mut scheduler = Scheduler::subscribed(to, ContentType::Json, scheduler::info(&[])).await;
@@ -79,7 +79,7 @@ async fn calls_must_name_the_current_stream() {
 }
 
 #[tokio::test]
-async fn heartbeats_begin_at_once_and_go_on() {
+async fn heartbeats_start_immediately_and_repeat() {
     let short = std::time::Duration::from_millis(100);
     let master = start(with_settings(|settings| settings.heartbeat_interval = short)).await;
     let mut scheduler = Scheduler::open(master.address(), ContentType::Json, scheduler::info(&[])).await;
@@ -115,7 +115,7 @@ async fn a_second_subscription_takes_over() {
 }
 
 #[tokio::test]
-async fn a_framework_torn_down_ends_everywhere() {
+async fn teardown_removes_the_framework_everywhere() {
     let master = start(config()).await;
     let to = master.address();
     let mut agent = Agent::registered(to, agent::register("a1")).await;
@@ -225,7 +225,7 @@ async fn the_registry_survives_a_restart_and_tasks_come_back() {
 }
 
 #[tokio::test]
-async fn a_task_that_is_in_a_report_twice_counts_once() {
+async fn duplicate_task_in_a_report_counts_once() {
     let master = start(config()).await;
     let to = master.address();
     let framework =
@@ -285,7 +285,7 @@ async fn a_forwarded_request_cannot_open_an_agent_link() {
 }
 
 #[tokio::test]
-async fn a_registry_that_starts_closed_stays_closed() {
+async fn registry_created_with_rbac_keeps_it_enabled() {
     let directory = tempfile::tempdir().unwrap();
     for starts_closed in [true, false] {
         let master = start(crate::Config { starts_closed, ..with_file(directory.path()) }).await;
@@ -372,7 +372,7 @@ async fn invalid_registrations_are_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn statuses_that_make_no_sense_change_nothing() {
+async fn invalid_statuses_are_ignored() {
     let master = start(config()).await;
     let to = master.address();
     let agent = Agent::registered(to, agent::register("a1")).await;

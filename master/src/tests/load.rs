@@ -49,7 +49,7 @@ async fn start_agents(to: std::net::SocketAddr) -> Vec<Agent> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_of_a_large_state_do_not_hold_up_the_loop() {
+async fn large_state_reads_do_not_block_the_event_loop() {
     let master = start(config()).await;
     let to = master.address();
     let _agents = start_agents(to).await;

@@ -372,7 +372,7 @@ async fn a_refused_subscription_is_200_with_one_error_event() {
 }
 
 #[tokio::test]
-async fn paths_and_pages_answer_in_every_spelling() {
+async fn all_route_aliases_respond() {
     let master = start(config()).await;
     let to = master.address();
     for page in ["state", "state-summary", "slaves", "frameworks", "tasks", "roles", "flags", "version"] {
@@ -415,7 +415,7 @@ async fn paths_and_pages_answer_in_every_spelling() {
 }
 
 #[tokio::test]
-async fn teardown_takes_a_form() {
+async fn teardown_accepts_a_form_body() {
     let master = start(config()).await;
     let to = master.address();
     let answer = get(to, "/teardown").await;

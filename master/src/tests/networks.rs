@@ -75,7 +75,7 @@ async fn networks_are_created_used_and_removed() {
 }
 
 #[tokio::test]
-async fn requests_about_networks_have_fitting_codes() {
+async fn network_requests_return_the_right_status_codes() {
     let master = start(config()).await;
     let to = master.address();
     let created = post_json(to, "/networks", r#"{"name": "a", "subnet": "10.0.0.0/24", "vni": 5}"#).await;
@@ -108,7 +108,7 @@ async fn requests_about_networks_have_fitting_codes() {
 
 /// Networks need the same login as other changes. Reading them doesn't.
 #[tokio::test]
-async fn changes_of_networks_need_a_login() {
+async fn network_changes_require_authentication() {
     let mut flags = serving::HttpFlags::default();
     flags.http_credentials.set("ops:hush");
     let local = Ipv4Addr::LOCALHOST.into();

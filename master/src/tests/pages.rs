@@ -103,7 +103,7 @@ async fn check_call(master: &RunningMaster, call: &str, golden: ExpectFile) {
 }
 
 #[tokio::test]
-async fn pages_look_as_in_mesos() {
+async fn endpoints_match_the_mesos_format() {
     let (master, _agent, _scheduler, _) = Box::pin(populated()).await;
     check(&master, "/state", expect_file!["golden/state.json"]).await;
     check(&master, "/state-summary", expect_file!["golden/state-summary.json"]).await;
@@ -124,7 +124,7 @@ async fn ids(to: SocketAddr, query: &str) -> String {
 }
 
 #[tokio::test]
-async fn tasks_are_filtered_sorted_and_cut_into_pages() {
+async fn tasks_are_filtered_sorted_and_paginated() {
     let (master, mut agent, mut scheduler, offer) = Box::pin(populated()).await;
     let to = master.address();
     let one = |id: &str| task(id, &offer, vec![part(&offer, "cpus", 0.5), part(&offer, "mem", 32.0)]);
@@ -163,7 +163,7 @@ async fn tasks_are_filtered_sorted_and_cut_into_pages() {
 }
 
 #[tokio::test]
-async fn calls_that_read_answer_all_of_their_kind() {
+async fn read_calls_return_their_response_type() {
     let (master, _agent, _scheduler, _) = Box::pin(populated()).await;
     for call in [
         "GET_HEALTH",

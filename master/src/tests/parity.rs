@@ -5,7 +5,7 @@ use std::path::Path;
 const TABLE: &str = include_str!("mod.rs");
 
 #[test]
-fn every_fact_names_a_test() {
+fn every_documented_mesos_behavior_has_a_test() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut rows = 0;
     for row in TABLE.lines().filter_map(|line| line.strip_prefix("//! | ")).skip(1) {

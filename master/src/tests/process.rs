@@ -22,7 +22,7 @@ fn keys(page: &Value, framework: &str) -> String {
 
 /// metrics.txt: all keys that apply are there, and GET_METRICS returns the same ones.
 #[tokio::test]
-async fn metrics_have_the_keys_of_mesos() {
+async fn metrics_use_mesos_keys() {
     let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
     let master = start(config()).await;
     let to = master.address();
@@ -69,7 +69,7 @@ async fn metrics_have_the_keys_of_mesos() {
 }
 
 #[tokio::test]
-async fn metrics_of_frameworks_can_be_left_out() {
+async fn metrics_of_frameworks_can_be_omitted() {
     let master = start(Config { publish_per_framework_metrics: false, ..config() }).await;
     let _scheduler = Scheduler::subscribed(master.address(), ContentType::Json, scheduler::info(&[])).await;
     let page = get(master.address(), "/metrics/snapshot").await.json();
@@ -79,7 +79,7 @@ async fn metrics_of_frameworks_can_be_left_out() {
 
 /// Prometheus format: one family for all frameworks, and one line per sample.
 #[tokio::test]
-async fn prometheus_reads_the_same_values() {
+async fn prometheus_output_matches_the_snapshot() {
     let master = start(config()).await;
     let _agent = Agent::registered(master.address(), agent::register("a1")).await;
     let _scheduler = Scheduler::subscribed(master.address(), ContentType::Json, scheduler::info(&[])).await;
@@ -105,7 +105,7 @@ async fn prometheus_reads_the_same_values() {
 
 /// http.md 1 "jsonp" and 5 "Others".
 #[tokio::test]
-async fn codes_of_the_pages_of_every_process() {
+async fn common_endpoints_return_the_right_status_codes() {
     let log = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(log.path(), "one line\n").unwrap();
     let external_log_file = Some(log.path().to_owned());
@@ -186,7 +186,7 @@ async fn a_file_that_cannot_be_read_is_500() {
 
 /// http.md 5: `/version`; clients compare it with the minimum Mesos version that they need.
 #[tokio::test]
-async fn the_version_is_that_of_the_api() {
+async fn version_endpoint_reports_the_api_version() {
     let master = start(config()).await;
     let page = get(master.address(), "/version").await.json();
     assert_eq!(page["version"], "1.12.0");
@@ -201,7 +201,7 @@ async fn the_version_is_that_of_the_api() {
 
 /// http.md 4: SET_LOGGING_LEVEL responds with 200 and an empty body, and the level is reset when its time is over.
 #[tokio::test]
-async fn the_level_of_the_log_is_set_for_a_while() {
+async fn log_level_change_is_temporary() {
     serving::logging::install(|_| Ok(()));
     let master = start(config()).await;
     let to = master.address();
@@ -280,7 +280,7 @@ async fn responses_from_the_cache_are_counted() {
 
 /// Header names are capitalised as in Mesos, because some clients treat them as case-sensitive.
 #[tokio::test]
-async fn names_of_headers_begin_with_capitals() {
+async fn header_names_are_capitalized() {
     let master = start(config()).await;
     let answer = super::client::raw(master.address(), b"GET /redirect HTTP/1.1\r\nhost: m\r\n\r\n").await;
     let answer = String::from_utf8_lossy(&answer).into_owned();

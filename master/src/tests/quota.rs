@@ -49,7 +49,7 @@ async fn offered_cpus(scheduler: &mut Scheduler) -> f64 {
 }
 
 #[tokio::test]
-async fn quota_and_weights_are_set_read_and_removed_and_outlast_the_master() {
+async fn quota_and_weights_can_be_managed_and_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let flagged = |weight| {
         let mut config = with_file(directory.path());

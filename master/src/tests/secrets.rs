@@ -71,7 +71,7 @@ async fn assert_no_leak(to: SocketAddr, when: &str) {
 }
 
 #[tokio::test]
-async fn secrets_are_on_no_route() {
+async fn no_route_exposes_secrets() {
     let master = start(config()).await;
     let to = master.address();
     let mut agent = Agent::registered(to, agent::register("a1")).await;

@@ -35,7 +35,7 @@ fn with_task(id: &str) -> link::Reregister {
 }
 
 #[tokio::test]
-async fn virtual_addresses_are_listed_with_their_instances() {
+async fn vips_are_listed_with_their_instances() {
     let directory = tempfile::tempdir().unwrap();
     let master = start(with_file(directory.path())).await;
     let to = master.address();

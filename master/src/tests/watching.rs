@@ -23,7 +23,7 @@ use crate::service::{Limits, WATCH_LIMITS};
 
 /// behaviour.md 22, http.md 4 "Heartbeats".
 #[tokio::test]
-async fn the_operator_stream_has_the_state_and_then_every_change() {
+async fn operator_stream_sends_a_snapshot_and_then_every_change() {
     for media in [ContentType::Json, ContentType::Protobuf] {
         let master = start(config()).await;
         let to = master.address();
@@ -83,7 +83,7 @@ async fn check_events_of_a_task(watcher: &mut Watcher, mut agent: Agent, to: Soc
 
 /// flags.tsv: beyond `max_operator_event_stream_subscribers` the oldest stream is closed.
 #[tokio::test]
-async fn beyond_the_limit_the_oldest_operator_is_closed() {
+async fn oldest_operator_stream_is_closed_at_the_limit() {
     let master = start(with_settings(|settings| settings.max_operator_subscribers = 2)).await;
     let to = master.address();
     let mut watchers = Vec::new();
@@ -177,7 +177,7 @@ const RENAMINGS: usize = 30;
 /// The queued size of an event is that of its message. That of a framework contains all of its offers, with the
 /// attributes of their agents.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offers_in_events_count_for_the_limit_of_a_stalled_operator() {
+async fn offer_events_count_against_a_stalled_subscribers_limit() {
     let watch_limits = Limits { bytes: 2 << 20, ..WATCH_LIMITS };
     let master = start(Config { watch_limits, ..config() }).await;
     let to = master.address();

@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn interfaces_with_forwarding_by_the_operator_are_recognized() {
+    fn interfaces_with_forwarding_already_enabled_are_detected() {
         on_another_host(|| {
             let made = std::process::Command::new("ip")
                 .args(["link", "add", "own", "type", "veth", "peer", "name", "routed"])
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn interfaces_to_the_outside_have_global_addresses() {
+    fn external_interfaces_are_identified_by_global_addresses() {
         let table = "\
 fd000000000000000000000000000002 04 40 00 82     eth0
 00000000000000000000000000000001 01 80 10 80       lo

@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn a_route_to_more_addresses_than_a_range_leaves_it_free() {
+    fn broader_route_does_not_conflict_with_a_range() {
         on_another_host(|| {
             let ip = |arguments: &str| {
                 let done = std::process::Command::new("ip").args(arguments.split(' ')).status().unwrap();
@@ -345,7 +345,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn an_address_has_the_mtu_of_its_interface() {
+    fn mtu_is_looked_up_by_interface_address() {
         on_another_host(|| {
             for arguments in ["link add lan mtu 1400 type veth", "address add 192.0.2.1/24 dev lan"] {
                 let done = std::process::Command::new("ip").args(arguments.split(' ')).status().unwrap();

@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn addresses_stay_until_their_last_user_ends() {
+    fn host_addresses_are_kept_until_their_last_user_exits() {
         on_another_host(|| {
             let is_there = |number| UdpSocket::bind((HostAddresses::address(number), 0)).is_ok();
             let first = HostAddresses::hold([1, 2]).unwrap();

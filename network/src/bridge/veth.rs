@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_is_named_after_the_address() {
+    fn veth_names_are_derived_from_the_address() {
         let mut network = VethNetwork {
             address: Ipv4Addr::new(10, 215, 15, 254),
             gateway: Ipv4Addr::new(10, 215, 0, 1),

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plugin_or_a_list_of_them() {
+    fn single_plugin_and_plugin_list_configs_are_parsed() {
         let one = parsed("\u{feff}{\r\n  \"name\": \"web\",\r\n  \"type\": \"bridge\"\r\n}\r\n").unwrap();
         assert_eq!((one.name.as_str(), one.versions.len()), ("web", 0));
         assert_eq!(one.plugins, [json!({"name": "web", "type": "bridge"})]);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_port_mapper_gives_way_to_its_plugin() {
+    fn mesos_port_mapper_is_replaced_by_its_delegate() {
         let text = r#"{"name": "web", "type": "mesos-cni-port-mapper", "chain": "MESOS", "excludeDevices": ["b0"],
             "args": {"a": 1}, "delegate": {"cniVersion": "0.3.1", "type": "bridge", "bridge": "b0"}}"#;
         let found = parsed(text).unwrap();
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn problems_are_named() {
+    fn invalid_cni_configs_are_reported() {
         for (text, word) in [
             ("", "empty"),
             ("\u{feff} \n", "empty"),
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_directory_the_first_file_counts_for_a_name() {
+    fn first_config_file_wins_for_a_network_name() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
         write("20-web.conf", r#"{"name": "web", "type": "second"}"#);

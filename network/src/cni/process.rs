@@ -134,7 +134,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
-    fn input_and_both_outputs() {
+    fn plugin_gets_stdin_and_its_output_is_captured() {
         // More than a pipe holds.
         let input = vec![b'x'; 300_000];
         let done = shell("cat; echo problem >&2; exit 3", &input, testkit::timeout(MINUTE)).unwrap();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_in_the_background_is_not_awaited() {
+    fn background_child_of_a_plugin_is_not_awaited() {
         // Waiting for it would outlast the test, and leave no process to kill.
         let done = shell("sleep 600 & echo done $!", b"", MINUTE * 20).unwrap();
         let text = String::from_utf8(done.output).unwrap();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn at_the_deadline_its_children_are_killed_too() {
+    fn timeout_kills_the_plugins_children_too() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("pid");
         let script = format!("sleep 300 & echo $! >{}; wait", file.display());

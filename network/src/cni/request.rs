@@ -113,7 +113,7 @@ mod tests {
     const PORT: PortMapping = PortMapping { protocol: Protocol::Udp, host_port: 31_000, container_port: 53 };
 
     #[test]
-    fn plugins_get_what_they_have_capabilities_for() {
+    fn plugins_get_runtime_config_for_their_capabilities() {
         let plugins = json!([
             {"type": "bridge", "name": "other", "cniVersion": "0.1.0",
                 "capabilities": {"ips": true, "portMappings": false}},
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn without_capabilities_a_chosen_address_is_an_argument() {
+    fn static_address_is_passed_as_an_argument_without_capabilities() {
         let network = network(json!([{"type": "bridge", "args": {"cni": {"labels": []}, "mine": 1}}]));
         let found = requests(&network, None, &info(Some(" 10.0.0.7 ")), &[PORT]);
         let args = &found[0]["args"];

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn results_of_all_versions() {
+    fn results_of_all_cni_versions_are_parsed() {
         let old = json!({"cniVersion": "0.1.0", "ip4": {"ip": "10.22.0.77/24", "gateway": "10.22.0.1", "routes": []},
             "ip6": {"ip": "fd00::7/64", "gateway": "fd00::1"}, "dns": {}});
         let new = json!({"cniVersion": "1.0.0",
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_for_names_need_a_server() {
+    fn dns_settings_require_a_name_server() {
         let dns = |dns: Value| assigned(json!({"dns": dns})).2;
         assert_eq!(dns(json!({"domain": "a.b", "search": ["a.b"]})), "");
         let all = json!({"nameservers": ["10.0.0.1", "fd00::1"], "domain": "a.b", "search": ["a.b", "c"],

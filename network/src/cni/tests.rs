@@ -139,7 +139,7 @@ fn a_container_is_connected_and_disconnected() {
 }
 
 #[test]
-fn each_plugin_of_a_list_gets_the_result_before() {
+fn chained_plugins_get_the_previous_result() {
     let host = Host::new();
     host.config(
         r#"{"cniVersion": "1.1.0", "name": "web", "plugins": [{"type": "bridge"},
@@ -240,7 +240,7 @@ fn a_failed_plugin_is_named_with_its_reason() {
 }
 
 #[test]
-fn a_failed_del_is_repeated_later() {
+fn failed_cni_del_is_retried() {
     let host = Host::new();
     host.config(r#"{"name": "web", "plugins": [{"type": "bridge"}, {"type": "portmap"}]}"#);
     host.plugin("bridge", RESULT);
@@ -270,7 +270,7 @@ fn a_failed_del_is_repeated_later() {
 }
 
 #[test]
-fn gc_names_the_attachments_that_are_in_use() {
+fn cni_gc_lists_the_attachments_in_use() {
     let host = Host::new();
     let versions = VERSIONS.replace(r#""0.4.0""#, r#""1.1.0""#);
     host.plugin("one", &format!("{versions}[ $CNI_COMMAND = GC ] && exit 1\n{RESULT}"));
@@ -303,7 +303,7 @@ fn gc_names_the_attachments_that_are_in_use() {
 }
 
 #[test]
-fn containers_survive_an_agent_and_addresses_no_reboot() {
+fn attachments_survive_an_agent_restart_but_not_a_reboot() {
     let host = Host::new();
     host.config(r#"{"name": "web", "type": "bridge"}"#);
     host.plugin("bridge", OLD_RESULT);
@@ -340,7 +340,7 @@ fn persistent_records_are_in_the_work_directory_only() {
 }
 
 #[test]
-fn files_are_read_again() {
+fn cni_config_files_are_reloaded() {
     let host = Host::new();
     let networks = host.networks();
     assert!(networks.names().is_empty());

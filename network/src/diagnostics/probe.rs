@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_connection_proves_the_way_to_a_host() {
+    fn refused_connection_proves_the_host_is_reachable() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let works = Outcome::Works(String::new());
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn results_are_in_the_order_of_the_items() {
+    fn probe_results_keep_the_input_order() {
         assert_eq!(
             in_parallel((0..20).collect(), |number: u32| number * 2),
             (0..40).step_by(2).collect::<Vec<_>>()

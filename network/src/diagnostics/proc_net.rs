@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_of_this_process_are_found() {
+    fn listening_sockets_of_this_process_are_found() {
         let tcp = TcpListener::bind("0.0.0.0:0").unwrap();
         let local = TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = UdpSocket::bind("[::1]:0").or_else(|_| UdpSocket::bind("127.0.0.1:0")).unwrap();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn other_ports_of_the_task_are_named() {
+    fn other_ports_of_the_task_are_reported() {
         let listeners = Listeners([80, 8080].map(|port| (Protocol::Tcp, port, [0; 4].into())).into());
         assert_eq!(listeners.check(&port(Protocol::Tcp, 80), &[]), Outcome::Works(String::new()));
         let found = failure(listeners.check(&port(Protocol::Tcp, 443), &[]));
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn only_neighbours_that_answered_count() {
+    fn only_responding_neighbours_are_listed() {
         let table = "IP address       HW type     Flags       HW address            Mask     Device\n\
                      10.0.0.1         0x1         0x2         02:00:0a:00:00:01     *        eth0\n\
                      10.0.0.2         0x1         0x0         00:00:00:00:00:00     *        eth0\n\

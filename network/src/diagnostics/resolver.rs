@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_read_as_by_the_c_library() {
+    fn resolv_conf_is_parsed_as_in_libc() {
         let text = "# nameserver 10.0.0.9\ndomain a\nsearch marathon.mesos mesos.\n nameserver\t10.0.0.1\r\n\
                     nameserver fe80::1%eth0\nnameserver fd00::1\noptions timeout:1 ndots:2\n";
         let found = ResolvConf::parse(text);

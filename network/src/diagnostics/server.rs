@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_a_name_and_perhaps_a_port() {
+    fn server_is_parsed_as_host_and_optional_port() {
         for text in ["web.marathon.mesos", "web:80", "_http._web._tcp.mesos.", "10.example:65535"] {
             assert_eq!(Server::parse(text).unwrap().to_string(), text);
         }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn names_need_a_name_server() {
+    fn resolving_names_requires_a_name_server() {
         let test =
             |resolv_conf| failure(Server::parse("web").unwrap().test(resolv_conf, &[], None))[0].clone();
         assert!(test(Err("it has ended".to_owned())).ends_with("can't be read: it has ended"));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_one_link_are_recognised() {
+    fn addresses_on_the_same_link_are_recognised() {
         let found = |text: &str| is_link_local(text.parse().unwrap());
         assert!(found("169.254.0.1") && found("fe80::1") && found("::ffff:169.254.0.1"));
         assert!(!found("10.0.0.1") && !found("127.0.0.1") && !found("fd00::1"));

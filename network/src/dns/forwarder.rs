@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn only_forwarders_share_a_port_and_its_address_need_not_exist() {
+    fn forwarders_share_a_port_and_can_bind_a_nonlocal_address() {
         on_another_host(|| {
             let _both = [sockets("192.0.2.1:53"), sockets("192.0.2.1:53")];
             let _other = UdpSocket::bind("0.0.0.0:54").unwrap();

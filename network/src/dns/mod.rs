@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_servers_on_the_loopback_interface_are_left_out() {
+    fn name_servers_on_the_loopback_interface_are_omitted() {
         let texts = |all: &[&str]| all.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
         let stub = "# made by resolved\nnameserver 127.0.0.53\noptions edns0 trust-ad\nsearch example.com\n";
         let upstream = "nameserver 10.0.0.2\r\nnameserver fe80::1%eth0\nsearch example.com\n";
@@ -98,14 +98,14 @@ mod tests {
     }
 
     #[test]
-    fn the_gateway_takes_the_place_of_the_hosts_servers() {
+    fn gateway_replaces_the_hosts_name_servers() {
         let host = "# made by resolved\nnameserver 127.0.0.53\r\n\nsearch example.com\r\noptions edns0\n";
         let expected = "nameserver 10.215.0.1\nsearch example.com\noptions edns0\n";
         assert_eq!(by_gateway(Ipv4Addr::new(10, 215, 0, 1), host), expected);
     }
 
     #[test]
-    fn the_hosts_domain_is_kept_with_the_gateway() {
+    fn host_search_domain_is_kept_with_the_gateway_resolver() {
         // The last of `domain` and `search` counts, so their order stays.
         let host = "search a.example\nnameserver 127.0.0.53\ndomain b.example\n";
         let expected = "nameserver 10.215.0.1\nsearch a.example\ndomain b.example\n";

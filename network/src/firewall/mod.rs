@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn a_last_rule_that_drops_everything_closes_a_chain() {
+    fn final_drop_rule_marks_a_chain_as_blocking() {
         on_another_host(|| {
             let filter = Netlink::netfilter().unwrap();
             let mut all = Transaction::new(IPV4, "filter");

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_blocked_until_a_snapshot_has_the_team() {
+    fn team_traffic_is_blocked_until_its_first_snapshot() {
         let outside = [198, 51, 100, 1];
         let mut cluster = ClusterAddresses::default();
         assert!(blocks(&cluster, "/shop", outside));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_unblocks_no_host_by_omission() {
+    fn partial_snapshot_from_a_new_leader_unblocks_no_host() {
         let mut cluster = ClusterAddresses::default();
         cluster.apply(snapshot(vec![port([11, 0, 0, 1], "", [0; 4])]));
         let empty = link::Isolation { blocked: Vec::new(), ..snapshot(Vec::new()) };
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_on_another_host_opens_no_port_of_this_one() {
+    fn remote_gateway_opens_no_local_port() {
         let mut cluster = ClusterAddresses::default();
         cluster.apply(snapshot(vec![port(OTHER, "", OTHER), port(BRIDGE, "", OTHER)]));
         assert!(!blocks(&cluster, "/shop", OTHER) && blocks(&cluster, "/shop", BRIDGE));

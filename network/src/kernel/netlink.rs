@@ -362,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_are_read_as_they_are_written() {
+    fn netlink_attributes_round_trip() {
         let mut bytes = Vec::new();
         Attributes(&mut bytes).text(3, "eth0").native(4, 1500).nest(18, |inner| {
             inner.bytes(1, &[1, 2, 3]).big(2, 7);

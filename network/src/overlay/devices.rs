@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_of_networks_are_known_by_their_id() {
+    fn network_containers_are_recognized_by_id() {
         assert_eq!(vni_of(&container_of(7_700_000)), Some(7_700_000));
         for other in ["network-", "network-7x", "network-07", "network-+7", "7", "a.network-7", "network-7.a"]
         {

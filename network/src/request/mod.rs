@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_to_ask_for_a_network() {
+    fn all_forms_of_network_requests_are_parsed() {
         let with = |infos| v1::ContainerInfo { network_infos: infos, ..Default::default() };
         let user = |infos| v1::ContainerInfo { network_infos: infos, ..docker(DockerNetwork::User) };
         assert_eq!(Mode::of(None), Mode::Host);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_agent_can_do_is_refused() {
+    fn unsupported_network_requests_are_rejected() {
         for wanted in [Mode::Host, Mode::None, Mode::Bridge, named("web")] {
             assert_eq!(wanted.check(), Ok(()));
         }

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_lead_to_the_network_that_names_them() {
+    fn ports_are_mapped_on_the_network_that_declares_them() {
         let info = |name: &str, host_port: u32| {
             let port = v1::network_info::PortMapping { host_port, container_port: 80, protocol: None };
             v1::NetworkInfo { name: Some(name.to_owned()), port_mappings: vec![port], ..Default::default() }
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_mapped_is_named() {
+    fn invalid_port_mappings_are_reported() {
         for (ports, words) in [
             (
                 &[(31_002, 80, None)][..],

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_read_and_impossible_addresses_left_out() {
+    fn vip_messages_are_parsed_and_invalid_addresses_skipped() {
         let address = |address: &str, protocol: &str, backend: &str| link::VirtualAddress {
             address: address.to_owned(),
             port: 80,

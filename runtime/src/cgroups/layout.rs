@@ -241,14 +241,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pure_v2_host_has_nothing_to_warn_of() {
+    fn pure_v2_host_causes_no_warning() {
         let layout = detect(PURE).unwrap();
         assert!(!layout.is_hybrid());
         assert_eq!(layout.warning(), None);
     }
 
     #[test]
-    fn v1_alone_and_nothing_at_all_are_refused_with_a_remedy() {
+    fn v1_only_or_missing_cgroups_are_rejected_with_a_remedy() {
         let only_v1: String = HYBRID
             .lines()
             .filter(|line| !line.contains("cgroup2"))

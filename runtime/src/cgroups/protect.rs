@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cgroups_around_containers_have_the_sum_of_their_requests() {
+    fn parent_cgroups_protect_the_sum_of_container_requests() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path();
         let low = |cgroup: &str, value: &str| {

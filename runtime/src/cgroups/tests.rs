@@ -108,7 +108,7 @@ fn output(mut child: Child) -> (String, std::process::ExitStatus) {
 
 #[test]
 #[ignore = "needs root"]
-fn limits_are_in_the_files_and_all_is_removed() {
+fn limits_are_written_and_cgroups_are_removed() {
     let root = Root::new("limits");
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
     assert!(cgroups.exists());
@@ -144,7 +144,7 @@ fn limits_are_in_the_files_and_all_is_removed() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_container_of_the_same_name_is_refused_and_left_alone() {
+fn duplicate_container_name_is_rejected_without_side_effects() {
     let root = Root::new("twice");
     let first = root.create("c1", &limits(64 << 20, 10)).unwrap();
     assert!(matches!(root.create("c1", &limits(64 << 20, 20)), Err(Error::Exists { .. })));
@@ -228,7 +228,7 @@ fn processes_outside_the_tracking_cgroup_are_killed() {
 
 #[test]
 #[ignore = "needs root"]
-fn only_the_last_process_wakes_the_watch() {
+fn cgroup_watch_fires_when_the_last_process_exits() {
     let root = Root::new("watch");
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
     let mut child = shell(&cgroups, "read again; exit 0");
@@ -246,7 +246,7 @@ fn only_the_last_process_wakes_the_watch() {
 
 #[test]
 #[ignore = "needs root"]
-fn running_out_of_memory_is_counted() {
+fn oom_events_are_counted() {
     let root = Root::new("oom");
     let cgroups = root.create("c1", &limits(32 << 20, 10)).unwrap();
     // tail buffers a line that doesn't end. exec: the process itself is killed, so that v1 and v2 end the same way.
@@ -259,7 +259,7 @@ fn running_out_of_memory_is_counted() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_quota_throttles_and_usage_is_counted() {
+fn cpu_quota_throttles_and_usage_is_counted() {
     let root = Root::new("quota");
     let tight = Limits { cpu_limit_milli: Some(100), ..limits(64 << 20, 10) };
     let cgroups = root.create("c1", &tight).unwrap();
@@ -356,7 +356,7 @@ fn devices_outside_the_list_cannot_be_opened() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_kernel_applies_the_program_for_v2() {
+fn kernel_enforces_the_v2_device_program() {
     let root = Root::new("program");
     let directory = nodes();
     // The v2 tree is there on a hybrid host too; without its v1 mounts the layout is that of a pure v2 host.
@@ -408,7 +408,7 @@ fn a_keeper_leaves_its_callers_cgroups() {
 }
 
 #[test]
-fn bad_roots_are_refused() {
+fn invalid_cgroups_roots_are_rejected() {
     for bad in ["", "/", "..", "a/../b", "a//b", "./a", "a\0b"] {
         assert!(matches!(relative(bad), Err(Error::Name { .. })), "{bad:?}");
     }
@@ -418,7 +418,7 @@ fn bad_roots_are_refused() {
 
 #[test]
 #[ignore = "needs root, hybrid cgroups"]
-fn a_controller_that_the_host_lacks_is_named() {
+fn a_controller_that_the_host_lacks_is_reported() {
     let root = Root::new("lacking");
     assert!(root.layout.is_hybrid(), "this test needs hybrid cgroups");
     // The v1 hierarchies of a hybrid host hold the controllers, so its v2 tree alone has none.

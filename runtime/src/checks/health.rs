@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_counted_as_mesos_does() {
+    fn failures_are_counted_as_in_mesos() {
         for (grace, most, results, expected) in [
             (0, 3, "...", "ok - -"),
             (0, 3, "xxx", "1 2 3!"),

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn success_criteria() {
+    fn check_results_are_classified_as_success_or_failure() {
         for (finding, failure) in [
             (Finding::ExitCode(0), None),
             (Finding::ExitCode(1), Some("the command exited with status 1")),

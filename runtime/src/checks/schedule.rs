@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_interval_begins_after_a_check() {
+    fn interval_starts_when_a_check_finishes() {
         play(
             schedule(500, 1000, Some(300)),
             &[
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interval_of_zero_has_a_minimum() {
+    fn zero_interval_is_raised_to_the_minimum() {
         play(
             schedule(0, 0, None),
             &[

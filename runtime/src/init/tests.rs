@@ -212,8 +212,8 @@ test_both_setups! {
     the_signal_handler_of_the_task_sets_the_exit_code
     ten_thousand_signals_change_nothing
     a_hundred_orphans_are_reaped
-    after_end_all_it_waits_for_the_last_process
-    without_a_task_it_waits_for_sigterm_or_the_keeper
+    init_waits_for_the_last_process_after_end_all
+    init_without_a_task_waits_for_sigterm_or_the_keeper
     a_program_that_can_not_run_is_reported_with_a_reason
     the_task_gets_three_descriptors_and_default_signals
 }
@@ -223,7 +223,7 @@ fn exited(code: i32) -> i32 {
 }
 
 #[test]
-fn the_image_is_sealed_and_small() {
+fn init_binary_is_sealed_and_small() {
     let image = image().unwrap();
     let mut file = File::from(image);
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o7777, 0o111);
@@ -297,7 +297,7 @@ fn a_hundred_orphans_are_reaped(setup: Setup<'_>) {
 
 #[test]
 #[ignore = "needs root"]
-fn the_end_of_the_task_ends_its_namespace() {
+fn task_exit_tears_down_its_pid_namespace() {
     let setup = namespace_setup();
     // The background process holds the pipe's writing end: when the pipe closes, the process has ended.
     let mut init = Running::start(setup, "sh", &["sh", "-c", "sleep 1000 & exit 0"]);
@@ -308,7 +308,7 @@ fn the_end_of_the_task_ends_its_namespace() {
     assert_eq!(init.output(), "");
 }
 
-fn after_end_all_it_waits_for_the_last_process(setup: Setup<'_>) {
+fn init_waits_for_the_last_process_after_end_all(setup: Setup<'_>) {
     let script = "exec 5<&0; read _; (read _ <&5; echo last) & exit 3";
     let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
     init.expect_running();
@@ -321,7 +321,7 @@ fn after_end_all_it_waits_for_the_last_process(setup: Setup<'_>) {
     assert_eq!(init.output(), "last\n");
 }
 
-fn without_a_task_it_waits_for_sigterm_or_the_keeper(setup: Setup<'_>) {
+fn init_without_a_task_waits_for_sigterm_or_the_keeper(setup: Setup<'_>) {
     for end in [libc::SIGTERM, END_ALL] {
         let mut init = Running::start(setup, "", &[]);
         let pid = init.expect_running();
@@ -339,7 +339,7 @@ fn without_a_task_it_waits_for_sigterm_or_the_keeper(setup: Setup<'_>) {
 /// The signal only counts from the parent: a task that sends it ends as usual.
 #[test]
 #[ignore = "needs root"]
-fn a_task_does_not_keep_its_init() {
+fn task_cannot_keep_its_init_alive() {
     let setup = namespace_setup();
     let mut init = Running::start(setup, "sh", &["sh", "-c", "trap '' 64; kill -64 1; sleep 1000 & exit 4"]);
     init.expect_running();
@@ -386,7 +386,7 @@ fn a_program_that_can_not_run_is_reported_with_a_reason(setup: Setup<'_>) {
 }
 
 #[test]
-fn the_path_of_the_environment_is_searched() {
+fn program_is_looked_up_in_path() {
     let directory = tempfile::tempdir().unwrap();
     let script = |word: &str| format!("#!/bin/sh\necho {word}\n").into_bytes();
     file(directory.path(), "one/tool", &script("one"), 0o644);
@@ -434,7 +434,7 @@ fn the_task_gets_three_descriptors_and_default_signals(setup: Setup<'_>) {
 }
 
 #[test]
-fn arguments_and_environment_arrive_as_they_were() {
+fn arguments_and_environment_are_passed_unchanged() {
     let env = ["PATH=/bin:/usr/bin", "ODD= a=b\nc", "EMPTY="];
     let setup = Setup { env: &env, ..Setup::default() };
     let args = ["sh", "-c", "echo \"$0|$1|$2|$ODD|${EMPTY-unset}\"", "zero", "", "two words"];
@@ -445,7 +445,7 @@ fn arguments_and_environment_arrive_as_they_were() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_init_can_not_be_traced_by_its_own_user() {
+fn the_init_cannot_be_traced_by_its_own_user() {
     testkit::require_root();
     let user = 65534;
     let setup = Setup { namespace: true, user: Some(user), ..Setup::default() };
@@ -468,7 +468,7 @@ fn the_init_can_not_be_traced_by_its_own_user() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_init_holds_nothing_but_its_report() {
+fn init_keeps_only_its_report_descriptor_open() {
     testkit::require_root();
     let mut init = Running::start(Setup::default(), "sleep", &["sleep", "1000"]);
     init.expect_running();
@@ -480,7 +480,7 @@ fn the_init_holds_nothing_but_its_report() {
 }
 
 #[test]
-fn invalid_arguments_end_the_init() {
+fn init_exits_on_invalid_arguments() {
     let image = image().unwrap();
     for args in
         [&[][..], &["/script"], &["x", "y", "z"], &["1", "/bin/true", "true"], &["99999999999", "a", "b"]]
@@ -516,7 +516,7 @@ fn invalid_reports_are_rejected() {
 }
 
 #[test]
-fn reports_are_read_as_they_were_written() {
+fn init_reports_round_trip() {
     for report in [
         InitReport::Running { pid: 2 },
         InitReport::ExecFailed { errno: 8, program_found: false },

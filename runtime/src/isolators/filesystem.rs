@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_filesystems_of_a_container() {
+    fn container_filesystems_follow_the_spec() {
         let mut spec = ContainerSpec::new(ContainerId::new("c").unwrap(), vec!["true".into()]);
         spec.shm_bytes = 4096;
         let all = [

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn all_sixteen_are_known_and_open_files_have_a_default() {
+    fn all_sixteen_rlimits_are_known_and_nofile_has_a_default() {
         let all: Vec<_> = NAMES.iter().map(|(name, _)| (*name, 1, u64::MAX)).collect();
         let got = parse(&all).unwrap();
         assert_eq!(got.len(), 16);

@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_ends_a_connection() {
+    fn malformed_input_closes_the_connection() {
         let (ours, mut theirs) = UnixStream::pair().unwrap();
         let mut clients = Clients::new(ours);
         std::io::Write::write_all(&mut theirs, &[0xff; 64]).unwrap();

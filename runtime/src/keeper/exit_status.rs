@@ -46,14 +46,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wait_statuses() {
+    fn wait_statuses_are_decoded() {
         assert_eq!(exit_of(7 << 8), Exit::Code(7));
         assert_eq!(exit_of(libc::SIGKILL), Exit::Signal(libc::SIGKILL));
         assert_eq!(exit_of(libc::SIGSEGV | 0x80), Exit::Signal(libc::SIGSEGV));
     }
 
     #[test]
-    fn a_missing_loader_is_not_a_missing_program() {
+    fn missing_loader_is_distinguished_from_a_missing_program() {
         assert_eq!(exec_failed(libc::ENOENT, false).kind, FailureKind::ProgramNotFound);
         assert_eq!(exec_failed(libc::ENOENT, true).kind, FailureKind::ProgramNotExecutable);
         assert!(exec_failed(libc::ENOENT, true).message.contains("loader"));

@@ -114,7 +114,7 @@ mod tests {
     use crate::spec::ContainerId;
 
     #[test]
-    fn the_record_is_written_into_its_reserved_space() {
+    fn exit_record_is_written_into_its_reserved_space() {
         let dir = tempfile::tempdir().unwrap();
         let directory = RuntimeConfig::new(dir.path()).directory(&ContainerId::new("c").unwrap());
         fs::create_dir_all(directory.path()).unwrap();

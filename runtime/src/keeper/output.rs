@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn old_files_are_renamed_and_the_oldest_removed() {
+    fn logs_are_rotated_and_the_oldest_removed() {
         let mut it = test_output(2);
         let mut seen = Vec::new();
         for letter in *b"abcd" {
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn without_old_files_only_the_newest_output_stays() {
+    fn rotation_without_backups_keeps_only_the_newest_output() {
         let mut it = test_output(0);
         (*b"abc").into_iter().for_each(|letter| it.write_page(letter));
         assert_eq!(it.files(), "out=c");
@@ -433,7 +433,7 @@ mod tests {
 
     /// K23: the command replaces its output by a file that it wants the keeper to write to.
     #[test]
-    fn links_fifos_and_directories_in_the_way_are_never_written_to() {
+    fn output_is_never_written_to_symlinks_fifos_or_directories() {
         let other = tempfile::tempdir().unwrap();
         let canary = other.path().join("canary");
         fs::write(&canary, "kept").unwrap();
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_both_files_is_recorded() {
+    fn stdout_and_stderr_write_order_is_recorded() {
         let dir = tempfile::tempdir().unwrap();
         let file = |name: &str| {
             let (pipe, end) = pipe_with(PipeFlags::CLOEXEC).unwrap();

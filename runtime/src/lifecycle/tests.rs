@@ -13,7 +13,7 @@ fn machine(state: State) -> Lifecycle {
 }
 
 #[test]
-fn every_state_and_event() {
+fn every_state_handles_every_event() {
     let why = KillReason::Requested;
     let states = [
         State::Starting { sigkill_at: None },
@@ -109,7 +109,7 @@ proptest! {
     /// After a kill request, a container receives SIGKILL within its grace period, whatever other events occur, and
     /// `Finish` occurs exactly once, with `Gone`.
     #[test]
-    fn a_kill_always_ends(events in prop::collection::vec((event(), 0u64..3), 1..40)) {
+    fn kill_always_terminates(events in prop::collection::vec((event(), 0u64..3), 1..40)) {
         let mut machine = Lifecycle::new(Some(S(20)), S(3));
         let (mut now, mut out, mut deadline) = (S(0), Vec::new(), None::<Duration>);
         let mut gone = 0;

@@ -37,7 +37,7 @@ fn check(spec: &ContainerSpec, want: Expect) {
 }
 
 #[test]
-fn everything_on() {
+fn plan_with_full_isolation_matches_the_snapshot() {
     check(
         &spec(),
         expect![[r#"
@@ -53,7 +53,7 @@ fn everything_on() {
 }
 
 #[test]
-fn everything_off() {
+fn plan_without_isolation_matches_the_snapshot() {
     let mut spec = spec();
     spec.isolation = crate::spec::Isolation {
         controllers: [].into(),
@@ -82,7 +82,7 @@ fn everything_off() {
 }
 
 #[test]
-fn the_plan_relies_on_no_defaults() {
+fn plan_does_not_rely_on_libcontainer_defaults() {
     let oci = planned(&spec());
     let (process, linux) = (oci.process().as_ref().unwrap(), oci.linux().as_ref().unwrap());
     assert!(linux.namespaces().is_none() && linux.seccomp().is_none() && oci.hooks().is_none());
@@ -110,7 +110,7 @@ fn initial_capabilities_are_kept_for_every_user() {
 }
 
 #[test]
-fn a_privileged_command_sees_the_host_as_it_is() {
+fn a_privileged_command_sees_the_host_unchanged() {
     let mut spec = spec();
     spec.make_privileged();
     assert!(super::check(&spec).is_ok());

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_and_sources() {
+    fn volume_targets_and_sources_are_validated() {
         let sandbox = |path: &str| VolumeSource::Sandbox(path.into());
         for (target, source, why) in [
             ("/data", host("/srv"), None),
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_can_not_mislead_setuid_programs_of_the_host() {
+    fn volumes_cannot_shadow_files_trusted_by_host_setuid_programs() {
         let with = |target: &str, change: fn(&mut ContainerSpec)| {
             let mut spec = spec(&[(target, host("/srv"))]);
             spec.rootfs = Rootfs::Host;

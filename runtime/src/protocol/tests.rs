@@ -26,7 +26,7 @@ fn lines(commands: &[Command], reports: &[Report]) -> String {
 
 /// Version 1. A change here that is not an addition breaks running keepers.
 #[test]
-fn golden_version_1() {
+fn protocol_v1_matches_golden_frames() {
     let record = ExitRecord {
         shortage: None,
         status: Exit::Code(7),
@@ -69,7 +69,7 @@ fn golden_version_1() {
 
 /// Messages that version 2 added.
 #[test]
-fn golden_version_2() {
+fn protocol_v2_matches_golden_frames() {
     let whole = JoinRequest {
         argv: vec!["sh".into()],
         program: Some("/bin/sh".into()),
@@ -112,7 +112,7 @@ fn golden_version_2() {
 
 /// Messages that version 3 added.
 #[test]
-fn golden_version_3() {
+fn protocol_v3_matches_golden_frames() {
     let unhealthy = Health::Unhealthy { failures: 3, why: "no answer".into(), kills: true };
     let mut all = String::new();
     for results in [
@@ -138,7 +138,7 @@ fn golden_version_3() {
 
 /// Messages that version 4 added.
 #[test]
-fn golden_version_4() {
+fn protocol_v4_matches_golden_frames() {
     let limits =
         Limits { cpu_limit_milli: Some(500), memory_limit_bytes: Some(1 << 25), ..Limits::default() };
     let commands = [Command::Resize(limits)];
@@ -154,7 +154,7 @@ fn golden_version_4() {
 
 /// Messages that version 5 added.
 #[test]
-fn golden_version_5() {
+fn protocol_v5_matches_golden_frames() {
     expect![[r#"
         < {"signalled":{}}
     "#]]
@@ -182,7 +182,7 @@ fn long_frames_are_refused_before_they_are_buffered() {
 
 proptest! {
     #[test]
-    fn messages_are_decoded_from_any_fragments(cuts in prop::collection::vec(1usize..9, 1..60)) {
+    fn fragmented_messages_are_decoded(cuts in prop::collection::vec(1usize..9, 1..60)) {
         let sent: Vec<Report> =
             (0..4).map(|pid| Report::Started { pid, at_ms: u64::from(pid) * 1000 }).collect();
         let bytes: Vec<u8> = sent.iter().flat_map(|r| encode(r).unwrap()).collect();
@@ -200,7 +200,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoder_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut decoder = Decoder::default();
         decoder.feed(&bytes);
         while let Ok(Some(_)) = decoder.next::<Command>() {}

@@ -150,7 +150,7 @@ mod tests {
     use crate::outcome::FailureKind;
 
     #[test]
-    fn the_hosts_devices_are_listed_but_for_those_of_containers() {
+    fn host_devices_are_listed_except_per_container_ones() {
         let all = list(Path::new("/dev")).unwrap();
         let null = all.iter().find(|device| device.path == Path::new("/dev/null")).unwrap();
         assert_eq!((null.number, null.mode & 0o777), (makedev(1, 3), 0o666));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn files_and_links_are_no_devices() {
+    fn files_and_symlinks_are_not_listed_as_devices() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("disk")).unwrap();
         fs::write(dir.path().join("disk/file"), "").unwrap();

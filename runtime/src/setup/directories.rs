@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_directories_are_created_also_behind_links() {
+    fn missing_directories_are_created_through_symlinks() {
         let (dir, found) = made("/srv/./app", |_| {});
         assert_eq!(found, Ok("srv/app".into()));
         assert!(dir.path().join("srv/app").is_dir());
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_outside_is_touched() {
+    fn nothing_outside_the_rootfs_is_modified() {
         let outside = tempfile::tempdir().unwrap();
         let (dir, found) = made("/mnt/a", |root| symlink(outside.path(), root.join("mnt")).unwrap());
         let inside = outside.path().strip_prefix("/").unwrap().join("a");
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn obstacles() {
+    fn loops_files_and_covered_paths_block_directory_creation() {
         for (target, obstacle) in [
             ("mnt", Obstacle::Loop),
             ("file", Obstacle::File),

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_replace_files_and_stay_in_the_image() {
+    fn driver_symlinks_replace_files_inside_the_image_only() {
         let image = tempfile::tempdir().unwrap();
         let host = tempfile::tempdir().unwrap();
         fs::write(host.path().join("a.so"), "host").unwrap();

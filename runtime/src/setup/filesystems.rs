@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn filesystems_come_in_this_order() {
+    fn filesystems_are_mounted_in_order() {
         let kernel = Recording::default();
         mounted(&kernel, &spec(), |_| {}).unwrap();
         expect![[r#"
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_memory_is_the_hosts_with_its_ipc_namespace() {
+    fn host_ipc_namespace_uses_the_hosts_shared_memory() {
         let (kernel, mut spec) = (Recording::default(), spec());
         spec.isolation.ipc = false;
         mounted(&kernel, &spec, |_| {}).unwrap();
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_memory_and_queues_are_those_of_another_container() {
+    fn shared_memory_and_queues_can_come_from_another_container() {
         let (kernel, mut spec) = (Recording::default(), spec());
         spec.shares_ipc_with = Some(ContainerId::new("parent").unwrap());
         mounted(&kernel, &spec, |_| {}).unwrap();
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn links_can_not_redirect_filesystems() {
+    fn links_cannot_redirect_filesystems() {
         let outside = tempfile::tempdir().unwrap();
         for name in ["dev", "proc", "dev/pts"] {
             let mounted = mounted(&Recording::default(), &spec(), |root| {

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dangling_link_becomes_a_file_and_nothing_outside_is_made() {
+    fn dangling_symlink_is_replaced_without_writing_outside() {
         let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::create_dir(dir.path().join("etc")).unwrap();
         symlink(outside.path().join("new"), dir.path().join("etc/hosts")).unwrap();

@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn only_the_content_of_the_directory_changes_its_owner() {
+    fn chown_affects_only_the_directory_contents() {
         testkit::require_root();
         let outside = tempfile::tempdir().unwrap();
         let dir = outside.path().join("directory");

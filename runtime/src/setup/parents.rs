@@ -200,7 +200,7 @@ mod tests {
     const IPC: CloneFlags = CloneFlags::CLONE_NEWIPC;
 
     #[test]
-    fn namespaces_are_those_of_the_parent_or_of_the_host() {
+    fn namespaces_come_from_the_parent_or_the_host() {
         let all = NET | UTS | IPC;
         let mut child = spec("a", "a");
         child.isolation.ipc = false;
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_child_of_the_keeper_is_a_first_process() {
+    fn only_a_child_of_the_keeper_is_accepted_as_init() {
         let dir = tempfile::tempdir().unwrap();
         let config = RuntimeConfig::new(dir.path());
         // This process isn't the child of a keeper.

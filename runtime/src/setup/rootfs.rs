@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overlay_is_mounted_in_this_order() {
+    fn overlay_mount_steps_run_in_order() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("mnt")).unwrap();
         let kernel = Recording::default();
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_layer_is_named() {
+    fn a_missing_layer_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let rootfs = overlay(dir.path());
         fs::remove_dir(dir.path().join("l1")).unwrap();

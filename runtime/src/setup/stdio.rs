@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_a_fifo_and_a_directory_in_the_way_are_refused() {
+    fn symlink_fifo_or_directory_as_output_file_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let canary = dir.path().join("canary");
         fs::write(&canary, "kept").unwrap();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn output_is_appended_to() {
+    fn output_file_is_opened_for_append() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("stdout");
         fs::write(&path, "before\n").unwrap();

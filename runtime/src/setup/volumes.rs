@@ -311,7 +311,7 @@ mod tests {
     use crate::spec::{ContainerId, Rootfs, SandboxMount, Secret};
 
     #[test]
-    fn memory_volumes_are_mounted_in_this_order() {
+    fn tmpfs_volume_steps_run_in_order() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         for name in ["root", "root/sandbox", "sandbox", "own"] {
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_made_where_a_dangling_link_leads() {
+    fn file_is_created_at_a_dangling_symlinks_target() {
         for target in ["../usr/share/zoneinfo/UTC", "/usr/share/zoneinfo/UTC"] {
             let dir = tempfile::tempdir().unwrap();
             fs::create_dir(dir.path().join("etc")).unwrap();
@@ -371,7 +371,7 @@ mod tests {
 
     /// Without an image the root filesystem is the host's (CVE-2024-45310).
     #[test]
-    fn links_in_the_sandbox_can_not_redirect_volumes() {
+    fn links_in_the_sandbox_cannot_redirect_volumes() {
         let dir = tempfile::tempdir().unwrap();
         let top = fs::canonicalize(dir.path()).unwrap();
         for name in ["host", "sandbox"] {

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_leave_out_raw_sockets_and_device_nodes() {
+    fn default_capabilities_exclude_net_raw_and_mknod() {
         let names: Vec<String> = Capability::defaults().iter().map(ToString::to_string).collect();
         assert_eq!(names.len(), 12);
         assert!(!names.contains(&"CAP_NET_RAW".to_owned()));

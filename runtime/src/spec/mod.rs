@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_id_is_cut_in_the_message() {
+    fn invalid_id_is_truncated_in_the_error() {
         let refused = ContainerId::new("x".repeat(4096)).unwrap_err();
         assert_eq!(refused.id.len(), 80);
     }

@@ -48,7 +48,7 @@ fn wait_until(keeper: &mut KeeperHandle, wanted: impl Fn(&CheckResults) -> bool)
 
 #[test]
 #[ignore = "needs root"]
-fn a_container_that_is_not_healthy_any_more_is_killed() {
+fn unhealthy_container_is_killed() {
     let world = world();
     let mut spec = sleeper(&world, "sick");
     let check = often(command("echo looked; [ -e /mnt/mesos/sandbox/well ]"));

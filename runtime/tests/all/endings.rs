@@ -8,7 +8,7 @@ use crate::world::world;
 
 #[test]
 #[ignore = "needs root"]
-fn exit_codes_and_signals() {
+fn exit_codes_and_signals_are_reported() {
     let world = world();
     assert_eq!(world.run(&world.spec("true", &["true"])).status, Exit::Code(0));
     assert_eq!(world.run(&world.script("seven", "exit 7")).status, Exit::Code(7));
@@ -31,7 +31,7 @@ fn an_image_without_etc_has_name_resolution() {
 /// The command may end before the keeper has read the report of its start.
 #[test]
 #[ignore = "needs root"]
-fn a_command_that_ends_at_once_is_never_missed() {
+fn immediate_exit_is_never_missed() {
     let world = world();
     std::thread::scope(|scope| {
         for thread in 0..6 {
@@ -62,7 +62,7 @@ fn output_goes_to_the_files_of_the_sandbox() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_environment_is_the_given_one_with_path_and_home() {
+fn environment_is_as_given_plus_path_and_home() {
     let world = world();
     let mut spec = world.script("env", "env; echo \"argv0=$0\"");
     spec.env.push(("A".into(), "b=c d".into()));
@@ -78,7 +78,7 @@ fn the_environment_is_the_given_one_with_path_and_home() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_program_may_differ_from_its_first_argument() {
+fn program_may_differ_from_argv0() {
     let world = world();
     let mut spec = world.spec("p", &["echo", "hello"]);
     spec.program = Some("/bin/busybox".into());
@@ -88,7 +88,7 @@ fn the_program_may_differ_from_its_first_argument() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_command_that_is_an_init_itself_is_pid_1() {
+fn command_that_is_its_own_init_runs_as_pid_1() {
     let world = world();
     let mut spec = world.script("own", "echo $$; exit 3");
     spec.own_init = true;
@@ -131,7 +131,7 @@ fn unusable_programs_are_refused_with_a_reason() {
 
 #[test]
 #[ignore = "needs root"]
-fn working_directories() {
+fn working_directory_is_created_or_reported_as_invalid() {
     let world = world();
     let mut spec = world.spec("good", &["pwd"]);
     spec.cwd = "/mnt/mesos/sandbox".into();
@@ -178,7 +178,7 @@ fn invalid_specs_are_refused() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_container_of_the_same_name_is_refused_while_the_first_is_there() {
+fn duplicate_container_name_is_rejected() {
     let world = world();
     let spec = world.spec("twin", &["sleep", "100"]);
     let keeper = world.start(&spec);
@@ -218,7 +218,7 @@ fn without_an_image_the_command_sees_the_hosts_files() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_runtime_directory_is_hidden_from_a_command_on_the_hosts_files() {
+fn runtime_directory_is_hidden_from_imageless_commands() {
     let world = world();
     let mut spec = world.spec("hidden", &["/bin/sh", "-c", "ls -A \"$0\""]);
     spec.argv.push(world.config.runtime_dir.display().to_string());

@@ -66,7 +66,7 @@ fn a_mount_point_that_is_a_file_is_refused() {
 
 #[test]
 #[ignore = "needs root"]
-fn k05_links_of_an_image_can_not_redirect_the_sandbox() {
+fn k05_links_of_an_image_cannot_redirect_the_sandbox() {
     let world = world();
     let canary = Canary::new();
     let mut spec = world.script("sandboxed", "echo in > /mnt/mesos/sandbox/file");
@@ -84,7 +84,7 @@ fn k05_links_of_an_image_can_not_redirect_the_sandbox() {
 
 #[test]
 #[ignore = "needs root"]
-fn k06_a_false_dev_null_is_never_used() {
+fn k06_fake_dev_null_is_never_used() {
     let world = world();
     let pattern = fs::read_to_string("/proc/sys/kernel/core_pattern").unwrap();
     let mut spec =
@@ -101,7 +101,7 @@ fn k06_a_false_dev_null_is_never_used() {
 
 #[test]
 #[ignore = "needs root"]
-fn k10_name_resolution_files_that_are_links_stay_inside() {
+fn k10_symlinked_dns_files_resolve_inside_the_rootfs() {
     let world = world();
     let canary = Canary::new();
     let mut spec = world.script("dns", "cat /etc/resolv.conf; echo x > /etc/hosts");

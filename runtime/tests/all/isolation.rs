@@ -28,7 +28,7 @@ fn k11_privileges_are_bounded_for_root_and_others() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_setuid_file_gives_nothing() {
+fn setuid_file_grants_no_privileges() {
     let world = world();
     let copy = world.path("busybox/bin/suid");
     fs::copy("/bin/busybox", &copy).unwrap();
@@ -42,7 +42,7 @@ fn a_setuid_file_gives_nothing() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_filter_applies_without_no_new_privileges() {
+fn seccomp_applies_even_if_no_new_privileges_is_off() {
     let world = world();
     for user in [None, Some("33:34")] {
         let id = format!("user{}", user.is_some());
@@ -59,7 +59,7 @@ fn the_filter_applies_without_no_new_privileges() {
 
 #[test]
 #[ignore = "needs root"]
-fn namespaces_are_of_its_own_and_the_host_name_too() {
+fn container_has_its_own_namespaces_and_hostname() {
     let world = world();
     let mut spec = world.script("ns", "for n in mnt pid ipc uts cgroup net; do readlink /proc/self/ns/$n; done; hostname; cat /proc/self/cgroup");
     spec.hostname = Some("box".into());
@@ -83,7 +83,7 @@ fn namespaces_are_of_its_own_and_the_host_name_too() {
 
 #[test]
 #[ignore = "needs root"]
-fn k07_masked_and_read_only_paths() {
+fn k07_sensitive_paths_are_masked_or_read_only() {
     let world = world();
     let script = "for p in acpi asound kcore keys key-users latency_stats timer_list timer_stats sched_debug scsi interrupts; do
             [ -e /proc/$p ] && { [ -d /proc/$p ] && ls -A /proc/$p || cat /proc/$p; }; done
@@ -97,7 +97,7 @@ fn k07_masked_and_read_only_paths() {
 
 #[test]
 #[ignore = "needs root"]
-fn k12_cgroups_can_not_be_changed_from_inside() {
+fn k12_cgroups_cannot_be_changed_from_inside() {
     let world = world();
     let script = "cd /sys/fs/cgroup; for f in cgroup.procs cgroup.subtree_control ../cgroup.procs memory.max; do
             echo 1 2>/dev/null > $f && echo \"wrote $f\"; done
@@ -131,7 +131,7 @@ fn k18_only_default_devices_are_allowed() {
 
 #[test]
 #[ignore = "needs root"]
-fn k03_descriptors_of_the_caller_and_keeper_stay_out() {
+fn k03_caller_and_keeper_descriptors_are_not_inherited() {
     let world = world();
     let leaked = fs::File::open("/").unwrap();
     rustix::io::fcntl_setfd(&leaked, rustix::io::FdFlags::empty()).unwrap();
@@ -155,7 +155,7 @@ fn k03_descriptors_of_the_caller_and_keeper_stay_out() {
 
 #[test]
 #[ignore = "needs root"]
-fn k02_our_programs_can_not_be_overwritten_from_inside() {
+fn k02_runtime_binaries_cannot_be_overwritten_from_inside() {
     let world = world();
     let before = fs::read(PROBE).unwrap();
     let script = "i=0; while [ $i -lt 200 ]; do i=$((i+1)); for p in /proc/*/exe; do
@@ -181,7 +181,7 @@ fn k02_our_programs_can_not_be_overwritten_from_inside() {
 
 #[test]
 #[ignore = "needs root"]
-fn pipes_break_as_they_should() {
+fn broken_pipe_terminates_the_writer() {
     let world = world();
     assert_eq!(world.output("pipe", "yes | head -n 1"), "y\n");
 }
@@ -223,7 +223,7 @@ fn a_container_starts_while_hundreds_of_descriptors_are_open() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_read_only_root_filesystem_and_open_files_limit() {
+fn read_only_rootfs_and_nofile_limit_are_applied() {
     let world = world();
     let mut spec =
         world.script("ro", "touch /x 2>/dev/null && echo made; touch /mnt/mesos/sandbox/y && ulimit -n");

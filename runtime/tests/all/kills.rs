@@ -163,7 +163,7 @@ fn k25_a_fork_bomb_is_killed() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_command_that_runs_too_long_is_ended() {
+fn command_is_killed_at_its_time_limit() {
     let world = world();
     let mut spec = world.spec("long", &["sleep", "100"]);
     spec.max_completion = Some(Duration::from_millis(200));
@@ -174,7 +174,7 @@ fn a_command_that_runs_too_long_is_ended() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_keeper_that_gets_sigterm_ends_its_container() {
+fn keeper_stops_its_container_on_sigterm() {
     let world = world();
     let spec = world.spec("stopped", &["sleep", "100"]);
     let mut keeper = world.runtime.launch(&spec).unwrap();

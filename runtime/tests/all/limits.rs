@@ -27,7 +27,7 @@ fn an_oom_kill_is_distinguished_from_other_kills() {
 
 #[test]
 #[ignore = "needs root"]
-fn memory_that_runs_out_around_a_container_is_not_its_own_limit() {
+fn parent_cgroup_oom_is_distinguished_from_the_containers_own() {
     let world = world();
     // The first container creates the parent cgroup.
     world.run(&world.spec("first", &["true"]));
@@ -44,7 +44,7 @@ fn memory_that_runs_out_around_a_container_is_not_its_own_limit() {
 /// On a hybrid host a request is a soft limit, which needs no settings of parent cgroups.
 #[test]
 #[ignore = "needs root"]
-fn requested_memory_is_protected_around_the_containers() {
+fn requested_memory_is_protected_in_parent_cgroups() {
     let world = world();
     let low = format!("/sys/fs/cgroup/{}/memory.low", world.marker);
     let start = |name| {
@@ -182,7 +182,7 @@ const RESOURCES: [(&str, Resource, &str, u64, u64); 16] = [
 
 #[test]
 #[ignore = "needs root"]
-fn resource_limits_are_those_of_the_spec() {
+fn resource_limits_match_the_spec() {
     let world = world();
     let mut spec = world.script("limits", "cat /proc/self/limits");
     spec.user = Some("33:34".into());
@@ -232,7 +232,7 @@ fn a_hard_limit_above_the_agents_own_is_set_or_refused() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_resource_limit_that_is_refused_is_named() {
+fn a_resource_limit_that_is_refused_is_reported() {
     let world = world();
     let refuse = |id: &str, limit: Rlimit, word: &str| {
         let mut spec = world.spec(id, &["true"]);
@@ -310,7 +310,7 @@ fn disk_throughput_is_limited_and_counted() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_io_weight_is_set_or_refused_by_name() {
+fn io_weight_is_applied_or_reported_as_unsupported() {
     let world = world();
     let mut spec = world.spec("share", &["sleep", "100"]);
     spec.limits.io_weight = Some(300);

@@ -23,7 +23,7 @@ fn mapped(mut spec: ContainerSpec) -> ContainerSpec {
 
 #[test]
 #[ignore = "needs root, idmapped mounts"]
-fn root_of_a_user_namespace_is_nobody_outside() {
+fn user_namespace_root_is_unprivileged_on_the_host() {
     let world = mapping_world();
     let script = "id; cat /proc/self/uid_map /proc/self/gid_map; stat -c '%u %g' / /bin /mnt/mesos/sandbox; \
         touch /made /mnt/mesos/sandbox/made; stat -c '%u %g' /made /mnt/mesos/sandbox/made; echo out >> /dev/stdout; \
@@ -81,7 +81,7 @@ fn users_of_a_user_namespace_can_access_their_files() {
 
 #[test]
 #[ignore = "needs root, idmapped mounts"]
-fn a_plain_directory_is_mapped_too() {
+fn plain_directory_rootfs_is_id_mapped() {
     let world = mapping_world();
     let mut spec =
         mapped(world.script("plain", "stat -c %u / /etc/passwd; touch /made; ls /mnt/mesos/sandbox"));
@@ -93,7 +93,7 @@ fn a_plain_directory_is_mapped_too() {
 
 #[test]
 #[ignore = "needs root"]
-fn impossible_user_namespaces_are_refused() {
+fn invalid_user_namespace_settings_are_rejected() {
     let world = world();
     let refuse = |id: &str, word: &str, change: &dyn Fn(&mut ContainerSpec)| {
         let mut spec = mapped(world.spec(id, &["true"]));
@@ -120,7 +120,7 @@ fn impossible_user_namespaces_are_refused() {
 
 #[test]
 #[ignore = "needs root, idmapped mounts"]
-fn k07_masks_can_not_be_removed_in_a_user_namespace() {
+fn k07_masks_cannot_be_removed_in_a_user_namespace() {
     let world = mapping_world();
     let script = "mount -t tmpfs none /tmp && umount /tmp && echo mounts; \
         for p in /proc/keys /proc/sys /sys/firmware /dev /sys; do umount -l $p 2>/dev/null && echo \"uncovered $p\"; done; \
@@ -133,7 +133,7 @@ fn k07_masks_can_not_be_removed_in_a_user_namespace() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_network_of_its_own_has_a_loopback_that_is_up_and_nothing_else() {
+fn private_network_has_only_an_active_loopback() {
     let world = world();
     let mut spec = world.script(
         "net",
@@ -150,7 +150,7 @@ fn a_network_of_its_own_has_a_loopback_that_is_up_and_nothing_else() {
 
 #[test]
 #[ignore = "needs root"]
-fn processes_can_be_shared_with_the_caller() {
+fn pid_namespace_can_be_shared_with_the_caller() {
     let world = world();
     let mut spec = world.script("pids", "readlink /proc/self/ns/pid; [ -d /proc/$0 ] && echo seen");
     spec.argv.push(std::process::id().to_string());
@@ -162,7 +162,7 @@ fn processes_can_be_shared_with_the_caller() {
 
 #[test]
 #[ignore = "needs root"]
-fn shared_memory_is_the_callers_with_its_ipc_namespace() {
+fn sharing_the_ipc_namespace_shares_shared_memory() {
     let world = world();
     let name = format!("/dev/shm/{}", world.marker);
     fs::write(&name, "ours\n").unwrap();

@@ -36,7 +36,7 @@ fn run_victim(world: &World, spec: &ContainerSpec) -> Option<Exit> {
 
 #[test]
 #[ignore = "needs root"]
-fn k04_starting_processes_can_not_be_entered_by_neighbours() {
+fn k04_starting_processes_cannot_be_entered_by_neighbours() {
     let world = world();
     // The attacker sees the host's processes. It reads the descriptors and memory maps of every new process, and tries
     // to open its memory for writing, for which the kernel requires the same rights as for ptrace.
@@ -70,7 +70,7 @@ fn share_rootfs(world: &World, spec: &mut ContainerSpec, own: &str) {
 
 #[test]
 #[ignore = "needs root"]
-fn k05_neighbours_can_not_redirect_mounts() {
+fn k05_neighbours_cannot_redirect_mounts() {
     let world = world();
     let canary = Canary::new();
     let root = world.path("busybox");
@@ -102,7 +102,7 @@ fn k05_neighbours_can_not_redirect_mounts() {
 
 #[test]
 #[ignore = "needs root"]
-fn k05_a_shared_sandbox_can_not_redirect_output() {
+fn k05_a_shared_sandbox_cannot_redirect_output() {
     let world = world();
     let canary = Canary::new();
     let script = "cd /mnt/mesos/sandbox; echo ready; while [ ! -e stop ]; do
@@ -125,7 +125,7 @@ fn k05_a_shared_sandbox_can_not_redirect_output() {
 /// Masked paths are masked from the command's first instruction on, or the start fails.
 #[test]
 #[ignore = "needs root"]
-fn k06_neighbours_can_not_unmask_paths() {
+fn k06_neighbours_cannot_unmask_paths() {
     let world = world();
     let pattern = fs::read_to_string("/proc/sys/kernel/core_pattern").unwrap();
     // Only in this test's containers: the host's own /dev must not be attacked.

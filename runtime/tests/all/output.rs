@@ -53,7 +53,7 @@ fn output_can_be_reopened_after_it_was_closed() {
 /// Java, Node.js and others adapt to the limits in these files; without them they would use the host's memory size.
 #[test]
 #[ignore = "needs root"]
-fn limits_can_be_read_inside() {
+fn cgroup_limits_are_readable_inside_the_container() {
     let world = world();
     let script = "cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes 2>/dev/null; \
         cat cpu.max cpu/cpu.cfs_quota_us 2>/dev/null; echo 1 2>/dev/null >memory/memory.limit_in_bytes && echo wrote; \

@@ -51,7 +51,7 @@ fn a_container_outlives_its_caller_and_is_found_again() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_container_that_ends_unobserved_leaves_its_record() {
+fn container_that_exits_unobserved_leaves_an_exit_record() {
     let world = world();
     let spec = world
         .script("alone", "echo ready; while [ ! -e /mnt/mesos/sandbox/go ]; do sleep 0.05; done; kill -9 $$");
@@ -66,7 +66,7 @@ fn a_container_that_ends_unobserved_leaves_its_record() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_keeper_that_was_killed_is_found_as_lost_and_cleaned_up() {
+fn killed_keeper_is_reported_as_lost_and_cleaned_up() {
     let world = world();
     let spec = world.script("lost", "trap '' TERM HUP; echo ready; while :; do sleep 100; done");
     let mut keeper = world.runtime.launch(&spec).unwrap();
@@ -105,7 +105,7 @@ fn containers_are_found_after_the_cgroups_root_was_changed() {
 
 #[test]
 #[ignore = "needs root"]
-fn holding_the_containers_cgroup_ends_them_with_their_grace_period() {
+fn stopping_the_cgroup_holder_gives_containers_their_grace_period() {
     let world = world();
     let mut holder =
         Process::new(PROBE).args(["hold-containers", &world.marker]).stdout(Stdio::piped()).spawn().unwrap();
@@ -149,7 +149,7 @@ fn a_keeper_killed_at_any_moment_of_the_start_leaves_nothing_after_cleanup() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_slow_caller_can_not_hold_a_keeper() {
+fn slow_caller_cannot_block_a_keeper() {
     let world = world();
     let spec = world.spec("slow", &["sleep", "100"]);
     let mut keeper = world.start(&spec);

@@ -112,7 +112,7 @@ type Change = fn(&mut ContainerSpec);
 
 #[test]
 #[ignore = "needs root"]
-fn k11_joined_commands_have_the_same_restrictions() {
+fn k11_exec_has_the_containers_restrictions() {
     let world = world();
     let changes: [(&str, Change); 4] = [
         ("root", |_| {}),
@@ -146,7 +146,7 @@ fn k11_joined_commands_have_the_same_restrictions() {
 
 #[test]
 #[ignore = "needs root"]
-fn k03_joined_commands_inherit_no_descriptors() {
+fn k03_exec_inherits_no_descriptors() {
     let world = world();
     let (spec, keeper) = sleeper(&world, "fds", |_| {});
     // The last descriptor is that of the directory being listed.
@@ -169,7 +169,7 @@ fn k03_joined_commands_inherit_no_descriptors() {
 
 #[test]
 #[ignore = "needs root, idmapped mounts"]
-fn joined_commands_are_in_the_user_namespace() {
+fn exec_runs_in_the_containers_user_namespace() {
     let world = mapping_world();
     let (spec, keeper) = sleeper(&world, "mapped", |spec| spec.user_namespace = Some(IDS));
     let (text, exit) =
@@ -182,7 +182,7 @@ fn joined_commands_are_in_the_user_namespace() {
 
 #[test]
 #[ignore = "needs root"]
-fn commands_join_a_container_without_a_command() {
+fn exec_works_in_a_container_without_a_command() {
     let world = world();
     let (spec, keeper) = sleeper(&world, "idle", |spec| {
         (spec.kind, spec.argv) = (ContainerKind::Shared, Vec::new());
@@ -196,7 +196,7 @@ fn commands_join_a_container_without_a_command() {
 
 #[test]
 #[ignore = "needs root"]
-fn exit_codes_signals_input_and_refused_commands() {
+fn sessions_handle_exit_codes_signals_input_and_invalid_commands() {
     let world = world();
     let (spec, keeper) = sleeper(&world, "plain", |_| {});
     assert_eq!(output(&world, &spec, script("exit 7")).1, Exit::Code(7));
@@ -242,7 +242,7 @@ fn exit_codes_signals_input_and_refused_commands() {
 
 #[test]
 #[ignore = "needs root"]
-fn k16_joined_commands_ignore_later_changes_of_the_user_database() {
+fn k16_exec_ignores_later_changes_to_the_user_database() {
     let world = world();
     let (spec, keeper) = sleeper(&world, "user", |spec| spec.user = Some("web".into()));
     let passwd = format!("/proc/{}/root/etc/passwd", pid_of(&world, &spec));
@@ -267,7 +267,7 @@ fn pid_of(world: &World, spec: &ContainerSpec) -> u32 {
 
 #[test]
 #[ignore = "needs root"]
-fn a_terminal_has_a_size_and_passes_keys_on_as_signals() {
+fn terminal_has_a_size_and_turns_control_keys_into_signals() {
     let world = world();
     let (spec, keeper) = sleeper(&world, "tty", |spec| spec.user = Some("web".into()));
     let request = JoinRequest {
@@ -350,7 +350,7 @@ fn sessions_end_with_their_container() {
 /// The observer sees the container's processes from before their start until after their end.
 #[test]
 #[ignore = "needs root"]
-fn k04_joining_processes_can_not_be_entered() {
+fn k04_starting_exec_processes_cannot_be_entered() {
     let world = world();
     let spy = "echo ready; while [ ! -e /mnt/mesos/sandbox/stop ]; do for p in /proc/[0-9]*; do
         exe=$(readlink $p/exe); case $exe in /bin/busybox) continue ;; '') ;; *) echo \"exe $p $exe $(cat $p/comm)\" ;; esac
@@ -382,7 +382,7 @@ fn k04_joining_processes_can_not_be_entered() {
 
 #[test]
 #[ignore = "needs root"]
-fn input_of_callers_reaches_the_containers_own_command() {
+fn attached_stdin_reaches_the_main_command() {
     let world = world();
     let mut spec = world.script("reader", "cat; echo end");
     spec.stdin = Stdin::Pipe;
@@ -407,7 +407,7 @@ fn input_of_callers_reaches_the_containers_own_command() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_container_on_a_terminal_writes_to_its_file() {
+fn terminal_output_is_written_to_the_log_file() {
     let world = world();
     let mut spec = world
         .script("typed", "read line; echo \"got $line\"; readlink /proc/self/fd/1; echo err >&2; exit 4");
@@ -425,7 +425,7 @@ fn a_container_on_a_terminal_writes_to_its_file() {
 
 #[test]
 #[ignore = "needs root"]
-fn copies_need_no_program_of_the_image() {
+fn copy_needs_no_tools_in_the_image() {
     let world = world();
     let (spec, keeper) = sleeper(&world, "bare", |spec| spec.user = Some("web".into()));
     let root = format!("/proc/{}/root", pid_of(&world, &spec));

@@ -91,7 +91,7 @@ fn containers_in_one_network_reach_each_other_but_not_the_hosts_loopback() {
 
 #[test]
 #[ignore = "needs root"]
-fn names_and_files_belong_to_the_network() {
+fn hostname_and_dns_files_follow_the_shared_network() {
     let world = world();
     let hosts = world.path("hosts");
     fs::write(&hosts, "127.0.0.1 pod\n").unwrap();
@@ -164,7 +164,7 @@ fn shared_memory_belongs_to_the_ipc_namespace() {
 
 #[test]
 #[ignore = "needs root, idmapped mounts"]
-fn children_have_users_and_limits_of_their_own() {
+fn nested_containers_have_their_own_users_and_limits() {
     let world = mapping_world();
     let mut pod = parent(&world, "pod");
     pod.user_namespace = Some(IDS);
@@ -189,7 +189,7 @@ fn children_have_users_and_limits_of_their_own() {
 
 #[test]
 #[ignore = "needs root"]
-fn limits_hold_for_containers_within_and_these_end_with_the_outer_one() {
+fn nested_containers_obey_parent_limits_and_stop_with_the_parent() {
     let world = world();
     let mut pod = parent(&world, "pod");
     pod.limits.pids_max = Some(12);
@@ -236,7 +236,7 @@ fn finish_outer(mut keeper: KeeperHandle) -> runtime::ExitRecord {
 
 #[test]
 #[ignore = "needs root"]
-fn a_parent_that_ends_while_a_child_starts_leaves_it_running_or_refused() {
+fn child_starts_or_fails_cleanly_if_its_parent_exits_meanwhile() {
     let world = world();
     let (mut ran, mut refused) = (0, 0);
     for round in 0..rounds(40u32, 2000) {
@@ -281,7 +281,7 @@ fn a_parent_that_ends_while_a_child_starts_leaves_it_running_or_refused() {
 /// The parent's root may change every path in its own files, and here also mounts.
 #[test]
 #[ignore = "needs root"]
-fn k05_a_parent_can_not_redirect_what_its_children_share() {
+fn k05_a_parent_cannot_redirect_what_its_children_share() {
     let world = world();
     let canary = Canary::new();
     let script = "umount /dev/shm; rmdir /dev/shm; ln -s /proc/1/root$0 /dev/shm; rm -r /etc; mkdir /etc

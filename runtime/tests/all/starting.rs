@@ -16,7 +16,7 @@ fn pause(time: Duration) {
 
 #[test]
 #[ignore = "needs root"]
-fn a_caller_killed_at_any_moment_of_a_launch_leaves_a_container_or_nothing() {
+fn caller_crash_during_launch_leaves_no_partial_container() {
     let world = world();
     let mut kinds = [0; 3];
     for step in 0..60u32 {
@@ -101,7 +101,7 @@ fn recovery_waits_for_a_starting_keeper() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_keeper_that_stopped_answering_before_recovery_still_holds_its_container() {
+fn container_of_an_unresponsive_keeper_is_recovered_as_running() {
     let world = world();
     let spec = world.spec("stopped", &["sleep", "1000"]);
     let mut keeper = world.start(&spec);

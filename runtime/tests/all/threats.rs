@@ -32,7 +32,7 @@ fn k01_links_are_refused_in_a_user_namespace_as_well() {
 
 #[test]
 #[ignore = "needs root"]
-fn k05_exchanged_mount_points_do_not_lead_outside() {
+fn k05_swapped_mount_points_cannot_escape_the_rootfs() {
     let world = world();
     let canary = Canary::new();
     let root = world.path("busybox");
@@ -82,7 +82,7 @@ fn k05_exchanged_mount_points_do_not_lead_outside() {
 
 #[test]
 #[ignore = "needs root"]
-fn k08_no_console_and_no_terminal_of_the_host() {
+fn k08_host_console_and_terminals_are_inaccessible() {
     let world = world();
     let mut spec = world.script(
         "console",
@@ -99,7 +99,7 @@ fn k08_no_console_and_no_terminal_of_the_host() {
 
 #[test]
 #[ignore = "needs root"]
-fn k09_an_image_can_not_replace_proc() {
+fn k09_an_image_cannot_replace_proc() {
     let world = world();
     let script = "stat -f -c %T /proc; cat /proc/self/oom_score_adj /proc/1/oom_score_adj; cat /proc/self/attr/current 2>/dev/null | head -c 4; \
         grep NoNewPrivs /proc/self/status; cat /proc/self/setgroups";
@@ -124,7 +124,7 @@ fn k09_an_image_can_not_replace_proc() {
 
 #[test]
 #[ignore = "needs root"]
-fn k10_nothing_is_made_on_the_host_for_an_image() {
+fn k10_image_cannot_create_files_on_the_host() {
     let world = world();
     let canary = Canary::new();
     let mut ran = 0;
@@ -272,7 +272,7 @@ fn process_tree(pid: u32) -> Vec<u32> {
 
 #[test]
 #[ignore = "needs root"]
-fn k21_directories_are_closed_to_others() {
+fn k21_directories_are_inaccessible_to_other_users() {
     let world = world();
     let keeper = world.start(&world.spec("closed", &["sleep", "1000"]));
     let mut waiting = vec![world.config.runtime_dir.clone()];
@@ -318,7 +318,7 @@ fn k22_short_connections_leak_nothing() {
 
 #[test]
 #[ignore = "needs root"]
-fn k23_exchanged_output_files_are_not_followed() {
+fn k23_swapped_output_files_are_not_followed() {
     let world = world();
     let canary = Canary::new();
     // The keeper opens the file with the first output.
@@ -334,7 +334,7 @@ fn k23_exchanged_output_files_are_not_followed() {
 
 #[test]
 #[ignore = "needs root"]
-fn k24_nothing_of_an_image_runs_on_the_host() {
+fn k24_no_image_code_runs_on_the_host() {
     let world = world();
     let canary = Canary::new();
     let trap = format!("#!/bin/sh\ntouch {}/sprung /mnt/mesos/sandbox/sprung\n", canary.path().display());

@@ -81,7 +81,7 @@ fn missing_sources_and_links_are_refused() {
 
 #[test]
 #[ignore = "needs root"]
-fn k05_exchanged_volume_paths_do_not_lead_outside() {
+fn k05_swapped_volume_paths_cannot_escape_the_rootfs() {
     let world = world();
     let canary = Canary::new();
     let (real, link) = (world.path("real"), world.path("link"));
@@ -133,7 +133,7 @@ fn sandbox_volumes_are_mounted_at_their_targets() {
 
 #[test]
 #[ignore = "needs root"]
-fn memory_directories_and_secrets_are_never_on_disk() {
+fn tmpfs_volumes_and_secrets_never_reach_the_disk() {
     let world = world();
     let script = "cat /run/secrets/key && stat -c '%a %u' /run/secrets/key && ! touch /run/secrets/key && \
                   echo kept > /scratch/file && ! dd if=/dev/zero of=/scratch/large bs=64k count=100 && \
@@ -167,7 +167,7 @@ fn memory_directories_and_secrets_are_never_on_disk() {
 
 #[test]
 #[ignore = "needs root"]
-fn volumes_in_dev_and_the_hosts_cgroups_follow_at_the_end() {
+fn dev_and_host_cgroup_volumes_are_mounted_last() {
     let world = world();
     let directory = directory(&world);
     let script = "cat /dev/log /dev/more/file && ls /hostfs/sys/fs/cgroup | grep -q . && \
@@ -184,7 +184,7 @@ fn volumes_in_dev_and_the_hosts_cgroups_follow_at_the_end() {
 
 #[test]
 #[ignore = "needs root"]
-fn without_an_image_nothing_is_made_on_the_host() {
+fn imageless_volumes_create_nothing_on_the_host() {
     let world = world();
     let directory = directory(&world);
     // The parent directory must show nothing but the sandbox.
@@ -234,7 +234,7 @@ fn volumes_keep_their_owners_in_a_user_namespace() {
 
 #[test]
 #[ignore = "needs root, idmapped mounts"]
-fn a_remapped_root_uses_old_data_and_creates_no_file_of_the_hosts_root() {
+fn remapped_root_reads_old_data_and_creates_no_host_root_files() {
     let world = mapping_world();
     let directory = directory(&world);
     fs::set_permissions(directory.join("inner"), fs::Permissions::from_mode(0o700)).unwrap();

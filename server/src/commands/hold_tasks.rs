@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readiness_reaches_an_abstract_socket() {
+    fn systemd_readiness_is_sent_to_an_abstract_socket() {
         let name = format!("tepui-test-notify-{}", std::process::id());
         let listener = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         send_ready(format!("@{name}").as_ref()).unwrap();

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_what_the_command_prints() {
+    fn ip_discovery_command_output_is_the_address() {
         let discovered = |line: &str| {
             let mut values = FlagValues::default();
             let mut flags = agent::Flags::default();

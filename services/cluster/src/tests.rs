@@ -74,7 +74,7 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, ClusterError>, part: &str)
 }
 
 #[tokio::test]
-async fn hosts_join_through_any_server_and_follow_the_view() {
+async fn hosts_join_through_any_server_and_track_membership() {
     let hosts = Hosts::new(1);
     let first = hosts.server(1, None).await;
     let token = first.handle().create_token(NewToken::agent()).await.unwrap();

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_short() {
+    fn amounts_are_formatted_compactly() {
         assert_eq!(
             [0.0, 2.5, 16.0, 0.001, 1105.0, 31_204.0].map(number).join(" "),
             "0 2.5 16 0.001 1105 31,204"

@@ -218,14 +218,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_from_outside_stay_texts() {
+    fn untrusted_text_is_escaped() {
         let status = Status::new(Look::Bad, "<script>alert('x')</script>\"").to_string();
         assert!(status.starts_with(r#"<span class="st bad">&#60;script&#62;"#), "{status}");
         assert_eq!(status.matches('<').count(), 2);
     }
 
     #[test]
-    fn many_instances_are_a_bar() {
+    fn many_instances_are_drawn_as_a_bar() {
         let few = Ticks::new(2, 1, 1, 0).to_string();
         assert!(few.contains(r#"aria-label="2 running, 1 starting, 1 unhealthy""#), "{few}");
         assert_eq!(few.matches("<i ").count(), 4);
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_exact_for_programs() {
+    fn times_include_a_machine_readable_value() {
         let time = Time::ago(1_794_476_527.0, 1_794_476_587.0 + 60.0).to_string();
         assert_eq!(time, r#"<time datetime="2026-11-12T09:42:07Z">2 min ago</time>"#);
         assert!(Time::age(0.0, 5.0).to_string().contains(" data-age>5 s<"));

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_draw_as_on_an_xterm() {
+    fn screen_emulates_xterm() {
         for (written, rows, cursor) in [
             ("hello\r\nworld", "hello|world||", (5, 1)),
             ("0123456789ab", "0123456789|ab||", (2, 1)),
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn styles_are_those_that_programs_ask_for() {
+    fn requested_text_styles_are_applied() {
         let run = |text: &str, ink: &str, paper: &str, style: &str| {
             Run(text.to_owned(), ink.to_owned(), paper.to_owned(), style.to_owned())
         };
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_has_what_changed() {
+    fn frame_contains_only_changes() {
         let mut screen = screen("");
         assert_eq!(screen.write(b"\r\n\x1b[6nab\x1b[6n\x1b[c"), "\x1b[2;1R\x1b[2;3R\x1b[?1;2c");
         screen.write(b"\x1b[?1h\x1b[?2004h");

@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_are_short() {
+    fn times_are_described_briefly() {
         let words = [4.0, 59.0, 90.0, 5399.0, 7200.0, 200_000.0, -30.0].map(words);
         assert_eq!(words.join(", "), "4 s, 59 s, 2 min, 90 min, 2 h, 2 d, 30 s");
     }

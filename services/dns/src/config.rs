@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn without_flags_only_this_machine_is_answered() {
+    fn default_config_serves_only_localhost() {
         let config = with(&[]).unwrap();
         assert_eq!(config.master, Some("127.0.0.1:5050".parse().unwrap()));
         assert_eq!(config.listener, Some("127.0.0.1:8053".parse().unwrap()));
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_used_is_named() {
+    fn invalid_flags_are_reported() {
         for (flag, value, word) in [
             ("listener", "eth0", "127.0.0.1"),
             ("port", "70000", "in range"),

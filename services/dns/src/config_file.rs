@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_become_flags() {
+    fn config_file_keys_map_to_flags() {
         let text = "\u{feff}{\r\n\"zk\": \"zk://127.0.0.1:2181/mesos\", \"masters\": [\"10.0.0.1:5050\", \"10.0.0.2:5050\"],
             \"REFRESHSECONDS\": 30, \"SOAMname\": \"ns1.mesos\", \"IPSources\": [\"host\"], \"dnson\": true, \"port\": \"8053\",
             \"zoneResolvers\": {\"weave\": [\"172.17.0.1\"], \"consul\": [\"127.0.0.1:8600\", \"10.0.0.3\"]},
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_and_certificates_are_for_the_masters() {
+    fn credentials_and_certificates_apply_to_master_connections() {
         let credentials = r#""mesosCredentials": {"principal": "me", "Secret": "hush"}"#;
         let with = |more: &str| read(&format!("{{{credentials}, {more}}}"));
         let flags = "mesos_authentication_principal=me\nmesos_authentication_secret=hush\n";
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_config_files_are_reported() {
         for (text, word) in [
             ("", "invalid JSON"),
             ("[]", "invalid JSON"),

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_is_made_once_and_only_its_owner_reads_it() {
+    fn admin_credentials_are_created_once_and_private() {
         let directory = tempfile::tempdir().unwrap();
         assert!(read(directory.path()).is_err());
         let login = read_or_create(directory.path()).unwrap();
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_are_those_of_zookeeper() {
+    fn hashes_match_zookeeper() {
         assert_eq!(hash("super:secretpw"), "super:kdkHZPry8XrtME7WGJ+d+Md0E1w=");
     }
 }

@@ -227,13 +227,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_those_of_exhibitor() {
+    fn lists_match_exhibitor() {
         assert_eq!(list_form(&["a", "b"], 2181), "count=2&server0=a&server1=b&port=2181");
         assert_eq!(list_form(&["fd00::1"], 1), "count=1&server0=fd00%3A%3A1&port=1");
     }
 
     #[test]
-    fn states_have_the_codes_of_exhibitor() {
+    fn states_use_exhibitor_codes() {
         let server = Server::new(1, "m1", crate::logic::Ports::default());
         let state = |answer| ServerAnswer { server: server.clone(), answer }.state();
         assert_eq!(state(None), (1, "down"));

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_flags_are_named() {
+    fn wrong_flags_are_reported() {
         for (flag, value, word) in [
             ("servers", "127.0.0.1,127.0.0.2", "--id=N"),
             ("servers", "a b/c", "not a valid server"),

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_is_found_in_its_directory() {
+    fn zookeeper_release_is_found_in_its_directory() {
         let directory = tempfile::tempdir().unwrap();
         let release = |name: &str| {
             let libraries = directory.path().join(name).join("lib");

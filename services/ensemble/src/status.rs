@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_needs_a_leader() {
+    fn quorum_requires_a_leader() {
         let members = Membership::parse_list("m1,m2,m3", Ports::default()).unwrap();
         let check = |answers: [Option<Answer>; 3]| {
             let all: Vec<(&Server, Option<Answer>)> = members.servers.iter().zip(answers).collect();
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_and_problems_are_for_people() {
+    fn status_rows_and_problems_are_human_readable() {
         let members = Membership::parse_list("m1,m2,m3", Ports::default()).unwrap();
         let row = |n: usize, answer: Option<Answer>| {
             ServerStatus::new(&members.servers[n], answer.as_ref(), Some(2000).filter(|_| n == 0))

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn without_flags_only_this_machine_is_served() {
+    fn default_config_serves_only_localhost() {
         let config = with(&[]).unwrap();
         assert_eq!((config.ip.is_loopback(), config.port, config.needs_login), (true, 8000, false));
         assert_eq!(config.master, "127.0.0.1:5050".parse().unwrap());
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn other_hosts_must_log_in() {
+    fn remote_access_requires_authentication() {
         assert!(with(&[("ip", "0.0.0.0")]).unwrap().needs_login);
         assert!(!with(&[("ip", "0.0.0.0"), ("insecure", "true")]).unwrap().needs_login);
         assert!(with(&[("credentials", "/c")]).unwrap().needs_login);
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn unusable_values_are_named() {
+    fn unusable_values_are_reported() {
         for (flag, value) in [
             ("master", "m1"),
             ("ip", "eth0"),

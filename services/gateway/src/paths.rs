@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn routes_see_the_path_that_apps_see() {
+    fn routing_uses_the_same_path_as_the_app() {
         for (path, expected) in [
             ("/", "/"),
             ("/a/b.c", "/a/b.c"),
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_removed() {
+    fn path_prefix_is_stripped() {
         let prefixes = ["/api/v2".to_owned(), "/api".to_owned()];
         let without = |uri: &str| {
             let mut uri = uri.parse().unwrap();

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_scale_is_a_small_whole_number() {
+    fn timeout_scale_must_be_a_small_integer() {
         assert_eq!(["", " 3\n", "100"].map(parse_scale), [Some(1), Some(3), Some(100)]);
         assert_eq!(["0", "101", "1.5", "x"].map(parse_scale), [None; 4]);
     }

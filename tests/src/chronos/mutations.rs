@@ -98,7 +98,7 @@ macro_rules! mutations {
 
 mutations! {
     accept_waits_for_the_record: EarlyAccept "has no record";
-    ends_are_acknowledged_after_the_write: EarlyAcknowledge "is doubled" or "but is reported as missed";
+    terminal_updates_are_acknowledged_after_the_write: EarlyAcknowledge "is doubled" or "but is reported as missed";
     cursor_and_run_are_written_together: SplitRecords "has disappeared";
     calls_stay_in_order: ReorderedCalls "is doubled";
     windows_are_checked_after_the_write: LateLaunches "after its window" by 7;

@@ -7,7 +7,7 @@ use crate::framework::seeds;
 const DEFAULT_SEEDS: u64 = 8;
 
 #[test]
-fn whatever_happens_each_due_run_starts_once_or_is_reported() {
+fn each_due_run_starts_once_or_is_reported_under_random_faults() {
     let Some(totals) = seeds::run(DEFAULT_SEEDS, |seed| Simulation::new(seed, None)) else { return };
     let [seeds, events, starts, missed, dependent] = totals;
     println!("{seeds} seeds: {events} events, {starts} tasks started, {missed} reports of missed runs");

@@ -189,7 +189,7 @@ fn simulate(seed: u64, tracing: bool) -> Result<Sums, String> {
 
 /// `SIM_ELECTIONS` sets the number of seeds.
 #[test]
-fn whatever_happens_one_at_a_time_leads_and_in_the_end_one_does() {
+fn at_most_one_master_leads_and_one_is_eventually_elected() {
     let wanted = std::env::var("SIM_ELECTIONS").ok().and_then(|text| text.parse().ok()).unwrap_or(300);
     let first = std::env::var("SIM_ELECTION").ok().and_then(|text| text.parse().ok());
     let seeds = first.map_or(0..wanted, |seed| seed..seed + 1);

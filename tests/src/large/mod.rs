@@ -235,7 +235,7 @@ mod system {
     use super::*;
 
     #[test]
-    fn many_agents_with_ten_tasks_each() {
+    fn cluster_scales_to_many_agents_with_ten_tasks_each() {
         let agents = agents();
         let tasks = agents * TASKS_PER_AGENT;
         let cluster = Cluster::new(agents, &resources(HOST_RESOURCES), FRAMEWORKS, tasks);

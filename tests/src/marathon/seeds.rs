@@ -9,7 +9,7 @@ const DEFAULT_SEEDS_WITH_VOLUMES: u64 = 4;
 const DEFAULT_SEEDS_WITH_IMAGES: u64 = 2;
 
 #[test]
-fn whatever_happens_apps_run_as_they_should() {
+fn apps_converge_under_random_faults() {
     let Some(totals) = seeds::run(DEFAULT_SEEDS, |seed| Simulation::new(seed, None)) else { return };
     let [seeds, events, launches, kills, strict] = totals;
     println!("{seeds} seeds: {events} events, {launches} launches");

@@ -362,7 +362,7 @@ impl Cluster {
 }
 
 #[test]
-fn quota_holds_whatever_happens_to_registry_and_master() {
+fn quota_holds_under_registry_and_master_faults() {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let seeds =
         number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(DEFAULT_SEEDS), |seed| seed..seed + 1);

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_broken_bound_fails_the_run() {
+    fn only_an_exceeded_bound_fails_the_run() {
         let mut sandboxed = Figures::default();
         sandboxed.aim_at_most("takeover", 3.0, " s", 2.0);
         let mut figures = Figures::default();

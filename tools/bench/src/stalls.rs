@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn watching_begins_and_ends() {
+    fn stall_monitor_stops_when_dropped() {
         let monitor = StallMonitor::start();
         let (from, is_stopped) =
             (SystemTime::now().duration_since(UNIX_EPOCH).unwrap(), monitor.is_stopped.clone());
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_machine_stood_still_when_no_processor_ran() {
+    fn stall_is_counted_only_when_all_cpus_paused() {
         let late = |spans: &[Span]| Arc::new(Mutex::new(spans.to_vec()));
         let first = late(&[span(10, 20), span(30, 36), span(50, 60)]);
         let second = late(&[span(12, 40), span(70, 80)]);

@@ -81,7 +81,7 @@ random_tests!(
 );
 
 #[test]
-fn every_target_holds_on_its_seeds() {
+fn every_fuzz_target_passes_its_seeds() {
     let _serial = SERIAL.lock();
     for target in TARGETS {
         let seeds = seeds::of(target.name);
@@ -97,7 +97,7 @@ fn every_target_holds_on_its_seeds() {
 }
 
 #[test]
-fn seeds_are_few_and_each_directory_has_a_target() {
+fn fuzz_seeds_are_few_and_each_directory_has_a_target() {
     let directories = fs::read_dir(seeds::directory()).expect("the directory of seeds").flatten();
     for directory in directories.map(|entry| entry.file_name()) {
         assert!(TARGETS.iter().any(|target| target.name == directory), "{directory:?}");

@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_in_the_query() {
+    fn log_offsets_are_parsed_from_the_query() {
         let read = |text: &str| Offsets::read(&Query::parse(text));
         assert_eq!(read(""), Ok(Offsets([None, None])));
         assert_eq!(read("stdout=0&stderr=12"), Ok(Offsets([Some(0), Some(12)])));
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_on_when_they_grow_are_replaced_or_cut() {
+    fn following_a_file_survives_growth_rotation_and_truncation() {
         let sandbox = tempfile::tempdir().unwrap();
         let (stdout, stderr) = (sandbox.path().join("stdout"), sandbox.path().join("stderr"));
         fs::write(&stdout, "old").unwrap();
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_rest_is_read_after_the_end() {
+    async fn remaining_output_is_read_after_the_container_exits() {
         let sandbox = tempfile::tempdir().unwrap();
         let (client, mut pieces) = mpsc::channel(1);
         let (end, ended) = tokio::sync::oneshot::channel::<()>();

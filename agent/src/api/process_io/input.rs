@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_read_as_mesos_does() {
+    fn input_records_are_parsed_as_in_mesos() {
         let size = WindowSize { rows: 30, columns: 90 };
         for (record, expected) in [
             (r#"{"type":"DATA","data":{"type":"STDIN","data":"aGk="}}"#, Ok(InputRecord::Write("hi".into()))),

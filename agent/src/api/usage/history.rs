@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn points_cover_only_the_time_in_which_the_executor_ran() {
+    fn usage_samples_cover_only_the_executors_lifetime() {
         let ages = |series: Series, now| series.points(now).iter().map(|point| point.age).collect::<Vec<_>>();
         assert_eq!(ages(series([100, 130, 160].into_iter()), 235.0), [90, 120]);
         assert_eq!(ages(series([100, 101].into_iter()), 101.0), [0]);

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_figures_are_not_zero() {
+    fn unknown_statistics_are_not_reported_as_zero() {
         let mut all = Statistics { cpu_user_us: Some(2), memory_limit_bytes: Some(9), ..Default::default() };
         let inner = Statistics {
             cpu_user_us: Some(3),

@@ -22,7 +22,7 @@ fn unhealthy(failures: u32, kills: bool) -> CheckResults {
 }
 
 #[test]
-fn each_failure_is_said_and_the_last_one_ends_the_task() {
+fn each_health_failure_is_reported_and_the_last_kills_the_task() {
     let mut world = World::registered();
     world.run(&with_killing(framework("F", true)), task("t"));
     world.started();
@@ -63,7 +63,7 @@ fn each_failure_is_said_and_the_last_one_ends_the_task() {
 
 /// Mesos: the type of the check is in every status of its task, and the last health result is repeated.
 #[test]
-fn a_check_is_said_whenever_it_finds_something_else() {
+fn check_result_is_reported_when_it_changes() {
     let mut info = task("t");
     let mut check = v1::CheckInfo::default();
     check.set_type(v1::check_info::Type::Command);
@@ -91,7 +91,7 @@ fn a_check_is_said_whenever_it_finds_something_else() {
 }
 
 #[test]
-fn results_that_nobody_acknowledges_do_not_pile_up() {
+fn unacknowledged_check_results_do_not_accumulate() {
     let mut world = World::running(true);
     for failures in 1..=100 {
         checked(&mut world, unhealthy(failures, false));
@@ -106,7 +106,7 @@ fn results_that_nobody_acknowledges_do_not_pile_up() {
 }
 
 #[test]
-fn nothing_is_said_of_the_checks_of_a_task_that_is_being_killed() {
+fn checks_are_not_reported_while_a_task_is_being_killed() {
     let mut world = World::running(true);
     world.kill("t", None);
     checked(&mut world, unhealthy(1, true));

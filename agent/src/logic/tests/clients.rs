@@ -42,7 +42,7 @@ fn end(world: &mut World, container: &ContainerId, exit: ContainerExit) {
 }
 
 #[test]
-fn the_end_of_a_task_waits_for_all_containers_in_its_own() {
+fn terminal_update_waits_for_nested_containers() {
     let mut world = running();
     let inner = nested_id(&world.container_of("a"), "c");
     let deep = nested_id(&inner, "d");
@@ -69,7 +69,7 @@ fn the_end_of_a_task_waits_for_all_containers_in_its_own() {
 
 /// Recorded case 3-nested/parent-ends.
 #[test]
-fn containers_are_forgotten_with_their_executor_but_not_for_clients_that_wait() {
+fn containers_are_removed_with_their_executor_but_waiters_are_answered() {
     let mut world = World::registered();
     world.launch(&framework("F", false), &custom("x"), &["t"], false);
     world.start("x");
@@ -111,7 +111,7 @@ fn standalone_containers_outlive_the_agent_and_their_exit_status_is_reported_onc
 }
 
 #[test]
-fn an_id_can_be_used_again_after_the_end_of_its_container() {
+fn container_id_is_reusable_after_exit() {
     let mut world = World::registered();
     let id = ContainerId::new("alone");
     launch(&mut world, &id);
@@ -134,7 +134,7 @@ fn an_id_can_be_used_again_after_the_end_of_its_container() {
 }
 
 #[test]
-fn containers_within_others_are_known_after_a_restart() {
+fn nested_containers_are_recovered_after_a_restart() {
     let mut world = running();
     let a = world.container_of("a");
     let [runs, ended] = ["r", "x"].map(|name| nested_id(&a, name));
@@ -177,7 +177,7 @@ fn a_failed_start_has_an_exit_status() {
 }
 
 #[test]
-fn commands_have_the_user_of_the_executor_around_them() {
+fn nested_commands_inherit_the_executors_user() {
     let mut world = World::registered();
     let mut executor = custom("x");
     executor.command.as_mut().unwrap().user = Some("web".to_owned());

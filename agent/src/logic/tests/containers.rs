@@ -12,7 +12,7 @@ fn session(world: &mut World, name: &str) -> ContainerId {
 }
 
 #[test]
-fn a_session_is_known_until_its_container_is_forgotten_and_the_master_learns_nothing_of_it() {
+fn sessions_are_tracked_until_container_removal_and_hidden_from_the_master() {
     let mut world = World::running(true);
     let parent = world.container();
     let (shell, other) = (session(&mut world, "shell"), session(&mut world, "other"));
@@ -43,7 +43,7 @@ fn a_session_is_known_until_its_container_is_forgotten_and_the_master_learns_not
 }
 
 #[test]
-fn of_many_sessions_that_have_ended_the_last_are_remembered() {
+fn only_the_latest_finished_sessions_are_kept() {
     let mut world = World::registered();
     world.run(&framework("F", false), task("t"));
     world.started();
@@ -60,7 +60,7 @@ fn of_many_sessions_that_have_ended_the_last_are_remembered() {
 }
 
 #[test]
-fn ends_are_told_as_by_wait() {
+fn exits_are_encoded_as_wait_statuses() {
     let of = |status| ContainerExit { status, shortage: None, killed: None }.wait_status();
     assert_eq!((of(ExitStatus::Code(7)), of(ExitStatus::Signal(9))), (7 << 8, 9));
     assert_eq!((of(ExitStatus::Code(0)), of(ExitStatus::Code(255))), (0, 255 << 8));

@@ -20,7 +20,7 @@ fn subscribed() -> World {
 }
 
 #[test]
-fn an_executor_that_goes_well() {
+fn executor_lifecycle_completes_normally() {
     let mut world = World::registered();
     world.launch(&framework("F", true), &custom("x"), &["t"], false);
     world.start("x");
@@ -57,7 +57,7 @@ fn an_executor_that_goes_well() {
 }
 
 #[test]
-fn a_running_executor_gains_no_gpus() {
+fn gpus_cannot_be_added_to_a_running_executor() {
     let mut world = subscribed();
     let mut wanted = task("u");
     wanted.resources.extend(model::resources::parse("gpus:1", &model::Role::star()).unwrap().to_wire());
@@ -119,7 +119,7 @@ fn an_update_is_acknowledged_to_the_executor_once_it_is_on_disk() {
 }
 
 #[test]
-fn a_container_grows_before_a_task_is_delivered_and_messages_do_not_overtake_it() {
+fn container_is_resized_before_task_delivery_and_messages_stay_in_order() {
     let mut world = subscribed();
     world.disk = false;
     world.launch(&framework("F", true), &custom("x"), &["u"], false);
@@ -137,7 +137,7 @@ fn a_container_grows_before_a_task_is_delivered_and_messages_do_not_overtake_it(
 }
 
 #[test]
-fn calls_are_checked() {
+fn executor_calls_are_validated() {
     let mut world = World::registered();
     assert_eq!(world.check("x", true), Err(ExecutorCallError::UnknownFramework));
     world.launch(&framework("F", true), &custom("x"), &["t"], false);
@@ -205,7 +205,7 @@ fn an_executor_that_ignores_shutdown_is_killed() {
 }
 
 #[test]
-fn an_executor_without_a_task_to_begin_with_is_never_started() {
+fn executor_without_an_initial_task_is_never_started() {
     for is_removed in [false, true] {
         let mut world = World::registered();
         world.disk = false;
@@ -252,7 +252,7 @@ fn the_master_decides_whether_a_launch_starts_an_executor() {
 }
 
 #[test]
-fn a_refused_launch_that_arrives_again_is_not_refused_again() {
+fn duplicate_of_a_rejected_launch_is_not_rejected_twice() {
     let mut world = subscribed();
     world.shut_down("x");
     world.take_log();
@@ -271,7 +271,7 @@ fn a_refused_launch_that_arrives_again_is_not_refused_again() {
 }
 
 #[test]
-fn the_end_of_an_executor_during_a_registration_is_reported_after_it() {
+fn executor_exit_during_registration_is_reported_afterwards() {
     let mut world = subscribed();
     world.update("x", "t", v1::TaskState::TaskFinished);
     world.acknowledge_all();
@@ -287,7 +287,7 @@ fn the_end_of_an_executor_during_a_registration_is_reported_after_it() {
 }
 
 #[test]
-fn launches_of_the_same_task_id_are_told_apart() {
+fn launches_of_the_same_task_id_are_distinguished() {
     let mut world = subscribed();
     world.update("x", "t", v1::TaskState::TaskFinished);
     let end = world.sent[0].clone();
@@ -310,7 +310,7 @@ fn launches_of_the_same_task_id_are_told_apart() {
 }
 
 #[test]
-fn an_acknowledgement_without_a_launch_id_is_for_the_launch_with_that_update() {
+fn acknowledgement_without_a_launch_id_is_matched_by_its_update() {
     let mut world = subscribed();
     world.update("x", "t", v1::TaskState::TaskFinished);
     let end = world.sent[0].clone();
@@ -350,7 +350,7 @@ fn repeated_updates_are_recognized_after_a_restart() {
 }
 
 #[test]
-fn a_lost_launch_is_dropped_if_only_an_earlier_one_with_its_id_is_named() {
+fn lost_launch_is_dropped_when_the_executor_reports_only_an_earlier_one() {
     let mut world = subscribed();
     let end = world.update("x", "t", v1::TaskState::TaskFinished);
     world.acknowledge_all();
@@ -363,7 +363,7 @@ fn a_lost_launch_is_dropped_if_only_an_earlier_one_with_its_id_is_named() {
 }
 
 #[test]
-fn an_executor_that_was_starting_before_a_restart_has_more_time() {
+fn starting_executor_gets_more_time_after_an_agent_restart() {
     let mut world = World::registered();
     world.launch(&framework("F", true), &custom("x"), &["t"], false);
     world.restart(false);
@@ -377,7 +377,7 @@ fn an_executor_that_was_starting_before_a_restart_has_more_time() {
 }
 
 #[test]
-fn an_idle_executor_that_ended_before_a_restart_leaves_nothing() {
+fn an_idle_executor_that_ended_before_a_restart_leaves_nothing_behind() {
     let mut world = subscribed();
     world.update("x", "t", v1::TaskState::TaskFinished);
     world.acknowledge_all();
@@ -391,7 +391,7 @@ fn an_idle_executor_that_ended_before_a_restart_leaves_nothing() {
 
 /// When the first one is recovered, its framework has no other executors yet.
 #[test]
-fn an_executor_that_is_over_after_a_restart_leaves_its_framework_to_the_others() {
+fn recovering_a_finished_executor_keeps_the_frameworks_other_executors() {
     let mut world = World::registered();
     for (executor, task) in [("x", "t"), ("y", "u")] {
         world.launch(&framework("F", true), &custom(executor), &[task], false);

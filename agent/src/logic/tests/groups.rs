@@ -19,7 +19,7 @@ fn running() -> World {
 }
 
 #[test]
-fn a_group_that_goes_well() {
+fn task_group_lifecycle_completes_normally() {
     let mut world = World::registered();
     world.launch(&framework("F", true), &default("e"), &["a", "b"], true);
     ["e", "a", "b"].into_iter().for_each(|name| world.start(name));
@@ -61,7 +61,7 @@ fn a_group_that_goes_well() {
 }
 
 #[test]
-fn a_container_of_a_task_is_within_that_of_its_executor() {
+fn task_container_is_nested_in_the_executor_container() {
     let world = running();
     let (outer, inner) = (world.container_of("e"), world.container_of("a"));
     let status = world.sent[0].status.clone().unwrap();
@@ -80,7 +80,7 @@ fn a_container_of_a_task_is_within_that_of_its_executor() {
 }
 
 #[test]
-fn a_group_is_over_if_one_of_its_tasks_cannot_be_written() {
+fn group_fails_if_a_task_cannot_be_checkpointed() {
     let mut world = World::registered();
     world.disk = false;
     world.launch(&framework("F", true), &default("e"), &["a", "b"], true);
@@ -106,7 +106,7 @@ fn without_ids(log: &str) -> String {
 }
 
 #[test]
-fn an_unhealthy_task_takes_its_group_along() {
+fn unhealthy_task_kills_its_group() {
     let mut world = running();
     let health = Some(Health::Unhealthy { failures: 1, why: "no answer".to_owned(), kills: true });
     let results = CheckResults { health, finding: None };
@@ -129,7 +129,7 @@ fn an_unhealthy_task_takes_its_group_along() {
 }
 
 #[test]
-fn a_group_whose_executor_is_late_gets_that_reason() {
+fn group_reports_the_executor_timeout_as_its_reason() {
     let mut world = World::registered();
     world.launch(&framework("F", true), &custom("x"), &["a", "b"], true);
     world.pass(60.0);
@@ -172,7 +172,7 @@ fn tasks_end_with_the_container_of_their_executor() {
 }
 
 #[test]
-fn a_group_that_had_failed_before_a_restart_is_ended_after_it() {
+fn failed_group_is_killed_after_an_agent_restart() {
     for is_acknowledged in [false, true] {
         let mut world = running();
         world.end("a", exit(3));
@@ -191,7 +191,7 @@ fn a_group_that_had_failed_before_a_restart_is_ended_after_it() {
 }
 
 #[test]
-fn a_task_that_was_not_started_before_a_restart_takes_its_group_along() {
+fn task_not_started_before_a_restart_fails_its_group() {
     let mut world = World::registered();
     world.launch(&framework("F", true), &default("e"), &["a", "b"], true);
     world.start("e");

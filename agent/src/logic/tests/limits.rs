@@ -30,7 +30,7 @@ fn with_disk() -> World {
 
 /// isolators.md: disk/du kills with CONTAINER_LIMITATION_DISK.
 #[test]
-fn too_much_disk_ends_a_task_at_once() {
+fn exceeding_the_disk_quota_kills_a_task_immediately() {
     let mut world = with_disk();
     over(&mut world);
     over(&mut world);
@@ -48,7 +48,7 @@ fn too_much_disk_ends_a_task_at_once() {
 }
 
 #[test]
-fn a_task_that_ends_by_itself_or_by_a_kill_is_not_over_its_quota() {
+fn exited_or_killed_task_is_not_reported_as_over_quota() {
     let mut world = with_disk();
     over(&mut world);
     world.exited(FINISHED);

@@ -17,7 +17,7 @@ fn needs(sequence: u64, network: &str) -> Event {
 }
 
 #[test]
-fn needs_are_sent_when_they_change_and_after_each_registration() {
+fn network_requests_are_sent_on_change_and_after_each_registration() {
     let mut world = World::registered();
     world.step(needs(1, "vnet1"));
     let assignments = link::NetworkAssignments { sequence: 1, networks: Vec::new() };
@@ -36,7 +36,7 @@ fn needs_are_sent_when_they_change_and_after_each_registration() {
 }
 
 #[test]
-fn an_agent_without_needs_sends_none() {
+fn empty_network_requests_are_not_sent() {
     let mut world = World::registered();
     world.step(Event::LinkLost { link: world.link });
     world.join();
@@ -47,7 +47,7 @@ fn an_agent_without_needs_sends_none() {
 }
 
 #[test]
-fn virtual_addresses_are_passed_on_as_they_come() {
+fn vip_updates_are_forwarded_on_arrival() {
     let mut world = World::registered();
     let web = link::VirtualAddress { address: "11.0.0.1".to_owned(), port: 80, ..Default::default() };
     let message =

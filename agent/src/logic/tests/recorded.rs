@@ -232,7 +232,7 @@ const CASES: [Case; 26] = [
 ];
 
 #[test]
-fn the_same_events_as_in_mesos() {
+fn events_match_those_recorded_from_mesos() {
     for (name, steps, expected) in CASES {
         let mut replay = Replay::new();
         steps.split("; ").for_each(|step| replay.step(step));

@@ -60,7 +60,7 @@ fn recovered(runs: Vec<RecoveredRun>, containers: &[(&str, ContainerState)]) -> 
 use v1::TaskState::{TaskFinished, TaskRunning, TaskStarting};
 
 #[test]
-fn running_tasks_go_on() {
+fn running_tasks_survive_a_restart() {
     let found = recovered(
         vec![recovered_run("t", &[TaskStarting, TaskRunning], 2)],
         &[("c-t", ContainerState::Running), ("c-other", ContainerState::Exited(FINISHED))],
@@ -84,7 +84,7 @@ fn running_tasks_go_on() {
 }
 
 #[test]
-fn an_agent_whose_description_is_gone_keeps_its_tasks() {
+fn tasks_survive_a_missing_agent_info_checkpoint() {
     let mut found = recovered(
         vec![recovered_run("t", &[TaskStarting, TaskRunning], 2)],
         &[("c-t", ContainerState::Running)],
@@ -102,7 +102,7 @@ fn an_agent_whose_description_is_gone_keeps_its_tasks() {
 }
 
 #[test]
-fn what_was_not_said_yet_is_said_after_the_restart() {
+fn unsent_updates_are_sent_after_a_restart() {
     let found = recovered(vec![recovered_run("t", &[], 0)], &[("c-t", ContainerState::Running)]);
     let mut world = World::recovered(found);
     world.step(Event::ContainerStarted { container: "c-t".into(), pid: 42 });
@@ -119,7 +119,7 @@ fn what_was_not_said_yet_is_said_after_the_restart() {
 }
 
 #[test]
-fn every_way_a_task_may_have_ended_meanwhile() {
+fn tasks_that_exited_during_downtime_get_the_right_status() {
     let failure = LaunchFailure { kind: LaunchFailureKind::Failed, message: "no program".to_owned() };
     let both = &[TaskStarting, TaskRunning];
     let runs = vec![
@@ -151,7 +151,7 @@ fn every_way_a_task_may_have_ended_meanwhile() {
 }
 
 #[test]
-fn after_a_reboot_nothing_runs() {
+fn no_task_is_running_after_a_reboot() {
     let mut found = recovered(vec![recovered_run("t", &[], 0)], &[]);
     found.rebooted = true;
     let mut world = World::recovered(found);
@@ -162,7 +162,7 @@ fn after_a_reboot_nothing_runs() {
 }
 
 #[test]
-fn ended_tasks_end_once() {
+fn recovered_terminal_tasks_get_no_second_terminal_update() {
     let all = &[TaskStarting, TaskRunning, TaskFinished];
     let mut done = recovered_run("done", all, 3);
     done.done = true;
@@ -193,7 +193,7 @@ fn ended_tasks_end_once() {
 }
 
 #[test]
-fn a_run_is_over_once_its_task_id_is_used_again() {
+fn reusing_a_task_id_completes_the_previous_run() {
     // The acknowledgement of its end was lost.
     let ended = recovered_run("t", &[TaskRunning, TaskFinished], 0);
     let mut later = recovered_run("t", &[TaskRunning], 1);
@@ -209,7 +209,7 @@ fn a_run_is_over_once_its_task_id_is_used_again() {
 }
 
 #[test]
-fn a_changed_agent_does_not_start() {
+fn agent_with_an_incompatible_configuration_does_not_start() {
     let mut found = recovered(Vec::new(), &[]);
     found.agent.as_mut().unwrap().hostname = "other".to_owned();
     let mut world = World::recovered(found);
@@ -223,7 +223,7 @@ fn a_changed_agent_does_not_start() {
 
 /// Mesos: `reconfiguration_policy`, and the effect of a reboot on it.
 #[test]
-fn an_agent_with_more_than_before_goes_on_where_that_is_allowed() {
+fn added_resources_are_accepted_if_the_policy_allows() {
     let both = &[TaskStarting, TaskRunning];
     let mut found = recovered(vec![recovered_run("t", both, 2)], &[("c-t", ContainerState::Running)]);
     let before = found.agent.as_mut().unwrap();
@@ -247,7 +247,7 @@ fn an_agent_with_more_than_before_goes_on_where_that_is_allowed() {
 }
 
 #[test]
-fn a_task_that_ended_meanwhile_has_the_addresses_that_it_had() {
+fn task_that_exited_during_downtime_keeps_its_addresses() {
     let address =
         v1::network_info::IpAddress { ip_address: Some("10.0.0.9".to_owned()), ..Default::default() };
     let network = v1::NetworkInfo { ip_addresses: vec![address], ..Default::default() };
@@ -271,7 +271,7 @@ fn a_task_that_ended_meanwhile_has_the_addresses_that_it_had() {
 }
 
 #[test]
-fn a_changed_agent_is_another_one_after_a_reboot() {
+fn reconfigured_agent_gets_a_new_id_after_a_reboot() {
     let mut found = recovered(vec![recovered_run("t", &[TaskStarting, TaskRunning], 2)], &[]);
     found.agent.as_mut().unwrap().hostname = "other".to_owned();
     found.rebooted = true;
@@ -290,7 +290,7 @@ fn a_changed_agent_is_another_one_after_a_reboot() {
 }
 
 #[test]
-fn containers_without_a_checkpoint_have_time_to_end() {
+fn containers_without_a_checkpoint_get_a_grace_period() {
     let all = [("c-runs", ContainerState::Running), ("c-ended", ContainerState::Exited(FINISHED))];
     let mut world = World::recovered(recovered(Vec::new(), &all));
     world.join();
@@ -327,7 +327,7 @@ fn recovery_happens_once() {
 }
 
 #[test]
-fn a_later_acknowledgement_answers_for_one_that_could_not_be_written() {
+fn later_acknowledgement_covers_one_that_was_not_checkpointed() {
     let mut run = recovered_run("t", &[TaskStarting, TaskRunning, TaskFinished], 0);
     run.tasks[0].updates[1].acknowledged = true;
     let mut world = World::recovered(recovered(vec![run], &[]));

@@ -8,7 +8,7 @@ use super::world::{TERMINATED, World, framework, task};
 use crate::logic::{Event, LinkId, Recovered};
 
 #[test]
-fn a_new_agent_registers_until_it_is_answered() {
+fn new_agent_retries_registration_until_answered() {
     let mut world = World::recovered(Recovered::default());
     world.step(Event::LinkUp { link: LinkId(1) });
     world.link = LinkId(1);
@@ -50,7 +50,7 @@ fn a_refused_agent_tries_again() {
 }
 
 #[test]
-fn the_master_learns_of_a_problem_when_it_changes_and_with_a_registration() {
+fn agent_problems_are_sent_on_change_and_at_registration() {
     let problem = |text: Option<&str>| Event::ProblemChanged { problem: text.map(str::to_owned) };
     let mut world = World::registered();
     world.step(problem(Some("full")));
@@ -73,7 +73,7 @@ fn the_master_learns_of_a_problem_when_it_changes_and_with_a_registration() {
 }
 
 #[test]
-fn silence_and_lost_links_lead_back_to_the_master() {
+fn agent_reconnects_after_a_timeout_or_lost_link() {
     let mut world = World::registered();
     world.receive(link::Ping { sequence: 7, connected: true });
     world.pass(74.0);
@@ -101,7 +101,7 @@ fn silence_and_lost_links_lead_back_to_the_master() {
 }
 
 #[test]
-fn a_master_that_lost_the_agent_gets_a_registration() {
+fn agent_reregisters_with_a_master_that_lost_it() {
     let mut world = World::registered();
     world.receive(link::Ping { sequence: 1, connected: false });
     assert!(!world.state.is_registered());
@@ -114,7 +114,7 @@ fn a_master_that_lost_the_agent_gets_a_registration() {
 }
 
 #[test]
-fn an_older_master_is_not_obeyed() {
+fn stale_master_is_ignored() {
     let mut world = World::registered();
     world.receive_at(5, link::Ping { sequence: 1, connected: true });
     world.take_log();
@@ -128,7 +128,7 @@ fn an_older_master_is_not_obeyed() {
 }
 
 #[test]
-fn another_id_ends_the_agent() {
+fn agent_exits_when_assigned_a_different_id() {
     let mut world = World::registered();
     world.receive(link::Registered { agent_id: "A-S9".to_owned(), ..Default::default() });
     expect![[r#"
@@ -140,7 +140,7 @@ fn another_id_ends_the_agent() {
 }
 
 #[test]
-fn an_agent_that_leaves_ends_its_tasks_first() {
+fn agent_kills_its_tasks_before_unregistering() {
     let mut world = World::running(true);
     world.step(Event::ShutdownRequested);
     expect![[r#"
@@ -168,7 +168,7 @@ fn an_agent_that_leaves_ends_its_tasks_first() {
 }
 
 #[test]
-fn who_asks_twice_does_not_want_to_wait() {
+fn second_shutdown_request_skips_the_grace_period() {
     let mut world = World::running(true);
     world.step(Event::ShutdownRequested);
     world.take_log();
@@ -180,7 +180,7 @@ fn who_asks_twice_does_not_want_to_wait() {
 }
 
 #[test]
-fn an_agent_that_is_not_heard_leaves_all_the_same() {
+fn shutdown_completes_without_a_reply_from_the_master() {
     let mut world = World::running(true);
     world.step(Event::ShutdownRequested);
     world.exited(TERMINATED);
@@ -196,7 +196,7 @@ fn an_agent_that_is_not_heard_leaves_all_the_same() {
 }
 
 #[test]
-fn an_agent_that_can_t_end_its_tasks_leaves_all_the_same() {
+fn shutdown_completes_even_if_tasks_cannot_be_killed() {
     let mut world = World::running(true);
     world.receive(link::Shutdown { message: "gone by operator".to_owned(), keeps_id: false });
     world.pass(34.0);
@@ -210,7 +210,7 @@ fn an_agent_that_can_t_end_its_tasks_leaves_all_the_same() {
 }
 
 #[test]
-fn an_id_that_can_t_be_written_ends_the_agent() {
+fn agent_exits_if_its_id_cannot_be_checkpointed() {
     let mut world = World::recovered(Recovered::default());
     world.disk = false;
     world.link = LinkId(1);

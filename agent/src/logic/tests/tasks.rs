@@ -10,7 +10,7 @@ use super::world::{FINISHED, TERMINATED, World, framework, task, with_killing};
 use crate::logic::{ContainerExit, Event, ExecutorStage, ExitStatus, LaunchFailure, LaunchFailureKind};
 
 #[test]
-fn a_task_that_goes_well() {
+fn task_lifecycle_completes_normally() {
     let mut world = World::registered();
     world.run(&framework("F", true), task("t"));
     world.prepared();
@@ -109,7 +109,7 @@ fn without_checkpointing_nothing_is_written() {
 }
 
 #[test]
-fn nothing_is_done_before_it_is_on_disk() {
+fn actions_wait_for_their_checkpoint() {
     let mut world = World::registered();
     world.disk = false;
     world.run(&framework("F", true), task("t"));
@@ -174,7 +174,7 @@ fn a_task_is_launched_once() {
 }
 
 #[test]
-fn what_can_t_be_run_is_an_error() {
+fn invalid_task_gets_task_error() {
     let mut without = task("a");
     without.command = None;
     let mut with_executor = task("b");
@@ -191,7 +191,7 @@ fn what_can_t_be_run_is_an_error() {
 }
 
 #[test]
-fn launches_that_fail() {
+fn failed_launches_report_their_reason_and_are_cleaned_up() {
     for (kind, expected) in [
         (
             LaunchFailureKind::Failed,
@@ -214,7 +214,7 @@ fn launches_that_fail() {
 }
 
 #[test]
-fn a_fetch_that_failed_is_to_be_read_about() {
+fn sandbox_is_kept_after_a_failed_fetch() {
     let mut world = World::registered();
     let mut info = task("t");
     info.command.get_or_insert_default().uris = vec![v1::command_info::Uri::default()];
@@ -227,7 +227,7 @@ fn a_fetch_that_failed_is_to_be_read_about() {
 }
 
 #[test]
-fn a_kill_ends_a_running_task() {
+fn kill_stops_a_running_task() {
     let mut world = World::registered();
     world.run(&with_killing(framework("F", true)), task("t"));
     world.started();
@@ -253,7 +253,7 @@ fn a_kill_ends_a_running_task() {
 }
 
 #[test]
-fn grace_periods() {
+fn grace_period_follows_the_kill_policies() {
     let policy = |seconds: i64| v1::KillPolicy {
         grace_period: Some(v1::DurationInfo { nanoseconds: seconds * 1_000_000_000 }),
     };
@@ -278,7 +278,7 @@ fn grace_periods() {
 }
 
 #[test]
-fn a_kill_during_the_launch() {
+fn kill_during_launch_reports_task_killed() {
     // While its checkpoint is written.
     let mut world = World::registered();
     world.disk = false;
@@ -309,7 +309,7 @@ fn a_kill_during_the_launch() {
 }
 
 #[test]
-fn a_task_that_starts_after_its_kill_is_being_killed() {
+fn task_that_starts_after_a_kill_request_is_killed() {
     use v1::TaskState::{TaskKilling, TaskRunning, TaskStarting};
     let mut world = World::registered();
     world.run(&with_killing(framework("F", false)), task("t"));
@@ -321,7 +321,7 @@ fn a_task_that_starts_after_its_kill_is_being_killed() {
 }
 
 #[test]
-fn a_command_that_beats_its_kill_counts_as_killed() {
+fn command_that_exits_during_a_kill_is_reported_as_killed() {
     let mut world = World::running(true);
     world.kill("t", None);
     world.exited(FINISHED);
@@ -343,7 +343,7 @@ fn unknown_tasks_are_dropped_once() {
 }
 
 #[test]
-fn a_framework_that_is_shut_down() {
+fn framework_shutdown_kills_its_tasks_and_drops_new_ones() {
     let mut world = World::running(true);
     world.run(&framework("F", true), task("u"));
     world.take_log();
@@ -368,7 +368,7 @@ fn a_framework_that_is_shut_down() {
 
 /// A reregistration leaves out the tasks of a framework that is shutting down, and their updates are not sent.
 #[test]
-fn nothing_more_is_said_of_tasks_that_are_shut_down() {
+fn no_updates_are_sent_after_framework_shutdown() {
     let mut world = World::running(true);
     world.run(&framework("F", true), task("u"));
     world.started();
@@ -395,7 +395,7 @@ fn lost_containers_fail_their_tasks() {
 }
 
 #[test]
-fn an_updated_framework_is_written_when_it_changed() {
+fn framework_info_is_checkpointed_when_it_changes() {
     let mut world = World::running(true);
     let mut info = framework("F", true);
     world.receive(link::UpdateFramework { framework: Some(info.clone()) });
@@ -408,7 +408,7 @@ fn an_updated_framework_is_written_when_it_changed() {
 }
 
 #[test]
-fn finished_sandboxes_go_after_a_while_or_when_the_disk_fills() {
+fn finished_sandboxes_are_deleted_by_age_or_disk_pressure() {
     let mut world = World::running(true);
     world.exited(FINISHED);
     world.acknowledge();
@@ -433,7 +433,7 @@ fn finished_sandboxes_go_after_a_while_or_when_the_disk_fills() {
 }
 
 #[test]
-fn only_so_many_completed_tasks_are_kept() {
+fn completed_task_history_is_bounded() {
     let mut world = World::registered();
     for n in 0..4 {
         world.run(&framework("F", false), task(&format!("t{n}")));
@@ -461,7 +461,7 @@ fn only_so_many_completed_tasks_are_kept() {
 
 /// Another leader may still count them as running.
 #[test]
-fn what_ended_last_is_told_at_once() {
+fn reregistration_includes_recently_completed_tasks() {
     let mut world = World::registered();
     let run = |world: &mut World, id: &str| {
         world.run(&framework("F", true), task(id));

@@ -30,7 +30,7 @@ fn an_update_is_repeated_until_acknowledged() {
 }
 
 #[test]
-fn a_framework_that_is_back_hears_at_once_what_it_missed() {
+fn reconnected_framework_gets_missed_updates_immediately() {
     let mut world = World::registered();
     world.run(&framework("F", true), task("t"));
     world.started();
@@ -43,7 +43,7 @@ fn a_framework_that_is_back_hears_at_once_what_it_missed() {
 }
 
 #[test]
-fn other_acknowledgements_are_ignored() {
+fn unmatched_acknowledgements_are_ignored() {
     let mut world = World::registered();
     world.run(&framework("F", true), task("t"));
     world.started();
@@ -65,7 +65,7 @@ fn other_acknowledgements_are_ignored() {
 }
 
 #[test]
-fn while_disconnected_nothing_is_sent_and_then_everything() {
+fn updates_are_held_while_disconnected_and_sent_on_reconnect() {
     let mut world = World::registered();
     world.run(&framework("F", true), task("t"));
     world.started();
@@ -87,7 +87,7 @@ fn while_disconnected_nothing_is_sent_and_then_everything() {
 }
 
 #[test]
-fn an_update_that_can_t_be_written_is_sent_all_the_same() {
+fn update_is_sent_even_if_its_checkpoint_fails() {
     let mut world = World::running(true);
     world.disk = false;
     world.exited(FINISHED);
@@ -99,7 +99,7 @@ fn an_update_that_can_t_be_written_is_sent_all_the_same() {
 }
 
 #[test]
-fn the_record_of_a_finished_task_is_tried_until_it_is_written() {
+fn checkpoint_of_a_finished_task_is_retried() {
     let mut world = World::running(true);
     world.exited(FINISHED);
     world.disk = false;
@@ -119,7 +119,7 @@ fn the_record_of_a_finished_task_is_tried_until_it_is_written() {
 }
 
 #[test]
-fn an_update_that_is_heard_is_not_sent_again_while_that_is_written() {
+fn update_is_not_resent_while_its_acknowledgement_is_checkpointed() {
     let mut world = World::registered();
     world.run(&framework("F", true), task("t"));
     world.prepared();

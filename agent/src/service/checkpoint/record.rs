@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_anywhere_the_whole_records_are_read() {
+    fn truncated_file_yields_its_complete_records() {
         let all: Vec<UpdateRecord> = (1..=3).map(record).collect();
         let bytes: Vec<u8> = all.iter().flat_map(frame).collect();
         let size = frame(&all[0]).len();
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_crash_leaves_is_cut_off() {
+    fn partial_record_from_a_crash_is_truncated() {
         let mut bytes = frame(&record(1));
         let complete_length = bytes.len();
         for rubbish in [&[0; 64][..], &[255; 9], &[3, 0, 0, 0, 255, 255, 255]] {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_before_the_end_is_an_error() {
+    fn corruption_in_the_middle_of_a_file_is_an_error() {
         let mut bytes = vec![3, 0, 0, 0, 255, 255, 255];
         bytes.extend(frame(&record(1)));
         assert!(read::<UpdateRecord>(&bytes).unwrap_err().contains("byte 0"));

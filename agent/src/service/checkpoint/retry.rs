@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_written_comes_before_what_follows() {
+    fn failed_writes_are_retried_before_later_ones() {
         let (mut late, mut store) = (RetryQueue::default(), Flaky { broken: true, ..Flaky::default() });
         late.write(&mut store, &acknowledged("a", 1)).unwrap_err();
         late.write(&mut store, &acknowledged("b", 2)).unwrap_err();
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_tried_again_in_its_time() {
+    fn queued_writes_are_retried_when_due() {
         let (mut late, mut store) = (RetryQueue::default(), Flaky { broken: true, ..Flaky::default() });
         late.write(&mut store, &done("a")).unwrap_err();
         store.broken = false;
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_and_a_new_run_is_never_late() {
+    fn retry_queue_is_bounded_and_never_holds_a_new_run() {
         let (mut late, mut store) = (RetryQueue::default(), Flaky { broken: true, ..Flaky::default() });
         for _ in 0..=MAX_WRITES {
             late.write(&mut store, &done("a")).unwrap_err();
@@ -216,7 +216,7 @@ mod tests {
 
     /// Else they would seem to belong to the second launch.
     #[test]
-    fn a_task_id_that_is_used_again_waits_for_the_writes_of_before() {
+    fn reused_task_id_waits_for_earlier_writes() {
         let (mut late, mut store) = (RetryQueue::default(), Flaky { broken: true, ..Flaky::default() });
         late.write(&mut store, &acknowledged("t", 1)).unwrap_err();
         late.write(&mut store, &task("t")).unwrap_err();

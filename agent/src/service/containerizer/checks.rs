@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn health_checks() {
+    fn health_checks_are_converted_and_validated() {
         use health_check::{TcpCheckInfo, Type};
         let checks = describe_checks::<v1::HealthCheck>(
             &[
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn other_checks() {
+    fn general_checks_are_converted_and_validated() {
         use check_info::{Command, Http, Tcp, Type};
         let checks = describe_checks::<v1::CheckInfo>(
             &[
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_mesos_unless_they_are_given() {
+    fn check_timings_default_to_mesos_values() {
         let of = |info: v1::HealthCheck| {
             let HealthCheck { check, grace, max_failures } = read_health_check(&info).unwrap();
             let seconds = [check.delay, check.interval, grace].map(|span| span.as_secs());

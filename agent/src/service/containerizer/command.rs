@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_mesos() {
+    fn command_and_entrypoint_combine_as_in_mesos() {
         let (both, entry, cmd, none): ([&[&str]; 2], _, _, [&[&str]; 2]) =
             ([&["/e", "x"], &["c"]], [&["/e"][..], &[]], [&[][..], &["/c", "d"]], [&[], &[]]);
         let of = |image: [&'static [&'static str]; 2]| Some((image[0], image[1]));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn later_environments_win() {
+    fn later_environment_variables_override_earlier_ones() {
         let pair = |(n, v): (&str, &str)| (n.to_owned(), v.to_owned());
         let image = [("PATH", "/i"), ("A", "1")].map(pair);
         let task = [("A", "2"), ("B", "3"), ("B", "4")].map(pair);

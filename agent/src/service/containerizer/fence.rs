@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn downloads_reach_only_what_the_container_reaches() {
+    fn downloads_obey_the_containers_network_restrictions() {
         let path = Path::of("/shop");
         let policy = WorkloadPolicy::default();
         let restrictions = Restrictions { path: &path, policy: &policy };

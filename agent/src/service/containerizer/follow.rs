@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_that_breaks_now_and_then_is_always_made_again() {
+    fn intermittent_connection_is_always_reestablished() {
         let mut reconnects = ReconnectLimit::default();
         assert!((0..100).all(|_| reconnects.allow(STABLE_AFTER)));
         let mut reconnects = ReconnectLimit::default();

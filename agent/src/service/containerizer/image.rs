@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_of_both_container_types() {
+    fn image_is_read_from_mesos_and_docker_containers() {
         let mut task = v1::TaskInfo::default();
         assert_eq!(wanted_image(&task), Ok(None));
         let mut docker = v1::ContainerInfo::default();

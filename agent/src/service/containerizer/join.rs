@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_keeper_of_an_earlier_agent_is_told_from_one_that_can() {
+    fn keeper_without_session_support_is_detected() {
         let of = |version| check_version(&Report::Hello { version, keeper_pid: 1 }, &Command::Attach {});
         assert!(of(1).unwrap_err().to_string().contains("start the task again"));
         assert_eq!((of(VERSION_WITH_SESSIONS), of(99)), (Ok(()), Ok(())));

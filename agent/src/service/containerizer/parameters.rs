@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_stand_behind_what_the_task_says() {
+    fn task_fields_take_precedence_over_docker_parameters() {
         let mut task = with(&[("env", "A=1"), ("env", "B=1"), ("user", "web"), ("hostname", "h")]);
         let applied = apply(&task).unwrap();
         let command = applied.command.unwrap();
@@ -154,20 +154,20 @@ mod tests {
     }
 
     #[test]
-    fn a_task_without_parameters_stays_as_it_is() {
+    fn a_task_without_parameters_stays_unchanged() {
         let mut task = with(&[]);
         task.command = Some(v1::CommandInfo::default());
         assert_eq!(apply(&task), Ok(task));
     }
 
     #[test]
-    fn what_has_no_counterpart_is_refused_by_name() {
+    fn unsupported_docker_parameters_are_rejected_by_name() {
         let why = apply(&with(&[("link", "db")])).unwrap_err();
         assert!(why.contains("docker.parameters") && why.contains("'link' is not supported"), "{why}");
     }
 
     #[test]
-    fn limits_are_only_tightened() {
+    fn docker_parameters_can_only_lower_limits() {
         let task = with(&[("memory", "1g"), ("cpus", "0.5"), ("pids-limit", "10"), ("cpuset-cpus", "1")]);
         let wanted = options(&task).unwrap().limits;
         let before = Limits { memory_limit_bytes: Some(64 << 20), ..Limits::default() };

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn capabilities_are_given_within_what_the_operator_allows() {
+    fn capabilities_are_limited_to_the_allowed_set() {
         use Wire::{Chown, Kill, NetAdmin, NetRaw};
         let mut defaults = defaults();
         defaults.privileges.default = set("CHOWN KILL");
@@ -193,7 +193,7 @@ mod tests {
 
     /// threats K28: a task gets the rights of the host's root only if the operator allows it.
     #[test]
-    fn privileged_is_all_or_nothing() {
+    fn privileged_mode_needs_permission_and_lifts_all_restrictions() {
         let mut task = task(None, None, &[]);
         task.container.as_mut().unwrap().docker.as_mut().unwrap().privileged = Some(true);
         let mut defaults = defaults();

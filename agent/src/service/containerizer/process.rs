@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_as_mesos_reads_them() {
+    fn commands_are_interpreted_as_in_mesos() {
         let texts = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
         let of = |command: &v1::CommandInfo| join_request(command, None).unwrap();
         assert_eq!(of(&shell("ls | wc")).argv, ["/bin/sh", "-c", "ls | wc"]);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn terminals_have_the_size_that_is_asked_for() {
+    fn terminals_get_the_requested_size() {
         let of = |size: Option<(u32, u32)>| {
             let window_size = size.map(|(rows, columns)| v1::tty_info::WindowSize { rows, columns });
             let container = v1::ContainerInfo { tty_info: Some(v1::TtyInfo { window_size }), ..mesos() };
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_starts_where_it_is_told() {
+    fn command_starts_in_the_requested_directory() {
         let with = |key: &str| {
             let parameter = v1::Parameter { key: key.to_owned(), value: "/srv".to_owned() };
             let docker = DockerInfo { parameters: vec![parameter], ..Default::default() };
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nested_container_has_nothing_of_its_own() {
+    fn unsupported_nested_container_settings_are_rejected() {
         let linux = |linux: v1::LinuxInfo| v1::ContainerInfo { linux_info: Some(linux), ..mesos() };
         let share = |share| linux(v1::LinuxInfo { share_cgroups: Some(share), ..Default::default() });
         let pid = v1::LinuxInfo { share_pid_namespace: Some(true), ..Default::default() };

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_under_way_is_listed() {
+    fn only_active_pulls_are_listed() {
         let run = Arc::new(RunId {
             agent: "S".into(),
             framework: "F".into(),

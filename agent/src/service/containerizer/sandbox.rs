@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn sandboxes_of_an_earlier_version_are_closed_unless_they_are_in_use() {
+    fn unused_sandboxes_of_an_earlier_version_are_made_private() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::new(dir.path());
         let task = |name: &str| RunId { executor: name.into(), task: name.into(), ..run(name) };
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sandbox_comes_and_goes() {
+    fn sandbox_is_created_and_removed() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::new(dir.path());
         let first = make(&paths, &run("c1")).unwrap();
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_in_a_group_has_a_sandbox_within_that_of_its_executor() {
+    fn grouped_task_sandbox_is_inside_the_executor_sandbox() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::new(dir.path());
         let top = run("top");
@@ -334,7 +334,7 @@ mod tests {
 
     /// Launches tasks of a framework while its last sandboxes are deleted.
     #[test]
-    fn deleting_the_last_sandbox_does_not_hinder_the_next() {
+    fn sandbox_can_be_created_after_the_last_one_is_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::new(dir.path());
         std::thread::scope(|scope| {
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sandbox_is_made_once() {
+    fn sandbox_creation_fails_if_the_path_exists() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::new(dir.path());
         fs::create_dir_all(paths.sandbox(&run("c1")).parent().unwrap()).unwrap();

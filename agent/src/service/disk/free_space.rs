@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn small_and_large_disks_get_short() {
+    fn low_space_is_detected_on_small_and_large_disks() {
         let limit = MinFreeDisk { percent: Some(5.0), bytes: Some(1 << 30) };
         let found = |total, free, files, was_short| shortage(limit, &space(total, free, files), was_short);
         let files = (100_000, 90_000);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_not_there_yet_is_where_its_parent_is() {
+    fn missing_directory_uses_its_parents_filesystem() {
         let dir = tempfile::tempdir().unwrap();
         let of = |path: &Path| file_system(path).unwrap().0;
         assert_eq!(of(&dir.path().join("a/b")), of(dir.path()));

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn it_counts_as_du_does() {
+    fn disk_usage_matches_du() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         fs::create_dir_all(at("a/b/c")).unwrap();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_link_points_to_is_not_measured() {
+    fn symlink_targets_are_not_measured() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("file"), "x").unwrap();
         symlink(dir.path(), dir.path().join("itself")).unwrap();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_trees_end_the_walk() {
+    fn hostile_directory_trees_abort_the_walk() {
         let dir = tempfile::tempdir().unwrap();
         let mut deep = dir.path().to_owned();
         for _ in 0..10 {
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn mounts_are_not_entered() {
+    fn disk_usage_does_not_cross_mount_points() {
         testkit::require_root();
         let dir = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();

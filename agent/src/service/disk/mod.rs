@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_over_the_quota() {
+    fn usage_above_the_quota_is_reported() {
         assert_eq!(excess(Ok(10 << 20), 10 << 20), None);
         let message = excess(Ok((10 << 20) + 4096), 10 << 20).unwrap();
         assert_eq!(message, "Disk usage (10244KB) exceeds quota (10MB)");

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_agent_names_the_container_at_a_socket() {
+    async fn executor_socket_identity_cannot_be_forged() {
         let access = ExecutorAccess::new(None, None);
         let admit = async |headers: &HeaderMap| access.admit(headers, [127, 0, 0, 1].into()).await;
         // A client can't name another one.
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_tokens_only_this_host_and_its_containers_may_call() {
+    async fn without_tokens_only_local_callers_are_accepted() {
         for own in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
             assert_eq!(admit(own).await, Ok(ExecutorIdentity::Unknown), "{own}");
         }

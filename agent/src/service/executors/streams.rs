@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_has_a_limit() {
+    fn executor_event_queue_is_bounded() {
         let (events, mut receiver) = mpsc::unbounded_channel();
         let bytes = Arc::default();
         let queue = Queue { events, bytes: Arc::downgrade(&bytes) };

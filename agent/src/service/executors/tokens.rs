@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_for_one_executor() {
+    fn token_is_valid_for_one_executor_only() {
         let tokens = tokens(1);
         let header = format!("Bearer {}", tokens.issue(&run("F", "x", "c")));
         let claims = tokens.authenticate(&with(&header)).unwrap();
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_the_challenges_of_mesos() {
+    fn auth_failures_return_the_mesos_challenges() {
         let challenges = |headers: &HeaderMap| match tokens(1).authenticate(headers) {
             Err(AccessError::Unauthorized(why)) => why.challenges,
             other => panic!("{other:?}"),

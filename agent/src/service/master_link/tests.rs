@@ -96,7 +96,7 @@ async fn an_agent_without_other_messages_sends_heartbeats() {
 }
 
 #[tokio::test]
-async fn the_last_messages_are_sent_although_the_master_still_sends() {
+async fn final_messages_are_flushed_while_the_master_is_still_sending() {
     let mut link = TestLink::start().await;
     let Some(Event::LinkUp { link: id }) = link.events.recv().await else { panic!("no link") };
     let to_agent = link.outboxes.recv().await.unwrap();
@@ -166,7 +166,7 @@ async fn a_new_leader_is_tried_while_the_former_one_does_not_answer() {
 }
 
 #[tokio::test]
-async fn a_leader_is_left_alone_for_a_while_and_another_is_not_waited_for_anew() {
+async fn connect_delay_does_not_restart_when_the_leader_changes() {
     let (one, two) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
     let (leaders, mut leader) = watch::channel(one);
     let (spread, began) = (Duration::from_millis(100), tokio::time::Instant::now());
@@ -180,7 +180,7 @@ async fn a_leader_is_left_alone_for_a_while_and_another_is_not_waited_for_anew()
 }
 
 #[test]
-fn only_an_immediate_try_with_the_same_leader_has_no_random_wait() {
+fn only_an_immediate_retry_of_the_same_leader_skips_jitter() {
     let (one, two) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
     let leaders = watch::Sender::new(one.clone());
     let options = ConnectOptions {
@@ -203,7 +203,7 @@ fn only_an_immediate_try_with_the_same_leader_has_no_random_wait() {
 }
 
 #[tokio::test]
-async fn only_another_leader_is_news() {
+async fn leader_watch_fires_only_for_a_different_leader() {
     let (one, two) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
     let tried = one.as_ref().map(|leader| leader.address.clone());
     let (leaders, leader) = watch::channel(one.clone());

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reading_now_never_waits() {
+    async fn nonblocking_read_returns_immediately() {
         let (theirs, _ours) = pipe_with(PipeFlags::CLOEXEC).unwrap();
         let empty = Channel::new(theirs).unwrap().read_now(&mut [0]).unwrap_err();
         assert_eq!(empty.kind(), io::ErrorKind::WouldBlock);

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_come_at_growing_intervals() {
+    fn outage_notices_are_printed_at_growing_intervals() {
         let mut outage = MasterOutage::since(Instant::now());
         let notes: Vec<_> =
             (0..300).filter(|second| outage.is_note_due(Duration::from_secs(*second))).collect();

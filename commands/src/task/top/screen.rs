@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_picture_fits_the_terminal() {
+    fn frame_fits_the_terminal() {
         let lines = |columns: usize, rows: usize| {
             let frame = frame("summary", "TASK\na\nb\nc\n", columns, rows);
             let frame = frame.strip_prefix("\x1b[H").unwrap().strip_suffix("\x1b[K\x1b[J").unwrap();

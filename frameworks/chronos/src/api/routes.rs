@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_of_all_versions_are_read() {
+    fn routes_of_all_api_versions_are_parsed() {
         let job = || "old job".to_owned();
         for (path, route) in [
             ("/", Route::Start),

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn fixed_hours_are_due_once_a_day() {
+    fn fixed_time_runs_once_a_day_across_dst_changes() {
         // 02:30 doesn't exist on 29 March 2026, and occurs twice on 25 October.
         let spring = runs("30 2 * * *", "Europe/Berlin", "2026-03-28T00:00:00Z", 3);
         assert_eq!(spring, ["03-28T01:30", "03-29T01:00", "03-30T00:30"]);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn intervals_go_on_while_the_clock_changes() {
+    fn intervals_continue_across_clock_changes() {
         let autumn = runs("*/30 * * * *", "Europe/Berlin", "2026-10-25T00:30:00Z", 4);
         assert_eq!(autumn, ["10-25T00:30", "10-25T01:00", "10-25T01:30", "10-25T02:00"]);
         let late = runs("10 */2 * * *", "Europe/Berlin", "2026-10-25T00:11:00Z", 2);
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_have_five_fields_or_a_name() {
+    fn cron_expression_has_five_fields_or_an_alias() {
         let utc = |line| CronLine::new(line, Zone::utc());
         assert_eq!(utc(" 0  9 * * MON-FRI ").unwrap().line(), "0 9 * * MON-FRI");
         assert_eq!(runs("@Daily", "UTC", "2026-01-01T00:00:00Z", 2), ["01-01T00:00", "01-02T00:00"]);

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn periods_are_added_to_the_first_start() {
+    fn run_times_are_computed_from_the_first_start_without_drift() {
         let months = due("R/2026-01-31T10:00:00Z/P1M", "", &[0, 1, 2, 3]);
         assert_eq!(months, ["01-31T10:00", "02-28T10:00", "03-31T10:00", "04-30T10:00"]);
         assert_eq!(due("R/2026-01-01T00:00:00Z/PT36H", "", &[1, 2]), ["01-02T12:00", "01-04T00:00"]);
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn days_keep_the_local_time() {
+    fn daily_intervals_keep_the_local_time() {
         // 02:30 doesn't exist on 29 March, and occurs twice on 25 October.
         let spring = due("R/2026-03-28T02:30:00Z/P1D", "Europe/Berlin", &[0, 1, 2]);
         assert_eq!(spring, ["03-28T01:30", "03-29T01:30", "03-30T00:30"]);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn due_runs_are_counted_without_walking() {
+    fn due_runs_are_counted_without_iterating() {
         for (text, zone) in [
             ("R/2026-01-31T10:00:00Z/P1M", ""),
             ("R/2026-03-28T02:30:00Z/P1D", "Europe/Berlin"),
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_shown_continues_the_same_runs() {
+    fn displayed_interval_continues_the_same_schedule() {
         let monthly = interval("R6/2026-01-31T10:00:00Z/P1M", "");
         let shown = monthly.text(2);
         assert_eq!(shown, "R4/2026-03-31T10:00:00.000Z/P1M");
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_interval_is_named() {
+    fn invalid_intervals_are_reported() {
         let why = |text: &str| Interval::new(text, None, NOW).unwrap_err();
         for (text, expect) in [
             ("", "not a valid repeating interval"),
@@ -365,7 +365,7 @@ mod tests {
 
     /// Joda accepts all of these.
     #[test]
-    fn starts_may_have_short_numbers() {
+    fn start_times_accept_unpadded_numbers() {
         for (start, full) in [
             ("2014-3-8T5:00:00Z", "2014-03-08T05:00:00Z"),
             ("2014-03-08T20:0:0.5+2:00", "2014-03-08T20:00:00.5+02:00"),

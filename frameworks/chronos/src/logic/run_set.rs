@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_grow_and_shrink() {
+    fn run_ranges_grow_and_shrink() {
         let mut set = RunSet::default();
         [(3, 4), (5, 10), (4, 5)].into_iter().for_each(|(run, next)| set.insert(run, next));
         assert_eq!(set, RunSet(vec![(3, 10)]));

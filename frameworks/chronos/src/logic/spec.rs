@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn constraints_are_about_values_of_agents() {
+    fn constraints_match_agent_attributes() {
         let attributes = [("rack", "r1"), ("level", "2.5")].map(|(k, v)| (k.to_owned(), v.to_owned()));
         let agent = Agent {
             id: AgentId::new("S1"),

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zones_have_names_or_offsets() {
+    fn time_zones_are_parsed_by_name_or_offset() {
         for (text, name) in [
             ("Europe/Berlin", "Europe/Berlin"),
             (" europe/berlin ", "Europe/Berlin"),

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_chronos() {
+    fn defaults_match_chronos() {
         let config = with(&[]).unwrap();
         assert_eq!((config.service.http.port, config.service.framework_name.as_str()), (4400, "chronos"));
         assert_eq!(config.defaults, Defaults::default());
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ensemble_is_named_in_either_way() {
+    fn zookeeper_is_configured_in_either_form() {
         let zk = |pairs: &[(&str, &str)]| with(pairs).unwrap().service.zk.map(|zk| zk.to_string());
         let expected = zk(&[("zk", "zk://localhost:2181/chronos/state")]);
         assert!(expected.is_some());
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_stands_twice() {
+    fn flag_names_are_unique() {
         let all = Flags::table().iter();
         let mut names: Vec<&str> =
             all.flat_map(|flag| std::iter::once(flag.name).chain(flag.aliases.iter().copied())).collect();

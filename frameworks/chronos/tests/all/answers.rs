@@ -15,7 +15,7 @@ fn keys(value: &Value) -> String {
 }
 
 #[test]
-fn jobs_have_the_keys_that_clients_know() {
+fn job_json_has_the_keys_that_clients_expect() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-07-02T09:00:00Z/P1D", "scheduleTimeZone": "Europe/Berlin"}));
     chronos.put("b", json!({"parents": ["a"], "epsilon": "PT1H", "container": {"image": "busybox"}}));
@@ -68,7 +68,7 @@ fn lists_and_graphs_name_each_job_and_its_parents() {
 }
 
 #[test]
-fn a_history_tells_what_became_of_each_run_and_what_it_waits_for() {
+fn history_shows_each_runs_outcome_and_wait_reason() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-07-01T10:01:00Z/PT1M"}));
     chronos.wait(60);
@@ -94,7 +94,7 @@ fn a_history_tells_what_became_of_each_run_and_what_it_waits_for() {
 }
 
 #[test]
-fn statistics_are_about_the_time_that_runs_took() {
+fn statistics_report_run_durations() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-07-01T10:00:00Z/PT1M"}));
     chronos.put("b", json!({"schedule": "R/2030-01-01T00:00:00Z/PT1M"}));
@@ -117,7 +117,7 @@ fn statistics_are_about_the_time_that_runs_took() {
 }
 
 #[test]
-fn the_overview_counts_jobs_and_shows_what_follows_what() {
+fn overview_shows_job_counts_and_dependencies() {
     let mut chronos = Scheduler::new();
     chronos.put("extract", json!({"schedule": "R/2026-07-01T10:00:00Z/P1D"}));
     chronos.put("clean", json!({"parents": ["extract"]}));

@@ -18,7 +18,7 @@ fn read(fields: &Value) -> Result<Definition, Refusal> {
 }
 
 #[test]
-fn messy_definitions_mean_the_same_as_clean_ones() {
+fn messy_definitions_are_normalized() {
     let file = json!({"uri": "http://files.example.org/a", "cache": false});
     for (messy, clean) in [
         (json!({"cpus": "0.5", "mem": " 64", "retries": "3"}), json!({"cpus": 0.5, "mem": 64, "retries": 3})),
@@ -54,7 +54,7 @@ fn messy_definitions_mean_the_same_as_clean_ones() {
 }
 
 #[test]
-fn what_cannot_be_used_is_named() {
+fn invalid_definitions_are_reported() {
     for (fields, expect) in [
         (json!({"name": "a/b"}), "name: a job's name must not contain '/'"),
         (json!({"schedule": ""}), "a job needs a 'schedule'"),
@@ -86,7 +86,7 @@ fn what_cannot_be_used_is_named() {
 }
 
 #[test]
-fn answers_can_be_sent_back() {
+fn responses_are_valid_as_definitions() {
     let mut chronos = Scheduler::new();
     chronos.put("base", json!({"schedule": "0 9 * * MON-FRI", "scheduleTimeZone": "Europe/Berlin"}));
     chronos.put("all", full());
@@ -125,7 +125,7 @@ fn launch(fields: Value, arguments: Option<Vec<String>>) -> Launch {
 }
 
 #[test]
-fn tasks_are_those_of_the_definition() {
+fn tasks_match_the_job_definition() {
     let launch = launch(full(), None);
     let info = task_info(&launch);
     assert_eq!((info.name.as_str(), info.task_id.value.as_str()), ("ChronosTask:a", launch.task.as_str()));
@@ -158,7 +158,7 @@ fn tasks_are_those_of_the_definition() {
 }
 
 #[test]
-fn ports_of_the_host_lead_into_containers() {
+fn host_ports_are_mapped_into_containers() {
     let networks = json!([
         {"name": "one", "portMappings": [{"containerPort": 80}]},
         {"name": "other", "portMappings": [{"hostPort": "8080", "containerPort": "53", "protocol": "udp"}]},
@@ -198,7 +198,7 @@ fn volumes_need_no_image() {
 }
 
 #[test]
-fn programs_and_lines_for_the_shell_get_their_arguments() {
+fn exec_and_shell_commands_get_their_arguments() {
     let schedule = "R/2030-01-01T00:00:00Z/P1D";
     let run = |fields: Value, arguments: &[&str]| {
         let given: Vec<String> = arguments.iter().map(|one| (*one).to_owned()).collect();
@@ -218,7 +218,7 @@ fn programs_and_lines_for_the_shell_get_their_arguments() {
 }
 
 #[test]
-fn external_volumes_are_named_volumes_of_the_jobs_path() {
+fn external_volumes_become_named_volumes_under_the_job_path() {
     let fields = |name: &str| {
         let external =
             json!({"name": name, "provider": "local", "options": [{"key": "create", "value": "false"}]});

@@ -37,7 +37,7 @@ fn a_job_runs_each_time_that_all_its_parents_have_succeeded() {
 }
 
 #[test]
-fn a_soft_error_counts_as_well() {
+fn soft_error_triggers_dependent_jobs() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": LATER, "softError": true}));
     chronos.put("b", json!({"parents": ["a"]}));
@@ -47,7 +47,7 @@ fn a_soft_error_counts_as_well() {
 }
 
 #[test]
-fn changed_parents_lose_no_run() {
+fn changing_parents_keeps_a_pending_run() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": LATER}));
     chronos.put("b", json!({"schedule": LATER}));
@@ -59,7 +59,7 @@ fn changed_parents_lose_no_run() {
 }
 
 #[test]
-fn children_of_a_deleted_job_take_its_place() {
+fn children_inherit_the_trigger_of_a_deleted_job() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": LATER}));
     chronos.put("b", json!({"parents": ["a"]}));
@@ -78,7 +78,7 @@ fn children_of_a_deleted_job_take_its_place() {
 }
 
 #[test]
-fn a_schedule_is_taken_over_with_the_runs_that_are_left() {
+fn inherited_schedule_keeps_its_remaining_runs() {
     let mut chronos = Scheduler::new();
     for (parent, child, count) in [("three", "a", 3), ("one", "b", 1)] {
         chronos.put(parent, json!({"schedule": format!("R{count}/2026-07-01T10:01:00Z/PT1M")}));
@@ -100,7 +100,7 @@ fn a_schedule_is_taken_over_with_the_runs_that_are_left() {
 }
 
 #[test]
-fn jobs_never_wait_for_each_other() {
+fn dependency_cycles_are_rejected() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": LATER}));
     chronos.put("b", json!({"parents": ["a"]}));

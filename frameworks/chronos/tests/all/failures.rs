@@ -10,7 +10,7 @@ use crate::scheduler::{Scheduler, job, kills, launches, minutes};
 const LATER: &str = "R/2030-01-01T00:00:00Z/P1D";
 
 #[test]
-fn failed_runs_are_tried_again_after_a_while() {
+fn failed_runs_are_retried_after_a_while() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": LATER, "retries": 1}));
     chronos.request(Request::Run(job("a"), None)).0.unwrap();
@@ -28,7 +28,7 @@ fn failed_runs_are_tried_again_after_a_while() {
 }
 
 #[test]
-fn a_failed_run_is_tried_again_on_another_agent() {
+fn a_failed_run_is_retried_on_another_agent() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": LATER, "retries": 2}));
     chronos.request(Request::Run(job("a"), None)).0.unwrap();
@@ -56,7 +56,7 @@ fn jobs_that_fail_too_often_are_disabled() {
 }
 
 #[test]
-fn in_a_cluster_that_ends_nothing_is_launched() {
+fn nothing_is_launched_during_cluster_shutdown() {
     let mut chronos = Scheduler::new();
     for name in ["a", "b"] {
         chronos.put(name, json!({"schedule": LATER}));
@@ -89,7 +89,7 @@ fn a_task_that_never_started_is_launched_again() {
 
 /// The agent's host was wiped: its task may have succeeded before that.
 #[test]
-fn a_task_that_is_gone_with_its_agent_is_lost() {
+fn task_on_a_gone_agent_is_marked_lost() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-07-01T10:00:00Z/PT1H"}));
     let launch = chronos.launch();
@@ -100,7 +100,7 @@ fn a_task_that_is_gone_with_its_agent_is_lost() {
 
 /// Neither leader has launched anything before.
 #[test]
-fn another_leader_never_uses_a_task_id_again() {
+fn new_leader_never_reuses_a_task_id() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-07-01T10:00:00Z/PT1H"}));
     chronos.fail_over();
@@ -114,7 +114,7 @@ fn another_leader_never_uses_a_task_id_again() {
 
 /// Neither leader has assigned a number before.
 #[test]
-fn another_leader_never_uses_the_number_of_a_run_again() {
+fn new_leader_never_reuses_a_run_number() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": LATER}));
     let mut requested = || {
@@ -129,7 +129,7 @@ fn another_leader_never_uses_the_number_of_a_run_again() {
 }
 
 #[test]
-fn a_run_on_a_lost_agent_is_given_up_and_never_doubled() {
+fn run_on_a_lost_agent_is_abandoned_and_never_duplicated() {
     let mut chronos = Scheduler::with(Settings { lost_after: minutes(5), ..Settings::default() });
     chronos.put("a", json!({"schedule": "R/2026-07-01T10:00:00Z/PT1H"}));
     let launch = chronos.launch();
@@ -147,7 +147,7 @@ fn a_run_on_a_lost_agent_is_given_up_and_never_doubled() {
 }
 
 #[test]
-fn killed_runs_are_no_errors_and_not_tried_again() {
+fn killed_runs_are_not_counted_as_errors_or_retried() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": LATER, "retries": 3}));
     chronos.request(Request::Run(job("a"), None)).0.unwrap();

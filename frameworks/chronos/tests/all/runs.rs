@@ -21,7 +21,7 @@ fn a_job_runs_when_it_is_due() {
 }
 
 #[test]
-fn without_an_epsilon_the_latest_run_starts_late_and_earlier_ones_are_reported() {
+fn without_epsilon_only_the_latest_missed_run_starts() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-07-01T10:01:00Z/PT1M"}));
     chronos.wait(200);
@@ -32,7 +32,7 @@ fn without_an_epsilon_the_latest_run_starts_late_and_earlier_ones_are_reported()
 }
 
 #[test]
-fn an_epsilon_closes_the_window_of_each_run() {
+fn run_cannot_start_later_than_its_epsilon() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-07-01T10:01:00Z/PT1H", "epsilon": "PT30S"}));
     chronos.wait(90);
@@ -44,7 +44,7 @@ fn an_epsilon_closes_the_window_of_each_run() {
 }
 
 #[test]
-fn runs_without_a_leader_are_reported() {
+fn runs_missed_without_a_leader_are_reported() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-07-01T11:00:00Z/PT1H"}));
     chronos.put("cron", json!({"schedule": "0 * * * *"}));
@@ -75,7 +75,7 @@ fn a_failover_repeats_no_run_and_loses_none() {
 }
 
 #[test]
-fn clocks_may_be_set() {
+fn clock_jumps_never_repeat_a_run() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-07-01T10:01:00Z/PT1M"}));
     chronos.wait(60);
@@ -99,7 +99,7 @@ fn clocks_may_be_set() {
 }
 
 #[test]
-fn runs_overlap_only_if_they_may() {
+fn runs_overlap_only_if_allowed() {
     let mut chronos = Scheduler::new();
     for (name, concurrent) in [("one", false), ("many", true)] {
         let schedule = "R/2026-07-01T10:01:00Z/PT1M";
@@ -133,7 +133,7 @@ fn a_new_job_whose_start_has_passed_runs_at_once() {
 }
 
 #[test]
-fn sending_back_what_was_shown_changes_nothing() {
+fn resubmitting_a_returned_job_changes_nothing() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-01-31T10:00:30Z/P1M"}));
     let mut shown = chronos.show("a");
@@ -147,7 +147,7 @@ fn sending_back_what_was_shown_changes_nothing() {
 }
 
 #[test]
-fn users_run_jobs_at_any_time() {
+fn jobs_can_be_run_manually_at_any_time() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2030-01-01T00:00:00Z/P1D", "shell": false}));
     let arguments = Some(vec!["-x".to_owned()]);
@@ -164,7 +164,7 @@ fn users_run_jobs_at_any_time() {
 }
 
 #[test]
-fn disabled_jobs_rest() {
+fn disabled_jobs_do_not_run() {
     let mut chronos = Scheduler::new();
     let schedule = "R/2026-07-01T10:01:00Z/PT1M";
     chronos.put("a", json!({"schedule": schedule}));
@@ -181,7 +181,7 @@ fn disabled_jobs_rest() {
 }
 
 #[test]
-fn a_record_that_was_written_too_late_launches_nothing() {
+fn run_is_not_launched_if_its_record_is_stored_too_late() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R/2026-07-01T10:01:00Z/PT1H", "epsilon": "PT30S"}));
     chronos.wait(60);
@@ -193,7 +193,7 @@ fn a_record_that_was_written_too_late_launches_nothing() {
 
 /// Chronos: this also applies if a job of this name existed before.
 #[test]
-fn a_job_without_a_schedule_runs_once_each_time_that_it_is_sent() {
+fn unscheduled_job_runs_once_per_submission() {
     let mut chronos = Scheduler::new();
     for _ in 0..2 {
         chronos.wait(60);

@@ -121,7 +121,7 @@ mod tests {
     use crate::logic::{Event, Request, Settings, State, StoredState};
 
     #[test]
-    fn conflicts_without_teams_are_warnings() {
+    fn claim_conflicts_are_only_warnings_without_teams() {
         let now = model::Timestamp::from_micros(1_500_000_000_000_000);
         let mut state = State::new(Settings::default(), 1);
         state.step(

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_choose_types_and_one_format() {
+    fn clients_select_event_types_and_format() {
         let wants = |query: &str, key: &str| filter(&Parameters::parse(query))(key);
         for (query, wanted, others) in [
             ("", ["deployment_info full", "api_post_event"], ["deployment_info light", "x light"]),

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn switches_and_lists_are_read() {
+    fn boolean_and_list_parameters_are_parsed() {
         let read = Parameters::parse("force=True&scale=&wipe=no&status[]=running&status=staging&host=a%2Eb");
         assert!(read.is_set("force", false) && read.is_set("scale", false) && read.is_set("other", true));
         assert!(!read.is_set("wipe", true));

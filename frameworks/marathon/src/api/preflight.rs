@@ -285,7 +285,7 @@ mod tests {
     use crate::api::schema::{Cluster, read_app};
 
     #[test]
-    fn missing_and_unreadable_secrets_are_obstacles() {
+    fn missing_and_unreadable_secrets_fail_preflight() {
         let app = json!({
             "id": "db", "cmd": "serve", "env": {"KEY": {"secret": "key"}}, "secrets": {"key": {"source": "/key"}},
         });

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_read_as_clients_write_them() {
+    fn alternative_url_spellings_resolve_to_the_same_route() {
         let web = || PathId::new("/prod/web");
         for (path, route) in [
             ("/", Route::Start),

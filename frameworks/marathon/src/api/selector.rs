@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_select() {
+    fn selectors_match_labels() {
         let labels = [("env", "prod"), ("tier", "web"), ("path", "/a")];
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let matches = |text: &str| Selector::parse(text).unwrap().matches(&labels);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_selector_is_refused() {
+    fn invalid_selectors_are_rejected() {
         for bad in
             ["env=prod", "env==", "env,", "tier in web", "tier in (web", "tier in (,)", "==x", "a b", "a\\"]
         {

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_of_all_versions_name_their_instance() {
+    fn task_ids_of_all_versions_resolve_to_their_instance() {
         let uuid = "2c2ab1f6-5d4e-4f6b-9a3c-0d9f1e6b7a58";
         let expected = InstanceId::of_task(&format!("prod_web.{uuid}"));
         assert!(expected.is_some());

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn no_address_follows_the_last_one() {
+    fn address_iteration_stops_at_the_last_address() {
         assert_eq!(addresses_from(Ipv4Addr::BROADCAST, 3).count(), 1);
     }
 }

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn operators() {
+    fn constraint_operators_match_the_right_agents() {
         check(&["rack", "UNIQUE"], &["1"], "2", true);
         check(&["rack", "unique"], &["1"], "1", false);
         check(&["rack", "CLUSTER"], &[], "2", true);

@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn in_place_old_instances_end_first() {
+    fn in_place_update_stops_old_instances_first() {
         let check = |min, instances: &str, expect: (usize, u32)| {
             let plan = plan(PlanGoal { count: 4, spec: &spec(min, 100), in_place: true }, &views(instances));
             assert_eq!((plan.kill.len(), plan.launch), expect, "{min} {instances}");
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn scaling_and_repairing() {
+    fn plan_scales_and_replaces_lost_or_unhealthy_instances() {
         check(6, (100, 100), "SSSS", (0, 2));
         check(2, (100, 100), "SSSS", (2, 0));
         check(0, (100, 100), "SS?-", (4, 0));
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn moving_instances_end_after_their_replacements_serve() {
+    fn migrating_instances_stop_after_their_replacements_serve() {
         check(2, (0, 100), "SM", (0, 1));
         check(2, (0, 100), "SMr", (0, 0));
         check(2, (0, 100), "SMS", (1, 0));
@@ -315,14 +315,14 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failover_instances_that_may_serve_are_kept() {
+    fn possibly_serving_instances_are_kept_after_failover() {
         check(4, (100, 100), "????|????", (0, 0));
         check(2, (100, 100), "????", (0, 0));
         check(2, (100, 100), "SS??", (2, 0));
     }
 
     #[test]
-    fn the_youngest_or_the_oldest_go_first() {
+    fn kill_selection_picks_youngest_or_oldest_first() {
         let kill = |kill_selection, instances: &str| {
             let spec = Spec { kill_selection, ..spec(100, 100) };
             plan(PlanGoal { count: 2, spec: &spec, in_place: false }, &views(instances)).kill
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn remaining_instances_are_spread() {
+    fn scale_down_keeps_instances_evenly_spread() {
         let mut instances = views("SSSSSS");
         for (instance, group) in instances.iter_mut().zip([1, 1, 1, 1, 2, 3]) {
             instance.group = group;

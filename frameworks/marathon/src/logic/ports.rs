@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn fixed_ports_come_first() {
+    fn fixed_ports_are_allocated_before_dynamic_ones() {
         let spec = mapped(&[Some(0), Some(81), None]);
         assert_eq!(choose_from(&spec, &[(80, 81)]), Some(vec![80, 81, 0]));
         assert_eq!(choose_from(&spec, &[(80, 80), (90, 99)]), None);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn exposed_ports_are_on_the_host() {
+    fn exposed_ports_get_a_host_port() {
         let mut spec = mapped(&[None, None]);
         spec.labels.insert("HAPROXY_1_VHOST".to_owned(), "shop.example".to_owned());
         assert_eq!(choose_from(&spec, &[(90, 90)]), Some(vec![0, 90]));
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn preferred_ports_go_first() {
+    fn dynamic_ports_come_from_the_preferred_range_first() {
         let free = Ranges::from_pairs(vec![(1, 30_999), (31_000, 31_001)]);
         let spec = mapped(&[Some(0), Some(80), Some(0), Some(0)]);
         let chosen = choose(&spec, &free, Some(&(31_000..=32_000)), &mut SeededRng::new(1)).unwrap();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn service_ports_are_those_of_the_host_only_if_required() {
+    fn service_ports_equal_host_ports_only_with_require_ports() {
         let definitions = vec![PortDefinition { port: 8080, ..PortDefinition::default() }];
         let mut spec = Spec { port_definitions: Some(definitions), ..Spec::default() };
         assert_eq!(choose_from(&spec, &[(31000, 31000)]), Some(vec![31000]));

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_marathon() {
+    fn defaults_match_marathon() {
         let config = with(&[]).unwrap();
         let service = &config.service;
         assert_eq!((service.http.ip.to_string(), service.http.port), ("127.0.0.1".to_owned(), 8080));
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_of_apps_are_those_of_either_flag() {
+    fn app_roles_come_from_either_flag() {
         let roles = |pairs: &[(&str, &str)]| {
             let all = [&[("mesos_role", "public")][..], pairs].concat();
             with(&all).unwrap().settings.accepted_roles.map(|roles| roles.join(" "))
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn launches_have_five_minutes_or_the_milliseconds_that_are_given() {
+    fn launch_timeout_is_in_milliseconds_and_defaults_to_five_minutes() {
         assert_eq!(with(&[]).unwrap().settings.launch_timeout, Duration::from_secs(300));
         let longer = with(&[("task_launch_timeout", "600000")]).unwrap();
         assert_eq!(longer.settings.launch_timeout, Duration::from_secs(600));

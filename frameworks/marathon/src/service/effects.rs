@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_are_answered_before_the_term_ends() {
+    async fn pending_requests_are_answered_before_leadership_ends() {
         let (outbox, mut effects) = mpsc::channel(MAX_WAITING_BATCHES);
         let (inputs, _running) = start(outbox);
         let (reply, _answer) = oneshot::channel();
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_and_answers_leave_in_order_after_the_records() {
+    async fn calls_and_responses_are_sent_in_order_after_records_are_stored() {
         let mut store = MemoryStore::default();
         store.lead(1).await.unwrap();
         let mut seen = store.share();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn behind_a_record_that_is_not_written_nothing_leaves() {
+    async fn nothing_is_sent_after_a_failed_write() {
         let mut store = MemoryStore::default();
         store.lead(1).await.unwrap();
         let mut next = store.share();

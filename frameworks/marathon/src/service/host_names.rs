@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn addresses_stay_known_while_no_name_server_answers() {
+    async fn cached_addresses_survive_a_dns_outage() {
         let names = HostNames::new();
         assert_eq!(names.find("10.0.0.1", 80).await.unwrap(), ["10.0.0.1:80".parse().unwrap()]);
         assert!(names.find("localhost", 80).await.unwrap().iter().all(|found| found.ip().is_loopback()));

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn any_path_makes_a_url() {
+    fn any_health_check_path_yields_a_valid_url() {
         for (path, url) in [
             ("health", "/health"),
             ("/a?b=c%20d", "/a?b=c%20d"),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ports_answer_or_not() {
+    async fn probes_report_responses_and_connection_errors() {
         let names = HostNames::new();
         let redirect = server("HTTP/1.1 302 Found\r\nLocation: /x\r\nContent-Length: 0\r\n\r\n");
         assert_eq!(probe(Scheme::Http, redirect).send(&names).await.unwrap().unwrap().status, 302);

@@ -30,7 +30,7 @@ fn running_on_all_agents() -> (Scheduler, Vec<InstanceId>) {
 }
 
 #[test]
-fn an_app_on_all_agents_follows_them() {
+fn app_on_all_agents_tracks_agent_changes() {
     let (mut scheduler, ids) = running_on_all_agents();
     assert_eq!(ids.len(), 3);
     let shown = |scheduler: &Scheduler| app(scheduler, "/log")["instances"].clone();
@@ -53,7 +53,7 @@ fn an_app_on_all_agents_follows_them() {
 }
 
 #[test]
-fn on_all_agents_instances_are_replaced_in_their_places() {
+fn app_on_all_agents_is_updated_in_place() {
     let (mut scheduler, old) = running_on_all_agents();
     let mut killed = kills(&scheduler.put("/log", json!({"cmd": "run 2"})));
     for _ in 0..3 {
@@ -70,7 +70,7 @@ fn on_all_agents_instances_are_replaced_in_their_places() {
 }
 
 #[test]
-fn agents_on_which_an_app_can_never_run_dont_count() {
+fn ineligible_agents_are_not_counted() {
     let mut scheduler = Scheduler::new();
     let constraints = json!([["rack", "IS", "r0"]]);
     scheduler.put("/log", json!({"cmd": "run 1", "instances": "all", "mem": 64, "constraints": constraints}));
@@ -85,7 +85,7 @@ fn agents_on_which_an_app_can_never_run_dont_count() {
 }
 
 #[test]
-fn one_agent_that_is_offered_first_doesnt_get_everything() {
+fn first_offered_agent_does_not_get_all_instances() {
     let mut scheduler = Scheduler::new();
     scheduler.offer(&[PLENTY; 4]);
     scheduler.put("/web", json!({"cmd": "run 1", "instances": 8, "cpus": 0.5}));
@@ -120,14 +120,14 @@ fn offers_are_requested_in_each_session() {
 }
 
 #[test]
-fn instances_that_need_nothing_fill_no_offer_without_end() {
+fn zero_resource_instances_are_capped_per_offer() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/tiny", json!({"cmd": "run 1", "instances": 250, "cpus": 0, "mem": 0, "ports": []}));
     assert_eq!([(); 3].map(|()| scheduler.offer(&[PLENTY]).len()), [100, 100, 50]);
 }
 
 #[test]
-fn long_definitions_make_no_call_that_is_too_long() {
+fn large_definitions_stay_within_the_call_size_limit() {
     let mut scheduler = Scheduler::new();
     let env = json!({"CONFIG": "x".repeat(200_000)});
     let app = json!({"cmd": "run 1", "instances": 30, "cpus": 0, "mem": 0, "ports": [], "env": env});
@@ -146,7 +146,7 @@ fn warning(scheduler: &mut Scheduler, more: Value) -> Option<String> {
 }
 
 #[test]
-fn what_can_never_run_gets_a_warning() {
+fn unschedulable_app_gets_a_warning() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1"}));
     assert_eq!(warning(&mut scheduler, json!({"cpus": 1000})), None, "no agent is known");

@@ -28,7 +28,7 @@ fn stored(target: &Target, pointer: &str) -> Value {
 }
 
 #[test]
-fn fields_that_are_not_given_stay() {
+fn omitted_fields_are_preserved() {
     let scheduler = with(json!({"cmd": "run 1", "mem": 64, "instances": 3, "env": {"A": "1", "B": "2"}}));
     let target = put(&scheduler, json!({"env": {"A": "3"}, "mem": null})).unwrap();
     assert_eq!(
@@ -43,7 +43,7 @@ fn fields_that_are_not_given_stay() {
 }
 
 #[test]
-fn a_field_replaces_others_with_the_same_meaning() {
+fn updating_a_field_clears_its_aliases() {
     let scheduler = with(json!({"cmd": "run 1", "portDefinitions": [{"port": 9000}, {"port": 9001}]}));
     let target = put(&scheduler, json!({"args": ["run", "2"]})).unwrap();
     assert_eq!(stored(&target, "/cmd"), json!(null));
@@ -65,7 +65,7 @@ fn a_field_replaces_others_with_the_same_meaning() {
 }
 
 #[test]
-fn old_ports_in_a_changed_response_are_ignored() {
+fn stale_ports_field_in_a_resubmitted_app_is_ignored() {
     let scheduler = with(json!({"cmd": "run 1", "ports": [9000, 9001]}));
     let web = PathId::new("/web");
     let answer = |scheduler: &Scheduler| {
@@ -86,7 +86,7 @@ fn old_ports_in_a_changed_response_are_ignored() {
 }
 
 #[test]
-fn clients_change_uris_or_fetch() {
+fn either_uris_or_fetch_can_be_updated() {
     let fetch = json!([{"uri": "http://a/tool", "executable": true}]);
     let scheduler = with(json!({"cmd": "run 1", "fetch": fetch}));
     let web = PathId::new("/web");
@@ -110,7 +110,7 @@ fn clients_change_uris_or_fetch() {
 }
 
 #[test]
-fn a_response_sent_back_changes_nothing() {
+fn resubmitting_a_returned_app_changes_nothing() {
     let docker = json!({"image": "nginx", "network": "BRIDGE", "portMappings": [{"containerPort": 80}, {}]});
     let strategy = json!({"inactiveAfterSeconds": 60, "expungeAfterSeconds": 90});
     for body in [
@@ -141,7 +141,7 @@ fn a_response_sent_back_changes_nothing() {
 }
 
 #[test]
-fn a_number_alone_ends_that_an_app_runs_on_all_agents() {
+fn numeric_instance_count_turns_off_all_agents_mode() {
     let scheduler = with(json!({"cmd": "run 1", "instances": "all", "labels": {"tier": "1"}}));
     let target = put(&scheduler, json!({"cpus": 2})).unwrap();
     assert_eq!((target.count, stored(&target, "/labels")), (Count::All, json!({"tier": "1"})));
@@ -153,7 +153,7 @@ fn a_number_alone_ends_that_an_app_runs_on_all_agents() {
 }
 
 #[test]
-fn a_version_alone_returns_to_it() {
+fn update_with_only_a_version_rolls_back_to_it() {
     let mut scheduler = with(json!({"cmd": "run 1", "instances": 2}));
     let version = scheduler.view().app(&PathId::new("/web")).unwrap().1.version;
     scheduler.put("/web", json!({"cmd": "run 2", "instances": 1}));
@@ -216,7 +216,7 @@ fn service_ports_are_assigned_and_kept() {
 }
 
 #[test]
-fn lists_of_apps_are_changed_as_a_whole() {
+fn bulk_app_updates_are_atomic() {
     let scheduler = with(json!({"cmd": "run 1"}));
     let send = |body: Value| update_apps(&scheduler.view(), &cluster(), &body, PUT);
     let new = |body: Value| {
@@ -251,7 +251,7 @@ fn lists_of_apps_are_changed_as_a_whole() {
 
 /// Marathon: independent of the app's group.
 #[test]
-fn relative_dependencies_begin_at_the_root() {
+fn relative_dependencies_resolve_from_the_root() {
     let mut scheduler = Scheduler::new();
     scheduler.post(json!({"id": "/shop/web", "cmd": "run 1", "dependencies": ["shop/db"]})).unwrap();
     let web = PathId::new("/shop/web");

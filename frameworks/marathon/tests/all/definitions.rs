@@ -27,7 +27,7 @@ fn becomes(fields: Value, expected: Value) {
 }
 
 #[test]
-fn the_oldest_format() {
+fn oldest_app_format_is_accepted() {
     let body = json!({
         "container": {"image": "docker:///library/ubuntu"},
         "id": "ubuntu", "instances": "1", "cpus": ".5", "mem": "512", "uris": []
@@ -41,7 +41,7 @@ fn the_oldest_format() {
 }
 
 #[test]
-fn defaults_are_marathons() {
+fn defaults_match_marathon() {
     becomes(
         json!({"upgradeStrategy": null, "ports": null}),
         json!({
@@ -69,7 +69,7 @@ fn docker(more: Value) -> Value {
 }
 
 #[test]
-fn networks_of_all_versions() {
+fn network_formats_of_all_versions_are_normalized() {
     let bridge = json!([{"mode": "container/bridge"}]);
     let mapping =
         json!([{"containerPort": 80, "hostPort": 0, "servicePort": 9000, "protocol": "tcp", "labels": {}}]);
@@ -104,7 +104,7 @@ fn networks_of_all_versions() {
 }
 
 #[test]
-fn interfaces_are_networks_with_labels() {
+fn interfaces_are_converted_to_labelled_networks() {
     let interfaces = json!([
         {
             "networkName": "nw-vnet1", "interfaceName": "eth0", "bootproto": "dhcp", "ipAddress": "", "netmask": "",
@@ -131,7 +131,7 @@ fn interfaces_are_networks_with_labels() {
 }
 
 #[test]
-fn ports_of_all_versions() {
+fn port_formats_of_all_versions_are_normalized() {
     let definition = json!([{"port": 8080, "protocol": "tcp", "labels": {}}]);
     becomes(json!({"ports": [8080]}), json!({"/portDefinitions": definition}));
     becomes(
@@ -155,7 +155,7 @@ fn empty_fields_have_no_effect() {
 }
 
 #[test]
-fn what_is_clearly_meant_is_taken() {
+fn unambiguous_values_are_coerced() {
     becomes(
         json!({
             "cpus": "0.5", "instances": "2", "requirePorts": "True", "env": {"A": 1, "B": true}, "user": 1000,
@@ -174,7 +174,7 @@ fn what_is_clearly_meant_is_taken() {
 }
 
 #[test]
-fn what_agents_can_do_is_taken() {
+fn features_that_agents_support_are_accepted() {
     let fetch =
         |uri: &str, extract| json!([{"uri": uri, "extract": extract, "executable": false, "cache": false}]);
     let uri = "http://files.example.org/a.tar.gz?x=1";
@@ -195,7 +195,7 @@ fn what_agents_can_do_is_taken() {
 }
 
 #[test]
-fn what_has_no_effect_is_taken_and_named() {
+fn ineffective_settings_are_accepted_with_a_warning() {
     let parameters = json!([{"key": "label", "value": "a=b"}, {"key": "rm", "value": "true"}]);
     let app = json!({
         "id": "/web", "container": docker(json!({"parameters": parameters})),

@@ -85,7 +85,7 @@ fn instances_without_clients_are_killed_at_once() {
 }
 
 #[test]
-fn an_app_can_have_its_own_delay() {
+fn app_can_override_the_drain_delay() {
     let (mut scheduler, id) = running(json!({"cmd": "run 1", "labels": {"TEPUI_DRAIN_DELAY": "1mins"}}));
     scheduler.delete("/web");
     assert!(kills(&scheduler.wait(50)).is_empty());
@@ -93,7 +93,7 @@ fn an_app_can_have_its_own_delay() {
 }
 
 #[test]
-fn the_next_leader_goes_on_with_it() {
+fn new_leader_continues_the_drain() {
     let (mut scheduler, id) = running(json!({"cmd": "run 1"}));
     scheduler.wait(30);
     scheduler.put("/web", json!({"instances": 0}));
@@ -107,7 +107,7 @@ fn the_next_leader_goes_on_with_it() {
 }
 
 #[test]
-fn a_drain_ends_in_time_though_the_clocks_of_leaders_differ() {
+fn drain_finishes_on_time_despite_clock_skew_between_leaders() {
     let (mut scheduler, id) = running(json!({"cmd": "run 1"}));
     let now = scheduler.now;
     scheduler.wait(3600);
@@ -130,7 +130,7 @@ fn a_new_leader_publishes_only_changes() {
 }
 
 #[test]
-fn an_upgrade_keeps_as_many_serving_as_it_must() {
+fn upgrade_keeps_the_minimum_serving_capacity() {
     let mut scheduler = Scheduler::with(Settings { ready_delay: Duration::ZERO, ..Settings::default() });
     let strategy = json!({"minimumHealthCapacity": 1, "maximumOverCapacity": 0});
     scheduler.put("/web", json!({"cmd": "run 1", "instances": 2, "upgradeStrategy": strategy}));

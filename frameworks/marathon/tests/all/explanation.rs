@@ -12,7 +12,7 @@ fn explain(scheduler: &Scheduler, app: &str) -> Explanation {
 }
 
 #[test]
-fn each_agent_has_its_reason_in_words() {
+fn each_agent_has_a_readable_reason() {
     let mapping = |ports: [u16; 2]| {
         let mappings = ports.map(|port| json!({"containerPort": port, "hostPort": port}));
         json!({
@@ -50,7 +50,7 @@ fn each_agent_has_its_reason_in_words() {
 }
 
 #[test]
-fn in_a_large_cluster_agents_are_counted_by_their_reasons() {
+fn large_cluster_explanation_groups_agents_by_reason() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1", "cpus": 4}));
     assert!(explain(&scheduler, "/web").remedies[0].starts_with("No agent has offered anything yet"));
@@ -61,7 +61,7 @@ fn in_a_large_cluster_agents_are_counted_by_their_reasons() {
 }
 
 #[test]
-fn what_needs_attention_comes_first() {
+fn problems_are_listed_first() {
     let mut scheduler = Scheduler::new();
     let headline = |scheduler: &Scheduler| explain(scheduler, "/web").headline;
     let app: Value = json!({"cmd": "run 1", "instances": 2, "backoffSeconds": 7, "healthChecks": [{}]});

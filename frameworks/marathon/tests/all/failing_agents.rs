@@ -34,7 +34,7 @@ fn explained(scheduler: &Scheduler, app: &str) -> String {
 }
 
 #[test]
-fn instances_end_up_where_launches_work() {
+fn instances_move_to_agents_where_launches_succeed() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1", "instances": 8, "cpus": 0.1, "mem": 16}));
     let mut failed = 0;
@@ -81,7 +81,7 @@ fn a_bad_command_does_not_count_against_agents() {
 }
 
 #[test]
-fn failures_on_every_agent_count_against_none() {
+fn failures_on_all_agents_penalize_no_agent() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1", "instances": 3, "cpus": 0.1, "mem": 16}));
     // Two instances run. Each further one ends at once, for example because of a licence.

@@ -36,7 +36,7 @@ fn launches_wait_longer_after_each_failure() {
 }
 
 #[test]
-fn in_a_cluster_that_ends_nothing_is_launched() {
+fn nothing_is_launched_during_cluster_shutdown() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1", "instances": 2}));
     scheduler.put("/huge", json!({"cmd": "run 1", "cpus": 1000}));
@@ -71,7 +71,7 @@ fn unhealthy_instances_are_replaced_one_at_a_time() {
 }
 
 #[test]
-fn failures_in_the_grace_period_and_without_a_limit_kill_nothing() {
+fn health_failures_kill_nothing_in_the_grace_period_or_without_a_limit() {
     let mut scheduler = Scheduler::new();
     let checks = |most| json!([{"gracePeriodSeconds": 300, "maxConsecutiveFailures": most}]);
     scheduler.put("/young", json!({"cmd": "run 1", "healthChecks": checks(3)}));
@@ -83,7 +83,7 @@ fn failures_in_the_grace_period_and_without_a_limit_kill_nothing() {
 }
 
 #[test]
-fn failures_are_counted_from_the_end_of_the_grace_period_on() {
+fn health_failures_count_only_after_the_grace_period() {
     let mut scheduler = Scheduler::new();
     let checks = json!([{"gracePeriodSeconds": 100, "maxConsecutiveFailures": 3}]);
     scheduler.put("/web", json!({"cmd": "run 1", "healthChecks": checks}));
@@ -97,7 +97,7 @@ fn failures_are_counted_from_the_end_of_the_grace_period_on() {
 }
 
 #[test]
-fn what_agents_check_is_the_health_of_an_app() {
+fn agent_health_checks_determine_app_health() {
     let mut scheduler = Scheduler::new();
     let command = json!({"protocol": "COMMAND", "command": {"value": "true"}, "gracePeriodSeconds": 0});
     let checks = json!([command, {"protocol": "MESOS_TCP", "gracePeriodSeconds": 0}]);
@@ -129,7 +129,7 @@ fn what_agents_check_is_the_health_of_an_app() {
 }
 
 #[test]
-fn a_new_leader_keeps_what_runs_and_knows_its_health() {
+fn new_leader_keeps_running_instances_and_their_health() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", serde_json::from_str(CHECKED).unwrap());
     let ids: Vec<_> = scheduler.run_all().into_iter().map(|launch| launch.id).collect();
@@ -153,7 +153,7 @@ fn a_new_leader_keeps_what_runs_and_knows_its_health() {
 }
 
 #[test]
-fn instances_that_became_healthy_unseen_may_serve() {
+fn instances_with_unknown_health_are_kept_after_reconnect() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", serde_json::from_str(CHECKED).unwrap());
     let launched = launches(&scheduler.step(Event::Tick));
@@ -168,7 +168,7 @@ fn instances_that_became_healthy_unseen_may_serve() {
 }
 
 #[test]
-fn an_instance_without_a_status_may_serve() {
+fn instance_without_a_status_is_assumed_to_be_serving() {
     for (is_heard, killed) in [(false, 0), (true, 1)] {
         let mut scheduler = Scheduler::new();
         scheduler.put("/web", json!({"cmd": "run 1"}));
@@ -182,7 +182,7 @@ fn an_instance_without_a_status_may_serve() {
 }
 
 #[test]
-fn lost_instances_are_replaced_as_the_app_says() {
+fn lost_instances_are_replaced_per_the_unreachable_strategy() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/soon", json!({"cmd": "run 1"}));
     let later = json!({"inactiveAfterSeconds": 60, "expungeAfterSeconds": 120});
@@ -255,7 +255,7 @@ fn tasks_without_a_record_are_killed_and_acknowledged() {
 }
 
 #[test]
-fn after_a_restore_unknown_tasks_serve_until_there_are_others() {
+fn unknown_tasks_serve_after_a_restore_until_replaced() {
     for (strategy, spared) in [(json!({}), true), (json!({"minimumHealthCapacity": 0}), false)] {
         let mut scheduler = Scheduler::new();
         scheduler.put("/web", json!({"cmd": "run 1", "instances": 2, "upgradeStrategy": strategy}));

@@ -19,7 +19,7 @@ fn docker_apps_get_gpus() {
 }
 
 #[test]
-fn other_apps_avoid_agents_with_gpus_unless_unrestricted() {
+fn non_gpu_apps_avoid_gpu_agents_unless_unrestricted() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1"}));
     // The second time the agent's GPU is in use.

@@ -24,7 +24,7 @@ fn apps(scheduler: &Scheduler) -> Vec<String> {
 }
 
 #[test]
-fn apps_wait_for_the_groups_that_theirs_depends_on() {
+fn apps_wait_for_their_groups_dependencies() {
     let mut scheduler = Scheduler::new();
     scheduler.put_group(shop()).unwrap();
     let launched = |scheduler: &mut Scheduler| -> Vec<String> {
@@ -38,7 +38,7 @@ fn apps_wait_for_the_groups_that_theirs_depends_on() {
 }
 
 #[test]
-fn what_a_group_lists_replaces_what_it_had() {
+fn group_update_replaces_its_members() {
     let mut scheduler = Scheduler::new();
     scheduler.put_group(shop()).unwrap();
     scheduler.finish_deployment();
@@ -69,7 +69,7 @@ fn a_group_returns_to_an_earlier_version() {
 }
 
 #[test]
-fn a_change_of_a_whole_group_is_refused_if_it_got_another_app() {
+fn group_update_is_rejected_if_an_app_was_added_meanwhile() {
     let mut scheduler = Scheduler::new();
     scheduler.put_group(shop()).unwrap();
     let change = delete_group(&scheduler.view(), &PathId::new("/shop")).unwrap();
@@ -79,7 +79,7 @@ fn a_change_of_a_whole_group_is_refused_if_it_got_another_app() {
 }
 
 #[test]
-fn paths_belong_to_an_app_or_a_group() {
+fn app_and_group_paths_cannot_collide() {
     let mut scheduler = Scheduler::new();
     scheduler.put_group(shop()).unwrap();
     let taken = |id: &str| Err(RequestError::PathTaken(PathId::new(id)));
@@ -127,7 +127,7 @@ fn groups_are_shown_as_a_tree_and_stay_when_they_are_empty() {
 }
 
 #[test]
-fn groups_that_exist_are_not_created() {
+fn creating_an_existing_group_fails() {
     let mut scheduler = Scheduler::new();
     let change = create_group(&scheduler.view(), &cluster(), None, &shop()).unwrap();
     assert_eq!(change.whole_group, Some(PathId::new("/shop")));
@@ -190,7 +190,7 @@ fn ids_are_relative_to_the_path_of_the_request() {
 }
 
 #[test]
-fn groups_have_names_that_can_be_stored() {
+fn group_names_must_be_storable() {
     let scheduler = Scheduler::new();
     // Records have underscores instead of slashes in their keys, and long keys can't be written.
     let long = "a".repeat(2000);

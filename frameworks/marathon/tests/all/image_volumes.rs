@@ -9,7 +9,7 @@ use crate::rules::named;
 use crate::scheduler::{Scheduler, cluster};
 
 #[test]
-fn an_image_volume_is_launched_and_has_no_other_source() {
+fn image_volume_is_launched_and_excludes_other_sources() {
     let volume = json!({"containerPath": "/models", "image": "shop/model:7", "mode": "RO"});
     let mut app = json!({"id": "/web", "container": {"docker": {"image": "web"}, "volumes": [volume]}});
     let mut scheduler = Scheduler::new();

@@ -88,7 +88,7 @@ fn deployments_and_events_have_the_same_steps() {
 }
 
 #[test]
-fn health_checks_come_and_go_with_their_definition() {
+fn health_checks_are_added_and_removed_with_their_definition() {
     let mut scheduler = Scheduler::new();
     let added = scheduler.put("/web", json!({"cmd": "run 1", "healthChecks": [{}]}));
     assert_eq!(count(&added, "add_health_check_event"), 1);
@@ -115,7 +115,7 @@ fn a_cancelled_deployment_fails_in_its_step() {
 }
 
 #[test]
-fn lists_show_apps_as_they_are_now() {
+fn app_lists_reflect_the_current_state() {
     let check = |scheduler: &Scheduler| {
         let view = scheduler.view();
         let apps: Vec<_> = view.apps_below(&PathId::root()).collect();

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::scheduler::cluster;
 
 #[test]
-fn however_a_file_is_encoded_the_app_is_the_same() {
+fn file_encoding_does_not_affect_the_app() {
     let clean =
         "{\n  \"id\": \"/messy/kiosk\",\n  \"cmd\": \"echo 'naïve 🚢'; sleep 60\",\n  \"mem\": 32\n}\n";
     let read = |bytes: &[u8]| read_app(&read_body(bytes).unwrap(), &PathId::root(), &cluster()).unwrap();
@@ -21,7 +21,7 @@ fn however_a_file_is_encoded_the_app_is_the_same() {
 }
 
 #[test]
-fn what_is_no_json_gets_400_with_the_cause() {
+fn invalid_json_gets_400_with_the_cause() {
     let latin1 = b"{\"id\": \"/cafe\", \"cmd\": \"echo caf\xE9\"}";
     let refusal = read_body(latin1).unwrap_err();
     let details = "line 1, column 33: the byte 0xE9 is not valid UTF-8. In Latin-1 it would be 'é': save the file as UTF-8";

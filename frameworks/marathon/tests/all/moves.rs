@@ -39,7 +39,7 @@ fn states(scheduler: &Scheduler) -> Vec<String> {
 }
 
 #[test]
-fn an_instance_ends_once_its_replacement_is_healthy() {
+fn instance_stops_once_its_replacement_is_healthy() {
     let strategy = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 1});
     let (mut scheduler, old) =
         running(json!({"healthChecks": [{"protocol": "TCP"}], "upgradeStrategy": strategy}));
@@ -54,7 +54,7 @@ fn an_instance_ends_once_its_replacement_is_healthy() {
 }
 
 #[test]
-fn maintenance_moves_instances_when_it_begins_and_a_cancelled_move_leaves_them() {
+fn maintenance_moves_instances_unless_cancelled() {
     let (mut scheduler, _) = running(json!({}));
     drain(&mut scheduler, 100);
     assert!(scheduler.offer(&[FULL, ROOM]).is_empty());
@@ -64,7 +64,7 @@ fn maintenance_moves_instances_when_it_begins_and_a_cancelled_move_leaves_them()
 }
 
 #[test]
-fn without_extra_instances_one_ends_at_a_time_and_only_if_there_is_room() {
+fn move_without_surge_stops_one_instance_at_a_time_if_there_is_room() {
     let strategy = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0});
     let (mut scheduler, _) = running(json!({"instances": 2, "upgradeStrategy": strategy}));
     assert_eq!(kills(&drain(&mut scheduler, 0)), []);
@@ -78,7 +78,7 @@ fn without_extra_instances_one_ends_at_a_time_and_only_if_there_is_room() {
 }
 
 #[test]
-fn an_instance_that_is_bound_to_its_agent_stays_and_holds_up_no_deployment() {
+fn pinned_instance_stays_and_does_not_block_deployments() {
     let (mut scheduler, _) =
         running(json!({"instances": 2, "constraints": [["hostname", "IS", "a0.example.org"]]}));
     drain(&mut scheduler, 0);
@@ -91,7 +91,7 @@ fn an_instance_that_is_bound_to_its_agent_stays_and_holds_up_no_deployment() {
 }
 
 #[test]
-fn an_app_on_all_agents_just_loses_its_instance() {
+fn drained_instance_of_an_all_agents_app_is_not_replaced() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "serve", "instances": "all"}));
     assert_eq!(scheduler.run_all().len(), 4);

@@ -123,7 +123,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn odd_values_are_taken_or_named(
+    fn unusual_values_are_accepted_or_reported(
         definition in select(definitions()),
         changes in proptest::collection::vec((any::<Index>(), select(odd_values())), 1..4),
     ) {
@@ -135,7 +135,7 @@ proptest! {
     }
 
     #[test]
-    fn texts_that_were_cut_are_taken_or_get_the_place(
+    fn truncated_json_is_accepted_or_reported_with_its_position(
         body in select(samples::all().into_iter().map(|sample| sample.body).collect::<Vec<_>>()),
         (start, end) in (any::<Index>(), any::<Index>()),
         inserted in select(vec![&b""[..], b",", b"}", b"\"", b"\\", b"\xff", b"\0", b"//", b"1e999", b"{\"id\":"]),
@@ -152,7 +152,7 @@ proptest! {
     }
 
     #[test]
-    fn texts_written_in_another_way_mean_the_same(definition in select(definitions()), way in 0..6) {
+    fn equivalent_json_gives_the_same_app(definition in select(definitions()), way in 0..6) {
         let clean = serde_json::to_string_pretty(&definition).unwrap();
         let utf16 = |order: fn(u16) -> [u8; 2]| clean.encode_utf16().flat_map(order).collect::<Vec<u8>>();
         let text = match way {

@@ -19,7 +19,7 @@ fn app(external: &Value) -> Value {
 }
 
 #[test]
-fn a_stored_app_shows_and_launches_its_volume() {
+fn stored_app_keeps_its_named_volume_in_json_and_launch() {
     let external =
         json!({"name": "data", "provider": "dvdi", "options": {"dvdi/driver": "local"}, "shared": false});
     let mut scheduler = Scheduler::new();
@@ -65,7 +65,7 @@ fn after_first_run() -> Scheduler {
 }
 
 #[test]
-fn an_app_waits_for_the_host_of_its_volumes_until_a_constraint_excludes_that() {
+fn app_waits_for_its_volume_host_unless_a_constraint_excludes_it() {
     let mut scheduler = after_first_run();
     assert!(scheduler.offer(&["mem:1", SMALL_AND_LARGE[1]]).is_empty());
     let explained = scheduler.view().explanation(scheduler.now, &PathId::new("/shop/db"), true);
@@ -100,7 +100,7 @@ fn apps_find_the_volume_of_a_deleted_app_and_share_its_host() {
 }
 
 #[test]
-fn other_drivers_options_and_paths_are_refused() {
+fn unsupported_volume_drivers_options_and_paths_are_rejected() {
     for (external, why) in [
         (json!({"name": "a", "options": {"dvdi/driver": "rexray"}}), "driver 'rexray'"),
         (json!({"name": "a", "provider": "csi"}), "driver 'csi'"),

@@ -56,7 +56,7 @@ fn each_instance_has_an_address_until_it_has_ended() {
 }
 
 #[test]
-fn an_old_instance_ends_before_a_new_one_has_its_address() {
+fn old_instance_stops_before_its_address_is_reused() {
     let eager = json!({"minimumHealthCapacity": 1, "maximumOverCapacity": 1});
     for strategy in [json!(null), eager] {
         let mut scheduler = Scheduler::new();
@@ -75,7 +75,7 @@ fn an_old_instance_ends_before_a_new_one_has_its_address() {
 }
 
 #[test]
-fn an_address_on_a_lost_agent_is_waited_for() {
+fn instance_waits_for_an_address_held_on_a_lost_agent() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", app(json!({})));
     let lost = scheduler.run_all().remove(0);
@@ -129,7 +129,7 @@ fn refusal(scheduler: &Scheduler, app: &Value) -> Option<(String, String)> {
 }
 
 #[test]
-fn networks_are_those_that_the_master_knows() {
+fn networks_must_be_known_to_the_master() {
     let scheduler = Scheduler::new();
     let refused = |app: &Value| refusal(&scheduler, app);
     let interface = |name: &str, netmask: &str, gateway: &str| {
@@ -165,7 +165,7 @@ fn networks_are_those_that_the_master_knows() {
 }
 
 #[test]
-fn chosen_addresses_must_be_free_and_enough() {
+fn static_addresses_must_be_free_and_sufficient() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", app(json!({"instances": 2})));
     let running = scheduler.run_all();
@@ -210,7 +210,7 @@ fn described(info: &v1::NetworkInfo) -> (&str, Option<&str>, Vec<&str>, Vec<u32>
 }
 
 #[test]
-fn agents_get_networks_with_address_and_ports() {
+fn launch_includes_networks_address_and_ports() {
     let mapping = json!({"containerPort": 80, "hostPort": 0, "networkNames": ["blue"]});
     let container = json!({"type": "DOCKER", "docker": {"image": "nginx"}, "portMappings": [mapping]});
     let container_of = |body| task_info(&launch(body)).container.unwrap();
@@ -236,7 +236,7 @@ fn agents_get_networks_with_address_and_ports() {
 }
 
 #[test]
-fn agents_check_ports_that_marathon_cant_reach() {
+fn agents_check_ports_that_marathon_cannot_reach() {
     let with = |mapping: Value, more: Value| {
         let mut app = app(json!({"container": {"type": "MESOS", "portMappings": [mapping]}}));
         app.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());

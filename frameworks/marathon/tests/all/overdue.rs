@@ -54,7 +54,7 @@ fn instances_that_never_run_are_replaced() {
 }
 
 #[test]
-fn an_image_may_take_long_and_the_start_after_it_may_not() {
+fn image_pull_has_a_longer_timeout_than_startup() {
     let image = json!({"container": {"type": "DOCKER", "docker": {"image": "nginx"}}});
     let (mut scheduler, id, launch) = launched(image.clone());
     assert_eq!(killed_after(&mut scheduler, &id, Some(TaskState::Staging), launch), Some(65));
@@ -66,7 +66,7 @@ fn an_image_may_take_long_and_the_start_after_it_may_not() {
 }
 
 #[test]
-fn instances_that_may_run_without_a_status_are_kept() {
+fn possibly_running_instances_without_a_status_are_kept() {
     // The master doesn't answer, but waits for the agent.
     let (mut scheduler, id, launch) = launched(json!({}));
     assert_eq!(killed_after(&mut scheduler, &id, None, launch), None);
@@ -78,7 +78,7 @@ fn instances_that_may_run_without_a_status_are_kept() {
 }
 
 #[test]
-fn an_instance_that_was_replaced_before_it_ran_ends_when_its_agent_is_back() {
+fn replaced_instance_is_killed_when_its_agent_returns() {
     let (mut scheduler, id, _) = launched(json!({}));
     scheduler.report(&id, TaskState::Unreachable);
     assert_eq!(scheduler.run_all().len(), 1);
@@ -86,7 +86,7 @@ fn an_instance_that_was_replaced_before_it_ran_ends_when_its_agent_is_back() {
 }
 
 #[test]
-fn an_instance_that_isnt_replaced_is_given_up_after_its_agent_is_back() {
+fn unreplaced_overdue_instance_is_abandoned_when_its_agent_returns() {
     let (mut scheduler, id, launch) = launched(json!({"unreachableStrategy": "disabled"}));
     scheduler.report(&id, TaskState::Unreachable);
     assert!(scheduler.run_all().is_empty());

@@ -65,7 +65,7 @@ fn apps_are_found_and_counted_by_stack() {
 }
 
 #[test]
-fn lists_come_in_parts_and_count_everything() {
+fn lists_are_paginated_with_total_counts() {
     let scheduler = scheduler();
     let words = vec!["shop".to_owned(), "postgres".to_owned()];
     let found = overview(&scheduler, ListQuery { words, ..ListQuery::default() }, None);
@@ -77,7 +77,7 @@ fn lists_come_in_parts_and_count_everything() {
 }
 
 #[test]
-fn a_single_app_has_the_reasons_why_it_waits() {
+fn app_detail_includes_its_wait_reasons() {
     let scheduler = scheduler();
     let answer = overview(&scheduler, ListQuery::default(), Some("/large"));
     let why = &answer["why"];

@@ -167,7 +167,7 @@ fn the_status_has_the_state_of_each_container() {
 }
 
 #[test]
-fn clients_that_treat_pods_as_apps_can_scale_them_and_return_to_versions() {
+fn pods_can_be_scaled_and_rolled_back_through_the_apps_api() {
     let mut scheduler = Scheduler::new();
     let web = PathId::new("/shop/web");
     scheduler.put_pod(&pod());
@@ -195,7 +195,7 @@ fn clients_that_treat_pods_as_apps_can_scale_them_and_return_to_versions() {
 }
 
 #[test]
-fn lists_name_pods_as_such() {
+fn lists_mark_pods_as_pods() {
     let mut scheduler = Scheduler::new();
     scheduler.put_pod(&pod());
     let view = scheduler.view();

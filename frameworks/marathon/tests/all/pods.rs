@@ -118,7 +118,7 @@ fn an_instance_runs_when_all_its_containers_do() {
 }
 
 #[test]
-fn a_dead_container_takes_its_instance_along() {
+fn dead_container_kills_its_pod_instance() {
     for state in [TaskState::Failed, TaskState::Killed, TaskState::Lost] {
         let (mut scheduler, id) = running();
         let killed = killed_tasks(&scheduler.report_task(&id, Some("writer"), state));
@@ -154,7 +154,7 @@ fn a_container_may_finish_before_the_others() {
 }
 
 #[test]
-fn statuses_of_unknown_containers_are_those_of_orphans() {
+fn unknown_containers_are_treated_as_orphans() {
     let (mut scheduler, id) = running();
     scheduler.report_task(&id, Some("other"), TaskState::Failed);
     scheduler.report_task(&id, None, TaskState::Failed);
@@ -162,7 +162,7 @@ fn statuses_of_unknown_containers_are_those_of_orphans() {
 }
 
 #[test]
-fn an_unhealthy_container_takes_its_instance_along() {
+fn unhealthy_container_kills_its_pod_instance() {
     let mut scheduler = Scheduler::new();
     let mut checked = pod();
     checked["containers"][0]["healthCheck"] = json!({"http": {"endpoint": "web", "path": "/up"}});
@@ -201,7 +201,7 @@ fn a_changed_pod_replaces_its_instances_one_by_one() {
 }
 
 #[test]
-fn pods_and_apps_have_different_paths() {
+fn pod_and_app_ids_cannot_collide() {
     let (mut scheduler, id) = running();
     let web = PathId::new(POD);
     let app = |id: &str| json!({"id": id, "cmd": "run 1"});

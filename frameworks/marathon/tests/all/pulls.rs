@@ -92,7 +92,7 @@ fn a_misspelt_tag_kills_nothing_and_counts_as_a_failed_launch() {
 }
 
 #[test]
-fn a_new_leader_asks_again() {
+fn new_leader_requests_the_pull_again() {
     let mut scheduler = deployed(1, json!({}));
     scheduler.put("/web", image("web:2"));
     let mut scheduler = scheduler.fail_over(Duration::ZERO);
@@ -102,7 +102,7 @@ fn a_new_leader_asks_again() {
 }
 
 #[test]
-fn only_a_new_image_from_a_registry_is_waited_for() {
+fn update_waits_only_for_new_registry_images() {
     let mut turned_off = image("web:2");
     turned_off["labels"] = json!({"TEPUI_PULL_FIRST": " False"});
     let mut suspended = image("web:2");
@@ -151,7 +151,7 @@ fn a_pod_waits_for_all_its_images() {
 }
 
 #[test]
-fn agents_with_the_image_are_preferred_but_spread_wins() {
+fn spreading_takes_priority_over_image_locality() {
     let mut scheduler = Scheduler::new();
     scheduler.answers_pulls = true;
     let mut app = image("web:1");
@@ -166,7 +166,7 @@ fn agents_with_the_image_are_preferred_but_spread_wins() {
 }
 
 #[test]
-fn the_successor_waits_for_the_offer_of_the_agent_that_has_pulled() {
+fn replacement_waits_for_the_agent_that_pulled_the_image() {
     let mut scheduler = deployed(1, json!({}));
     scheduler.put("/web", image("web:2"));
     let old = kills(&answer(&mut scheduler, |_| Present)).remove(0);

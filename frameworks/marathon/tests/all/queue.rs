@@ -41,7 +41,7 @@ fn reasons_are_the_same_with_and_without_the_offers() {
 }
 
 #[test]
-fn some_apps_can_be_chosen() {
+fn queue_can_be_filtered_by_app() {
     let scheduler = waiting();
     let view = scheduler.view();
     let chosen = serde_json::to_value(view.queue(scheduler.now, "/cpus", true)).unwrap();

@@ -160,7 +160,7 @@ fn an_instance_runs_on_a_reservation_with_marathons_labels() {
 }
 
 #[test]
-fn an_instance_comes_back_to_its_volume_and_its_ports() {
+fn restarted_instance_reuses_its_volume_and_ports() {
     let (mut fixture, launched) = Fixture::running(2, 1);
     let first = &launched[0];
     fixture.scheduler.report(&first.id, TaskState::Unreachable);
@@ -193,7 +193,7 @@ fn updates_replace_instances_in_place() {
 }
 
 #[test]
-fn scaling_down_keeps_the_data_apart() {
+fn scaling_down_keeps_each_instances_volume() {
     let (mut fixture, launched) = Fixture::running(2, 2);
     let effects = fixture.scheduler.put("/db", json!({"instances": 1}));
     let (gone, stays): (Vec<&Launch>, Vec<&Launch>) =
@@ -249,7 +249,7 @@ fn an_instance_on_a_lost_agent_is_replaced_after_a_wipe() {
 }
 
 #[test]
-fn volumes_on_an_agent_that_was_marked_gone_are_replaced_but_kept() {
+fn volumes_on_a_gone_agent_are_replaced_without_being_destroyed() {
     let (mut fixture, launched) = Fixture::running(2, 1);
     let (first, other) = (&launched[0], 1 - agent(&launched[0]));
     fixture.scheduler.report(&first.id, TaskState::Killed);
@@ -273,7 +273,7 @@ fn volumes_on_an_agent_that_was_marked_gone_are_replaced_but_kept() {
 }
 
 #[test]
-fn a_host_may_come_back_as_another_agent() {
+fn host_can_return_with_a_new_agent_id() {
     let (mut fixture, launched) = Fixture::running(1, 1);
     fixture.scheduler.report(&launched[0].id, TaskState::Unreachable);
     let (role, resources) = ("marathon".to_owned(), fixture.agents[0].clone());
@@ -284,7 +284,7 @@ fn a_host_may_come_back_as_another_agent() {
 }
 
 #[test]
-fn lost_operations_are_made_again() {
+fn lost_operations_are_retried() {
     let mut fixture = Fixture { applies: false, ..Fixture::new(1) };
     fixture.scheduler.put("/db", database());
     fixture.run();
@@ -314,7 +314,7 @@ fn missing_data_is_never_replaced_silently() {
 }
 
 #[test]
-fn only_left_overs_of_this_framework_without_volumes_are_released() {
+fn only_own_leftover_reservations_without_volumes_are_released() {
     let (reserved, _) = Fixture::running(1, 1);
     let mut other = Fixture { agents: reserved.agents.clone(), ..Fixture::new(1) };
     other.scheduler.step(Event::Subscribed(model::FrameworkId::new("G")));
@@ -377,7 +377,7 @@ fn volumes_get_the_smallest_mount_disk_that_fits() {
 }
 
 #[test]
-fn changes_that_reservations_cannot_follow_are_refused() {
+fn changes_incompatible_with_reservations_are_rejected() {
     let (mut fixture, _) = Fixture::running(1, 1);
     let mut smaller = database();
     smaller["container"]["volumes"][0]["persistent"]["size"] = 50.into();
@@ -410,7 +410,7 @@ fn changes_that_reservations_cannot_follow_are_refused() {
 }
 
 #[test]
-fn bad_volumes_are_refused_at_their_path() {
+fn invalid_volumes_are_rejected_with_their_json_path() {
     let volume = |path: &str, mode: &str, persistent| json!({"containerPath": path, "mode": mode, "persistent": persistent});
     let plain = |persistent: Value| volume("data", "RW", persistent);
     let on_path = |constraint| plain(json!({"type": "path", "size": 1, "constraints": [constraint]}));
@@ -433,7 +433,7 @@ fn bad_volumes_are_refused_at_their_path() {
 }
 
 #[test]
-fn a_limit_of_the_role_is_named() {
+fn role_quota_limit_is_reported() {
     let mut fixture = Fixture::new(1);
     fixture.scheduler.put("/db", database());
     let disk = QuotaLimit { limit: Milli::from_millis(150_000), consumed: Milli::from_millis(100_000) };

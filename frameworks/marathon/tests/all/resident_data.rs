@@ -45,7 +45,7 @@ impl Fixture {
 }
 
 #[test]
-fn an_orphan_can_be_given_to_another_app() {
+fn orphaned_volume_can_be_assigned_to_another_app() {
     let (before, orphan) = Fixture::running(1, 1);
     let mut fixture = Fixture { agents: before.agents, ..Fixture::new(1) };
     // Another leader, whose ids differ.
@@ -64,7 +64,7 @@ fn an_orphan_can_be_given_to_another_app() {
 }
 
 #[test]
-fn a_backup_from_before_the_first_launch_releases_nothing() {
+fn restoring_a_pre_launch_backup_releases_no_reservation() {
     let mut fixture = Fixture::new(1);
     fixture.scheduler.put("/db", database());
     fixture.run();
@@ -76,7 +76,7 @@ fn a_backup_from_before_the_first_launch_releases_nothing() {
 }
 
 #[test]
-fn volumes_for_a_restore_get_no_instance_until_they_are_adopted() {
+fn restored_volumes_are_unused_until_adopted() {
     let (mut fixture, launched) = Fixture::running(2, 1);
     let other = 1 - agent(&launched[0]);
     let id = ReservationId { app: db(), uuid: Uuid::from_bytes([7; 16]) };
@@ -124,7 +124,7 @@ fn a_rollback_suspends_a_new_app_with_data() {
 }
 
 #[test]
-fn a_reservation_follows_its_definition() {
+fn reservation_is_resized_with_the_app_definition() {
     let (mut fixture, first) = Fixture::running(1, 1);
     let mut larger = sized(1000, 300);
     larger["requirePorts"] = true.into();
@@ -150,7 +150,7 @@ fn an_instance_runs_although_its_volume_failed_to_grow() {
 }
 
 #[test]
-fn growth_needs_only_the_difference() {
+fn growing_a_volume_needs_only_the_additional_disk() {
     let (fixture, first) = Fixture::running(1, 1);
     let mut ports = database();
     ports["requirePorts"] = true.into();

@@ -57,7 +57,7 @@ fn a_crash_loop_lasts_until_the_app_is_stable() {
 }
 
 #[test]
-fn instances_that_fail_together_or_are_lost_are_no_crash_loop() {
+fn simultaneous_failures_and_lost_instances_are_not_a_crash_loop() {
     let mut scheduler = running(3);
     for state in [TaskState::Failed, TaskState::Gone, TaskState::Killed] {
         end_all(&mut scheduler, state);

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::scheduler::{Scheduler, launches};
 
 #[test]
-fn apps_that_name_no_roles_get_the_resources_of_the_default_ones() {
+fn apps_without_accepted_roles_use_the_default_roles() {
     let launched = |accepted_roles: Option<&str>, roles| {
         let mut scheduler = Scheduler::new();
         let accepted_roles = accepted_roles.map(|role| vec![role.to_owned()]);

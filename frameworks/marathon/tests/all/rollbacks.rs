@@ -30,7 +30,7 @@ fn reason(effects: &[Effect]) -> Option<String> {
 }
 
 #[test]
-fn a_rollback_brings_back_deleted_apps_and_what_their_groups_were() {
+fn rollback_restores_deleted_apps_and_their_groups() {
     let mut scheduler = Scheduler::new();
     let groups = json!([
         {"id": "data", "apps": [{"id": "store", "cmd": "run 1", "instances": 2}]},
@@ -54,7 +54,7 @@ fn a_rollback_brings_back_deleted_apps_and_what_their_groups_were() {
 }
 
 #[test]
-fn a_rollback_waits_until_the_path_is_free() {
+fn rollback_requires_the_app_path_to_be_free() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1"}));
     scheduler.run_all();
@@ -109,7 +109,7 @@ fn an_app_can_limit_the_failures_of_its_deployments() {
 }
 
 #[test]
-fn a_version_that_is_replaced_in_a_crash_loop_has_failed() {
+fn version_replaced_during_a_crash_loop_is_marked_failed() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1"}));
     for _ in 0..3 {
@@ -124,7 +124,7 @@ fn a_version_that_is_replaced_in_a_crash_loop_has_failed() {
 }
 
 #[test]
-fn a_new_app_is_kept_when_its_deployment_is_given_up() {
+fn a_new_app_is_kept_when_its_deployment_is_abandoned() {
     let mut scheduler = Scheduler::new();
     let labels = json!({"TEPUI_DEPLOYMENT_FAILURES": "0"});
     scheduler.post(json!({"id": "/web", "cmd": "run 1", "labels": labels})).unwrap();
@@ -134,7 +134,7 @@ fn a_new_app_is_kept_when_its_deployment_is_given_up() {
 }
 
 #[test]
-fn many_apps_wait_for_one_group() {
+fn many_apps_can_depend_on_one_group() {
     let mut scheduler = Scheduler::new();
     let apps = |name: &str| -> Value {
         (0..50).map(|i| json!({"id": format!("{name}{i}"), "cmd": "run 1", "cpus": 0.1, "mem": 1})).collect()
@@ -164,7 +164,7 @@ fn goal(scheduler: &Scheduler) -> (Option<String>, Option<u32>) {
 }
 
 #[test]
-fn undoing_a_forced_change_returns_to_what_was_before_it() {
+fn rolling_back_a_forced_change_restores_the_prior_version() {
     let run = |number: u32| Some(format!("run {number}"));
     // The app has never run, but it is kept.
     let mut scheduler = Scheduler::new();
@@ -185,7 +185,7 @@ fn undoing_a_forced_change_returns_to_what_was_before_it() {
 }
 
 #[test]
-fn a_definition_that_returns_keeps_its_instances() {
+fn restored_definition_keeps_its_instances() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1", "instances": 2}));
     let old: Vec<_> = scheduler.run_all().into_iter().map(|launch| launch.id).collect();

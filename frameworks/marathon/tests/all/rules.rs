@@ -34,7 +34,7 @@ fn mapped(mappings: Value) -> Value {
 }
 
 #[test]
-fn values_have_their_types() {
+fn values_of_the_wrong_type_are_rejected() {
     let (text, number, list) =
         ("error.expected.jsstring", "error.expected.jsnumber", "error.expected.jsarray");
     let (object, word) = ("error.expected.jsobject", "error.unknown.enum.literal");
@@ -95,7 +95,7 @@ fn values_have_their_types() {
 }
 
 #[test]
-fn values_have_their_range() {
+fn out_of_range_values_are_rejected() {
     let (pattern, least, most) = ("error.pattern", "error.min", "error.max");
     let (filled, short) = ("error.minLength", "error.maxLength");
     let long = "a".repeat(1100);
@@ -422,7 +422,7 @@ fn containers_that_break_a_rule_are_refused() {
 }
 
 #[test]
-fn what_agents_cant_do_is_refused_at_its_path() {
+fn unsupported_features_are_rejected_with_their_json_path() {
     let volume = |volume: Value| json!({"container": {"type": "MESOS", "volumes": [volume]}});
     for (fields, path) in [
         (volume(json!({"containerPath": "a", "mode": "RW", "csi": {"name": "b"}})), "/container/volumes(0)"),

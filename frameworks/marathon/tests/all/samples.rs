@@ -82,7 +82,7 @@ impl Sample {
 }
 
 #[test]
-fn samples_get_marathons_response() {
+fn sample_requests_get_the_same_response_as_in_marathon() {
     for sample in all() {
         let mut scheduler = Scheduler::new();
         let change = sample.change(&scheduler.view(), &cluster());
@@ -94,7 +94,7 @@ fn samples_get_marathons_response() {
 }
 
 #[test]
-fn responses_sent_back_change_nothing() {
+fn resubmitting_sample_responses_changes_nothing() {
     let mut apps = 0;
     for sample in all() {
         let mut scheduler = Scheduler::new();

@@ -25,7 +25,7 @@ fn app() -> Value {
 }
 
 #[test]
-fn a_stored_app_shows_and_launches_its_references() {
+fn stored_app_keeps_its_secret_references_in_json_and_launch() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/shop/web", app());
     let mut task = task_info(&scheduler.run_all().remove(0));
@@ -41,7 +41,7 @@ fn a_stored_app_shows_and_launches_its_references() {
 }
 
 #[test]
-fn undefined_secrets_and_those_of_others_are_refused() {
+fn undefined_and_foreign_secrets_are_rejected() {
     let undefined = "references an undefined secret";
     let foreign = "the secret /blog/a is for /blog and all below it, not for /shop/web";
     for (place, value, path, error) in [

@@ -121,7 +121,7 @@ async fn networks_are_checked_with_the_master() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stack_is_planned_as_a_whole_without_being_changed() {
+async fn stack_dry_run_plans_everything_and_changes_nothing() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let directory = std::env::temp_dir().join(format!("marathon-plan-{}", std::process::id()));
     let (marathon, api) = start(&listener, &directory).await;

@@ -37,7 +37,7 @@ fn restored() -> Restored {
 }
 
 #[test]
-fn survivors_are_neither_killed_nor_doubled() {
+fn tasks_newer_than_the_backup_are_not_killed_or_duplicated() {
     let Restored { mut scheduler, replaced, web, new } = restored();
     let first_request = scheduler.wait(30).into_iter().find(|effect| matches!(effect, Effect::Reconcile(_)));
     assert!(matches!(first_request, Some(Effect::Reconcile(tasks)) if tasks.is_empty()));
@@ -58,7 +58,7 @@ fn survivors_are_neither_killed_nor_doubled() {
 }
 
 #[test]
-fn a_deployment_replaces_the_survivors_of_its_app() {
+fn deployment_replaces_tasks_newer_than_the_backup() {
     let Restored { mut scheduler, web, new, .. } = restored();
     assert_eq!(kills(&scheduler.put("/new", json!({"cmd": "run 3"}))), []);
     let successor = scheduler.offer(&["cpus:8;mem:8000;ports:[1000-2000]"]).remove(0).id;
@@ -72,7 +72,7 @@ fn a_deployment_replaces_the_survivors_of_its_app() {
 }
 
 #[test]
-fn orphans_from_after_the_restore_are_killed() {
+fn orphans_launched_after_the_restore_are_killed() {
     let mut scheduler = restored().scheduler;
     scheduler.put("/later", json!({"cmd": "run 4"}));
     let orphan = InstanceId { app: PathId::new("/deleted"), ..scheduler.run_all().remove(0).id };

@@ -20,7 +20,7 @@ fn variables(launch: &Launch) -> std::collections::BTreeMap<String, String> {
 }
 
 #[test]
-fn tasks_know_their_ports_and_labels() {
+fn tasks_get_their_ports_and_labels() {
     let ports = json!([{"port": 8080, "name": "web-api", "labels": {"VIP_0": "/web:80"}}, {}]);
     let launch = launch(json!({
         "cmd": "run 1", "portDefinitions": ports, "cpus": 0.5, "env": {"HOST": "mine"}, "labels": {"a.b": "c"}
@@ -53,7 +53,7 @@ fn tasks_know_their_ports_and_labels() {
 }
 
 #[test]
-fn a_bridge_maps_ports_and_parameters_have_their_counterparts() {
+fn bridge_ports_and_docker_parameters_are_translated() {
     let parameters = json!([
         {"key": "env", "value": "A=1"}, {"key": "env", "value": "B=1"}, {"key": "hostname", "value": "h"},
         {"key": "ulimit", "value": "nofile=10:20"}, {"key": "shm-size", "value": "64m"},
@@ -100,7 +100,7 @@ fn a_bridge_maps_ports_and_parameters_have_their_counterparts() {
 }
 
 #[test]
-fn agents_get_the_checks_that_they_make() {
+fn agent_side_checks_are_included_in_the_task() {
     let mapping = json!({"containerPort": 8080});
     let container = json!({"docker": {"image": "nginx"}, "portMappings": [mapping]});
     let of = |check: Value| {
@@ -122,7 +122,7 @@ fn agents_get_the_checks_that_they_make() {
 }
 
 #[test]
-fn arguments_are_a_program_or_go_to_the_image() {
+fn args_run_as_a_program_or_are_passed_to_the_entrypoint() {
     let command = |body| task_info(&launch(body)).command.unwrap();
     let program = command(json!({"args": ["sleep", "9"]}));
     assert_eq!((program.value(), program.arguments.len()), ("sleep", 2));

@@ -106,7 +106,7 @@ fn assert_refused(result: Result<Vec<Effect>, String>, words: &str) {
 }
 
 #[test]
-fn violations_are_refused_with_their_rule_until_an_admin_allows_it() {
+fn policy_violations_are_rejected_until_an_admin_allows_them() {
     let docker = |more: Value| {
         let mut docker = more;
         docker["image"] = "web".into();
@@ -217,7 +217,7 @@ fn apps_older_than_their_policy_can_only_shrink() {
 }
 
 #[test]
-fn an_app_with_volumes_of_another_role_is_told_how_to_keep_them() {
+fn volume_role_conflict_is_reported_with_a_remedy() {
     let mut fixture = Fixture::without_policy();
     let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
     let old = json!({"container": {"docker": {"image": "db"}, "volumes": [volume]}});
@@ -250,7 +250,7 @@ fn health_checks_of_marathon_reach_only_the_ports_of_the_task() {
 }
 
 #[test]
-fn only_admins_end_enforce_role() {
+fn only_admins_can_disable_enforce_role() {
     let mut fixture = Fixture::without_policy();
     let shop = PathId::new("/shop");
     fixture.put("/shop/old", &json!({"cmd": "serve"})).unwrap();

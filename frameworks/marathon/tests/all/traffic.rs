@@ -18,7 +18,7 @@ fn reports(effects: &[Effect]) -> Vec<bool> {
 }
 
 #[test]
-fn instances_are_ready_while_all_own_checks_pass() {
+fn instances_are_ready_while_all_their_checks_pass() {
     let mut scheduler = Scheduler::new();
     let checks = json!([{"path": "/a"}, {"path": "/b"}]);
     let readiness = json!([{"portName": "web"}]);
@@ -48,7 +48,7 @@ fn instances_are_ready_while_all_own_checks_pass() {
 }
 
 #[test]
-fn instances_are_spread_although_a_limit_allows_one_offer_at_a_time() {
+fn instances_are_spread_even_if_quota_allows_one_offer_at_a_time() {
     let mut scheduler = Scheduler::new();
     let cpus = QuotaLimit { limit: Milli::from_millis(2000), consumed: Milli::ZERO };
     let quotas = [("shop".to_owned(), [("cpus".to_owned(), cpus)].into())].into();

@@ -27,7 +27,7 @@ fn launch(scheduler: &mut Scheduler) -> (Vec<InstanceId>, usize) {
 }
 
 #[test]
-fn a_change_to_a_program_that_ends_at_once_ends_no_old_instance() {
+fn update_that_crashes_immediately_stops_no_old_instance() {
     let mut scheduler = running(&json!({}));
     assert!(!scheduler.is_deploying(), "a first start isn't slowed");
     scheduler.put("/web", json!({"cmd": "rnu 2"}));
@@ -42,7 +42,7 @@ fn a_change_to_a_program_that_ends_at_once_ends_no_old_instance() {
 }
 
 #[test]
-fn old_instances_end_once_new_ones_have_run_for_some_time() {
+fn old_instances_stop_after_new_ones_pass_the_ready_delay() {
     for (labels, seconds) in [(json!({}), 10), (json!({"TEPUI_READY_DELAY": "60"}), 60)] {
         let mut scheduler = running(&json!({}));
         scheduler.put("/web", json!({"cmd": "run 2", "labels": labels}));
@@ -58,7 +58,7 @@ fn old_instances_end_once_new_ones_have_run_for_some_time() {
 }
 
 #[test]
-fn a_failure_puts_the_others_on_trial_again() {
+fn failure_restarts_the_trial_period_of_other_instances() {
     let mut scheduler = running(&json!({}));
     scheduler.put("/web", json!({"cmd": "run 2"}));
     let (new, _) = launch(&mut scheduler);
@@ -85,7 +85,7 @@ fn one_instance_that_keeps_failing_does_not_stop_a_deployment() {
 }
 
 #[test]
-fn health_checks_decide_but_not_in_the_first_seconds() {
+fn health_checks_end_the_trial_only_after_its_first_seconds() {
     let checks = json!({"healthChecks": [{"gracePeriodSeconds": 10}]});
     let mut scheduler = running(&checks);
     scheduler.instances("/web").iter().for_each(|id| drop(scheduler.check(id, true)));
@@ -98,7 +98,7 @@ fn health_checks_decide_but_not_in_the_first_seconds() {
 }
 
 #[test]
-fn a_check_without_its_port_does_not_shorten_the_trial() {
+fn check_on_a_missing_port_does_not_shorten_the_ready_delay() {
     let mut scheduler = running(&json!({"healthChecks": [{"protocol": "MESOS_TCP", "portIndex": 9}]}));
     scheduler.put("/web", json!({"cmd": "run 2"}));
     assert_eq!(launch(&mut scheduler).1, 0);
@@ -107,7 +107,7 @@ fn a_check_without_its_port_does_not_shorten_the_trial() {
 }
 
 #[test]
-fn scaling_restarting_and_returning_take_no_longer_than_needed() {
+fn scaling_restart_and_rollback_are_not_delayed() {
     let mut scheduler = running(&json!({}));
     scheduler.put("/web", json!({"instances": 6}));
     scheduler.run_all();
@@ -124,7 +124,7 @@ fn scaling_restarting_and_returning_take_no_longer_than_needed() {
 }
 
 #[test]
-fn a_forced_second_change_ends_the_instances_of_the_first_one() {
+fn forced_update_stops_the_instances_of_the_previous_update() {
     for selection in ["YOUNGEST_FIRST", "OLDEST_FIRST"] {
         let mut scheduler = running(&json!({"killSelection": selection}));
         let old = scheduler.instances("/web");
@@ -143,7 +143,7 @@ fn a_forced_second_change_ends_the_instances_of_the_first_one() {
 }
 
 #[test]
-fn a_change_of_an_app_that_never_ran_as_a_whole_spares_what_runs() {
+fn update_of_a_partially_deployed_app_keeps_running_instances() {
     let settings = Settings { drain_delay: std::time::Duration::ZERO, ..Settings::default() };
     let mut scheduler = Scheduler::with(settings);
     scheduler.put("/web", json!({"cmd": "run 1", "instances": 4, "constraints": [["hostname", "UNIQUE"]]}));
@@ -161,7 +161,7 @@ fn a_change_of_an_app_that_never_ran_as_a_whole_spares_what_runs() {
 }
 
 #[test]
-fn a_cancelled_change_is_not_known_to_work() {
+fn cancelled_update_is_not_marked_as_working() {
     let mut scheduler = running(&json!({}));
     scheduler.put("/web", json!({"cmd": "rnu 2"}));
     let deployment = *scheduler.view().deployments.keys().next().unwrap();
@@ -175,7 +175,7 @@ fn a_cancelled_change_is_not_known_to_work() {
 }
 
 #[test]
-fn a_new_leader_waits_for_the_same_time() {
+fn new_leader_applies_the_same_trial_period() {
     let mut scheduler = running(&json!({}));
     scheduler.put("/web", json!({"cmd": "run 2"}));
     let (new, _) = launch(&mut scheduler);

@@ -79,7 +79,7 @@ fn a_rollback_keeps_old_instances() {
 }
 
 #[test]
-fn a_cancelled_deployment_leaves_everything_as_it_is() {
+fn a_cancelled_deployment_leaves_everything_unchanged() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1", "instances": 2}));
     scheduler.run_all();
@@ -114,7 +114,7 @@ fn a_deployment_can_have_a_deadline() {
 }
 
 #[test]
-fn a_deployment_can_be_given_up_after_failures() {
+fn a_deployment_can_be_abandoned_after_failures() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1"}));
     scheduler.run_all();
@@ -129,7 +129,7 @@ fn a_deployment_can_be_given_up_after_failures() {
 }
 
 #[test]
-fn a_deadline_that_passed_without_a_leader_waits_for_statuses() {
+fn deadline_missed_during_failover_waits_for_task_statuses() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1"}));
     scheduler.run_all();
@@ -169,7 +169,7 @@ fn new_instances_wait_for_their_readiness_during_a_deployment() {
 }
 
 #[test]
-fn each_agent_has_the_reason_why_instances_wait() {
+fn wait_reasons_are_reported_per_agent() {
     let mut scheduler = Scheduler::new();
     let constraints = json!([["hostname", "UNIQUE"]]);
     scheduler.put("/web", json!({"cmd": "run 1", "cpus": 2, "instances": 4, "constraints": constraints}));

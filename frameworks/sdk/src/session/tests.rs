@@ -101,7 +101,7 @@ fn plain(kind: event::Type) -> Message {
 }
 
 #[test]
-fn subscribes_calls_and_hears() {
+fn session_subscribes_sends_calls_and_receives_events() {
     let mut story = Story::new();
     story.leader(1).call(call::Type::Revive).subscribed(1, 1);
     story.received("HEARTBEAT", 1, plain(event::Type::Heartbeat));
@@ -127,7 +127,7 @@ fn subscribes_calls_and_hears() {
 }
 
 #[test]
-fn a_lost_stream_is_taken_up_under_the_same_id_with_growing_pauses() {
+fn lost_stream_resubscribes_with_the_same_id_and_backoff() {
     let mut story = Story::new();
     story.leader(1).subscribed(1, 1).closed(1, false);
     for connection in 2..5 {
@@ -176,7 +176,7 @@ fn a_lost_stream_is_taken_up_under_the_same_id_with_growing_pauses() {
 }
 
 #[test]
-fn silence_ends_a_connection_and_news_of_it_no_longer_count() {
+fn silent_connection_is_closed_and_its_late_events_ignored() {
     let mut story = Story::new();
     story.leader(1).subscribed(1, 1);
     story.after(Duration::from_secs(74));
@@ -204,7 +204,7 @@ fn silence_ends_a_connection_and_news_of_it_no_longer_count() {
 }
 
 #[test]
-fn another_leader_takes_over() {
+fn session_follows_a_new_leader() {
     let mut story = Story::new();
     story.leader(1).subscribed(1, 1).leader(2).subscribed(2, 2).call(call::Type::Decline);
     // Without a known leader, the session stays with the master that answers.
@@ -275,7 +275,7 @@ fn an_error_or_a_final_refusal_ends_the_session() {
 }
 
 #[test]
-fn later_subscriptions_have_what_was_updated() {
+fn resubscription_uses_the_updated_framework_info() {
     let mut story = Story::new();
     story.leader(1).subscribed(1, 1);
     let framework_info = FrameworkInfo { roles: vec!["web".to_owned()], ..Default::default() };
@@ -298,7 +298,7 @@ fn later_subscriptions_have_what_was_updated() {
 }
 
 #[test]
-fn executors_of_groups_name_their_framework() {
+fn task_group_executors_get_the_framework_id() {
     let mut story = Story::new();
     story.leader(1).subscribed(1, 1);
     let group = crate::launch::launch_group(Default::default(), Vec::new());

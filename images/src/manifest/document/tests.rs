@@ -30,7 +30,7 @@ fn typed(media_type: &str) -> String {
 }
 
 #[test]
-fn plain_documents_are_read() {
+fn valid_manifests_are_parsed() {
     assert!(matches!(parse(&manifest(""), Some(MANIFEST)), Ok(Document::Manifest(_))));
     assert!(matches!(parse(&manifest(&typed(DOCKER)), Some(DOCKER)), Ok(Document::Manifest(_))));
     assert!(matches!(parse(&manifest(&typed(MANIFEST)), None), Ok(Document::Manifest(_))));
@@ -62,7 +62,7 @@ fn unused_keys_may_have_any_value() {
 }
 
 #[test]
-fn every_confusion_is_refused() {
+fn ambiguous_manifests_are_rejected() {
     let (config, layer) = (descriptor(CONFIG), descriptor(LAYER));
     let both = format!(r#""manifests":[{}],"#, descriptor(MANIFEST));
     let cases: Vec<(&str, String, Option<&str>)> = vec![
@@ -99,13 +99,13 @@ fn every_confusion_is_refused() {
 }
 
 #[test]
-fn schema_1_is_named() {
+fn schema_1_is_reported_as_unsupported() {
     let error = parse(r#"{"schemaVersion":1,"name":"a","tag":"b"}"#, None).unwrap_err();
     assert!(error.to_string().contains("schema version 1"), "{error}");
 }
 
 #[test]
-fn counts_are_bounded() {
+fn manifest_entry_counts_are_limited() {
     let layers = vec![descriptor(LAYER); 1001].join(",");
     let body = format!(r#"{{"schemaVersion":2,"config":{},"layers":[{layers}]}}"#, descriptor(CONFIG));
     assert!(matches!(parse(&body, Some(MANIFEST)), Err(ManifestError::TooMany { count: 1001, .. })));

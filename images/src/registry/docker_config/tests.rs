@@ -9,7 +9,7 @@ fn reference(name: &str) -> RegistryRef {
 }
 
 #[test]
-fn finds_logins_by_host() {
+fn credentials_are_looked_up_by_host() {
     let text = r#"{"auths":{"https://index.docker.io/v1/":{"auth":"dTpwOnE="},
         "H.example:5000":{"username":"a","password":"b"},"none.example":{},
         "token.example":{"auth":"dTpw","identitytoken":"x"}},
@@ -42,7 +42,7 @@ fn the_older_dockercfg_is_read() {
 }
 
 #[test]
-fn the_longest_path_of_a_login_wins() {
+fn credentials_with_the_longest_matching_path_win() {
     let login = |key: &str| format!(r#""{key}":{{"username":"{key}","password":"p"}}"#);
     let keys = [
         "h.example/team-a",
@@ -86,14 +86,14 @@ fn the_longest_path_of_a_login_wins() {
 }
 
 #[test]
-fn refuses_what_it_cannot_read_without_showing_it() {
+fn invalid_config_is_rejected_without_leaking_its_content() {
     let error = DockerConfig::parse(r#"{"auths":{"h":{"auth":"c2VjcmV0"}}}"#).err().unwrap().to_string();
     assert!(error.contains("user:password") && !error.contains("c2VjcmV0"), "{error}");
     assert!(DockerConfig::parse("{\"auths\": [secret]}").is_err());
 }
 
 #[test]
-fn the_key_of_the_registry_s_api_counts() {
+fn entry_for_the_registry_api_url_is_preferred() {
     // The entries that `docker login` writes for Docker Hub after a login in the browser.
     let of = |host: &str| {
         let login = |path: &str, user: &str| format!(r#""https://{host}/v1/{path}":{{"username":"{user}"}}"#);
@@ -113,7 +113,7 @@ fn the_key_of_the_registry_s_api_counts() {
 }
 
 #[test]
-fn null_and_nothing_are_absent() {
+fn null_and_empty_values_are_treated_as_absent() {
     let login = r#""h.example":{"auth":"YTpi","username":null,"identitytoken":null}"#;
     for text in [
         format!(r#"{{"auths":{{{login}}},"credHelpers":null,"credsStore":null}}"#),
@@ -131,7 +131,7 @@ fn null_and_nothing_are_absent() {
 }
 
 #[tokio::test]
-async fn a_file_is_read_again() {
+async fn docker_config_file_is_reloaded() {
     let place = tempfile::tempdir().unwrap();
     let path = place.path().join("config.json");
     let config = DockerConfig::load_if_there(&path).unwrap();

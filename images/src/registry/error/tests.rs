@@ -42,7 +42,7 @@ fn start_server(answer: &'static [u8]) -> std::net::SocketAddr {
 }
 
 #[tokio::test]
-async fn what_will_hardly_pass_is_not_waited_for() {
+async fn likely_permanent_errors_get_fewer_retries() {
     let name = failed("http://r.example/", unknown).await;
     assert_eq!(name.cost(), Some(SLOW_FAILURE_COST), "{name:?}");
     assert!(name.summary().contains("can't be reached (nobody knows it)"), "{}", name.summary());

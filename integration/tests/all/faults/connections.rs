@@ -33,7 +33,7 @@ fn count_reregistrations(cluster: &Cluster) -> usize {
 
 #[test]
 #[ignore = "needs root"]
-fn a_stalled_connection_between_agent_and_master() {
+fn tasks_survive_a_stalled_master_link() {
     needs!();
     let (mut cluster, proxy) = start_with_proxy();
     let agent = cluster.agent_id();
@@ -73,7 +73,7 @@ fn a_stalled_connection_between_agent_and_master() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_connection_that_is_cut_after_any_number_of_bytes() {
+fn agent_recovers_from_a_link_cut_at_any_byte() {
     needs!();
     let mut cluster = Cluster::empty(Options::default());
     cluster.start_master();
@@ -111,7 +111,7 @@ fn a_connection_that_is_cut_after_any_number_of_bytes() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_slow_connection_between_agent_and_master() {
+fn tasks_finish_over_a_slow_master_link() {
     needs!();
     let (cluster, proxy) = start_with_proxy();
     let mut scheduler = cluster.scheduler();
@@ -130,7 +130,7 @@ fn a_slow_connection_between_agent_and_master() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_scheduler_with_an_unreliable_connection() {
+fn scheduler_gets_all_updates_over_an_unreliable_connection() {
     needs!();
     let cluster = Cluster::start();
     let proxy = Proxy::to(cluster.master());
@@ -207,7 +207,7 @@ fn incomplete_requests_dont_delay_other_clients() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_unreliable_connection_to_a_registry() {
+fn pull_over_an_unreliable_connection_resumes_or_fails_cleanly() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let noise: Vec<u8> =
@@ -253,7 +253,7 @@ fn an_unreliable_connection_to_a_registry() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_connection_that_stalls_before_the_first_message() {
+fn agent_reconnects_if_the_link_stalls_before_the_first_message() {
     needs!();
     let mut cluster = Cluster::empty(Options::default());
     cluster.start_master();

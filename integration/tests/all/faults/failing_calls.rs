@@ -55,7 +55,7 @@ const LAUNCH_FAULTS: [(&str, &str, &str); 16] = [
 
 #[test]
 #[ignore = "needs root"]
-fn system_calls_that_fail_while_a_task_is_launched() {
+fn syscall_failures_during_launch_leak_nothing() {
     needs!("strace");
     let mut cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
@@ -137,7 +137,7 @@ fn zygote(agent: u32) -> u32 {
 
 #[test]
 #[ignore = "needs root"]
-fn system_calls_that_fail_in_a_keeper_while_its_task_ends() {
+fn task_exit_is_reported_despite_syscall_failures_in_the_keeper() {
     needs!("strace");
     let mut cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
@@ -177,7 +177,7 @@ fn system_calls_that_fail_in_a_keeper_while_its_task_ends() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_checkpoint_that_can_not_be_written_when_a_task_ends() {
+fn task_exit_is_reported_once_despite_checkpoint_failures() {
     needs!("strace");
     let mut cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
@@ -218,7 +218,7 @@ fn a_checkpoint_that_can_not_be_written_when_a_task_ends() {
 
 #[test]
 #[ignore = "needs root"]
-fn system_calls_that_fail_while_an_agent_starts() {
+fn syscall_failures_at_agent_startup_are_reported() {
     needs!("strace");
     // These faults last for the whole run of an agent: on every path, from its first call on.
     let faults = [

@@ -58,7 +58,7 @@ fn check_restart(cluster: &mut Cluster) {
 
 #[test]
 #[ignore = "needs root"]
-fn no_space_for_any_file_of_a_launch() {
+fn launch_fails_cleanly_when_out_of_inodes() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::start_with(Options { disk_mb: Some(16), ..Options::default() });
     let failed = launch_until_enough_room(&cluster, "files", |disk, room| disk.leave_files(room));
@@ -68,7 +68,7 @@ fn no_space_for_any_file_of_a_launch() {
 
 #[test]
 #[ignore = "needs root"]
-fn no_space_for_any_page_of_a_launch() {
+fn launch_fails_cleanly_when_out_of_disk_blocks() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::start_with(Options { disk_mb: Some(16), ..Options::default() });
     let failed = launch_until_enough_room(&cluster, "pages", |disk, room| disk.leave_pages(room));
@@ -86,7 +86,7 @@ fn pull(cluster: &Cluster, image: &str) -> (i32, String) {
 
 #[test]
 #[ignore = "needs root"]
-fn a_read_only_disk_while_tasks_run_and_end() {
+fn task_exits_are_reported_on_a_read_only_disk() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::start_with(Options { disk_mb: Some(16), ..Options::default() });
     let mut scheduler = cluster.scheduler();
@@ -129,7 +129,7 @@ fn a_read_only_disk_while_tasks_run_and_end() {
 /// itself).
 #[test]
 #[ignore = "needs root"]
-fn a_task_that_ends_while_the_disk_is_full_and_the_agent_is_killed() {
+fn exit_status_survives_a_full_disk_and_agent_kill() {
     needs!("nsenter", "unshare");
     let options = Options { disk_mb: Some(16), runtime_on_disk: true, ..Options::default() };
     let mut cluster = Cluster::empty(options);
@@ -166,7 +166,7 @@ mod system {
 
     #[test]
     #[ignore = "needs root"]
-    fn no_space_for_any_file_or_page_of_a_pull() {
+    fn pull_fails_cleanly_when_out_of_inodes_or_blocks() {
         needs!("docker-registry", "skopeo", "nsenter", "unshare");
         let registry = Registry::start();
         let image = busybox().layer(Layer::new().file("a/b/c", "text".repeat(10_000)).dir("d").file("e", ""));

@@ -22,7 +22,7 @@ fn push(registry: &Registry, name: &str, megabytes: usize) -> String {
 
 #[test]
 #[ignore = "needs root"]
-fn pulls_stop_above_the_minimum_and_evict_unused_images() {
+fn pulls_keep_min_free_disk_and_evict_unused_images() {
     needs!("docker-registry", "skopeo", "nsenter", "unshare");
     let registry = Registry::start();
     let mut cluster = small_cluster(0.0);

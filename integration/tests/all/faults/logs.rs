@@ -24,14 +24,14 @@ fn assert_runs(cluster: &mut Cluster) {
 
 #[test]
 #[ignore = "needs root"]
-fn a_log_on_a_full_disk_disturbs_nothing_else() {
+fn log_on_a_full_disk_does_not_affect_operation() {
     needs!();
     start_with_log("/dev/full".into());
 }
 
 #[test]
 #[ignore = "needs root"]
-fn a_log_without_a_reader_disturbs_nothing_else() {
+fn log_pipe_without_a_reader_does_not_affect_operation() {
     needs!("mkfifo");
     let directory = tempfile::tempdir().or_fail("a directory");
     let pipe = directory.path().join("pipe");

@@ -67,7 +67,7 @@ fn repair_and_check(cluster: &mut Cluster, before: &Outcome) {
 
 #[test]
 #[ignore = "needs root"]
-fn a_full_disk_when_the_master_starts() {
+fn master_reports_a_full_disk_at_startup() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::empty(on_own_disk());
     let mut failed = 0;
@@ -94,7 +94,7 @@ fn a_full_disk_when_the_master_starts() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_full_disk_when_an_agent_registers() {
+fn registration_on_a_full_disk_succeeds_or_stops_the_master() {
     needs!("nsenter", "unshare");
     let mut exited = 0;
     for pages in [0, 1, 2, 4] {
@@ -115,7 +115,7 @@ fn a_full_disk_when_an_agent_registers() {
 
 #[test]
 #[ignore = "needs root"]
-fn writes_that_fail_when_an_agent_registers() {
+fn write_failure_during_registration_stops_the_master_cleanly() {
     needs!("strace");
     let mut exited = 0;
     let faults = [

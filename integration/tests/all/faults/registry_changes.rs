@@ -155,28 +155,28 @@ fn fail_each_call(removal: Removal, calls: &str, error: &str, reason: &str) {
 
 #[test]
 #[ignore = "needs root"]
-fn each_write_that_fails_when_an_agent_is_marked_unreachable() {
+fn registry_survives_write_failures_when_marking_unreachable() {
     needs!("strace");
     fail_each_call(Removal::Unreachable, "pwrite64", "ENOSPC", "No space left on device");
 }
 
 #[test]
 #[ignore = "needs root"]
-fn each_write_that_fails_when_an_agent_is_marked_gone() {
+fn registry_survives_write_failures_when_marking_gone() {
     needs!("strace");
     fail_each_call(Removal::Gone, "pwrite64", "EIO", "Input/output error");
 }
 
 #[test]
 #[ignore = "needs root"]
-fn each_sync_that_fails_when_an_agent_is_marked_gone() {
+fn registry_survives_sync_failures_when_marking_gone() {
     needs!("strace");
     fail_each_call(Removal::Gone, "fdatasync,fsync", "EIO", "Input/output error");
 }
 
 #[test]
 #[ignore = "needs root"]
-fn a_full_disk_when_agents_are_marked_unreachable_and_gone() {
+fn registry_survives_a_full_disk_when_removing_agents() {
     needs!("nsenter", "unshare");
     for removal in [Removal::Unreachable, Removal::Gone] {
         for pages in [0, 2] {
@@ -199,7 +199,7 @@ fn a_full_disk_when_agents_are_marked_unreachable_and_gone() {
 /// Agents that are gone are forgotten after a while. That is also written to the registry.
 #[test]
 #[ignore = "needs root"]
-fn a_full_disk_and_failing_writes_when_old_agents_are_forgotten() {
+fn registry_gc_survives_a_full_disk_and_write_failures() {
     needs!("nsenter", "unshare", "strace");
     for fault in [None, Some(("pwrite64", "1+")), Some(("fdatasync,fsync", "1+"))] {
         let options = Options { master_disk_mb: Some(16), ..short_timeouts() };
@@ -242,7 +242,7 @@ fn a_full_disk_and_failing_writes_when_old_agents_are_forgotten() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_master_on_a_disk_that_becomes_read_only() {
+fn master_recovers_after_its_disk_was_read_only() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::start_with(Options { master_disk_mb: Some(16), ..short_timeouts() });
     let agent = cluster.agent_id();
@@ -272,7 +272,7 @@ fn a_master_on_a_disk_that_becomes_read_only() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_new_master_on_a_read_only_disk() {
+fn new_master_reports_a_read_only_disk() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::empty(Options { master_disk_mb: Some(16), ..Options::default() });
     cluster.master_disk().read_only();

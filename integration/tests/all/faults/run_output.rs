@@ -56,7 +56,7 @@ fn wait_for_failed_task(cluster: &Cluster) {
 
 #[test]
 #[ignore = "needs root"]
-fn output_over_connections_that_are_stalled_cut_and_slow() {
+fn output_is_complete_over_stalled_cut_and_slow_connections() {
     needs!();
     let (cluster, proxies) = start_behind_proxies();
     let [own_port, to_master] = &proxies;
@@ -101,7 +101,7 @@ fn assert_missing_output(run: TestCommand) {
 
 #[test]
 #[ignore = "needs root"]
-fn output_of_an_agent_that_stalls_for_ever() {
+fn missing_output_is_reported_if_the_agent_hangs() {
     needs!();
     let (cluster, proxies) = start_behind_proxies();
     let go = cluster.path("go");
@@ -117,7 +117,7 @@ fn output_of_an_agent_that_stalls_for_ever() {
 
 #[test]
 #[ignore = "needs root"]
-fn output_of_an_agent_that_is_killed_when_the_task_has_ended() {
+fn missing_output_is_reported_if_the_agent_is_killed() {
     needs!();
     let (mut cluster, proxies) = start_behind_proxies();
     let go = cluster.path("go");
@@ -133,7 +133,7 @@ fn output_of_an_agent_that_is_killed_when_the_task_has_ended() {
 
 #[test]
 #[ignore = "needs root"]
-fn output_of_an_agent_that_is_stopped_or_restarted() {
+fn output_is_complete_after_an_agent_pause_or_restart() {
     needs!();
     let (mut cluster, _lines) = start_behind_proxies();
     let go = cluster.path("go");

@@ -33,7 +33,7 @@ fn keeper_of(cluster: &Cluster, word: &str) -> Pid {
 
 #[test]
 #[ignore = "needs root"]
-fn a_stopped_master() {
+fn tasks_survive_a_paused_master() {
     needs!();
     let mut cluster = Cluster::start_with(Options::default().short_ping_timeout());
     let agent = cluster.agent_id();
@@ -66,7 +66,7 @@ fn a_stopped_master() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_stopped_scheduler() {
+fn paused_scheduler_does_not_block_others() {
     needs!();
     let cluster = Cluster::start();
     let go = cluster.path("go");
@@ -91,7 +91,7 @@ fn a_stopped_scheduler() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_stopped_keeper() {
+fn paused_keeper_does_not_block_other_tasks() {
     needs!();
     let mut cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();

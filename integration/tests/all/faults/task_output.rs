@@ -119,7 +119,7 @@ fn image(cluster: &Cluster, arguments: &[&str]) -> (i32, String) {
 
 #[test]
 #[ignore = "needs root"]
-fn a_pull_into_a_read_only_store() {
+fn pull_into_a_read_only_store_fails_cleanly() {
     needs!("docker-registry", "skopeo", "nsenter", "unshare");
     let registry = Registry::start();
     let first = registry.push("first", &busybox()).name;
@@ -143,7 +143,7 @@ fn a_pull_into_a_read_only_store() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_launch_from_a_read_only_store() {
+fn launch_from_a_read_only_store_fails_cleanly() {
     needs!("docker-registry", "skopeo", "nsenter", "unshare");
     let registry = Registry::start();
     let name = registry.push("image", &busybox()).name;

@@ -85,7 +85,7 @@ fn dcoscli_logs_in_and_manages_apps() {
 
 #[test]
 #[ignore = "needs root, chromium"]
-fn a_page_works_on_both_ports_and_cannot_use_the_operators_session() {
+fn app_page_works_on_both_ports_without_the_operators_session() {
     needs!("chromium", "node", "python3");
     let clients = installed();
     let fixture = OperatorFixture::start();

@@ -126,7 +126,7 @@ impl Drop for TlsConnection {
 
 #[test]
 #[ignore = "needs root"]
-fn certificates_are_chosen_by_name_and_exchanged_while_connections_are_open() {
+fn certificates_are_selected_by_sni_and_reloaded_live() {
     needs!("curl", "openssl", "python3");
     let cluster = Cluster::start();
     let marathon = Marathon::start(&cluster, &[]);

@@ -17,7 +17,7 @@ fn service(name: &str) -> Value {
 
 #[test]
 #[ignore = "needs root"]
-fn each_route_leads_to_its_server_and_needs_a_login() {
+fn each_route_reaches_its_backend_and_requires_authentication() {
     needs!("dig", "python3");
     let fixture = OperatorFixture::start();
     let _chronos = Chronos::start(&fixture.cluster, &[]);
@@ -127,7 +127,7 @@ fn bodies_streams_and_redirects_pass_through() {
 
 #[test]
 #[ignore = "needs root"]
-fn connections_of_operators_and_to_masters_are_encrypted() {
+fn operator_and_master_connections_are_encrypted() {
     needs!("curl", "openssl");
     let (mut cluster, certificates) = Certificates::downgraded();
     cluster.start_master();

@@ -26,7 +26,7 @@ fn master_with(flags: &[&str]) -> Cluster {
 
 #[test]
 #[ignore = "needs root"]
-fn only_the_frameworks_own_process_and_address_count() {
+fn only_the_frameworks_own_pid_and_address_are_accepted() {
     needs!();
     let mut cluster = master_with(&[]);
     let (mut driver, id) = RawDriver::subscribed(cluster.master());
@@ -57,7 +57,7 @@ fn only_the_frameworks_own_process_and_address_count() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_driver_that_cannot_be_reached_gets_no_framework() {
+fn unreachable_driver_is_not_registered() {
     needs!();
     let mut cluster = master_with(&[]);
     let mut driver = RawDriver::new("scheduler-1", cluster.master(), "master");
@@ -74,7 +74,7 @@ fn a_driver_that_cannot_be_reached_gets_no_framework() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_flag_or_a_firewall_rule_closes_the_protocol() {
+fn flag_or_firewall_rule_disables_the_protocol() {
     needs!();
     let rule = r#"--firewall_rules={"disabled_endpoints": {"paths": ["/api/v1/scheduler"]}}"#;
     for (flag, status) in [("--no-libmesos", 404), (rule, 403)] {
@@ -87,7 +87,7 @@ fn a_flag_or_a_firewall_rule_closes_the_protocol() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_agent_refuses_executors_by_its_flag_and_if_it_requires_tokens() {
+fn libmesos_executors_are_rejected_if_disabled_or_tokens_are_required() {
     needs!("python3");
     let mut cluster = master_with(&[]);
     let key = format!("--jwt_secret_key={}", file(&cluster, "key", KEY).display());
@@ -109,7 +109,7 @@ fn an_agent_refuses_executors_by_its_flag_and_if_it_requires_tokens() {
 
 #[test]
 #[ignore = "needs root, libmesos"]
-fn the_login_for_http_schedulers_is_required_and_can_be_revoked() {
+fn http_scheduler_credentials_are_required_and_revocable() {
     needs!();
     let mut cluster = Cluster::empty(Options::default());
     let credentials = format!("--credentials={}", file(&cluster, "credentials", "fw hush\n").display());
@@ -176,7 +176,7 @@ fn with_tls_both_directions_have_verified_certificates() {
 
 #[test]
 #[ignore = "needs root, libmesos"]
-fn permissions_are_those_of_the_login() {
+fn permissions_follow_the_authenticated_principal() {
     needs!();
     let mut cluster = Cluster::empty(Options::default());
     let credentials = format!("--credentials={}", file(&cluster, "credentials", "fw hush\n").display());

@@ -112,7 +112,7 @@ fn valid_messages(driver: &RawDriver, framework: &str) -> Vec<(String, Vec<u8>)>
 
 #[test]
 #[ignore = "needs root"]
-fn changed_messages_in_any_order_harm_no_other_framework() {
+fn mutated_messages_do_not_affect_other_frameworks() {
     needs!("python3");
     let mut cluster = Cluster::start();
     let mut scheduler = launch(&cluster, "sleep 100", &Value::Null);
@@ -160,7 +160,7 @@ mod system {
 
     #[test]
     #[ignore = "needs root, libmesos"]
-    fn two_hundred_drivers_do_not_notice_one_that_never_reads_and_others_that_vanish() {
+    fn two_hundred_drivers_are_unaffected_by_stalled_or_lost_ones() {
         needs!();
         let mut cluster = Cluster::start();
         let (master, pid) = (cluster.master(), cluster.master_process().pid());

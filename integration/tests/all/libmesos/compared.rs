@@ -170,7 +170,7 @@ fn custom_executor(master: SocketAddr) -> Vec<Vec<String>> {
 
 #[test]
 #[ignore = "needs root, libmesos"]
-fn commands_failover_and_executors_give_the_callbacks_of_mesos() {
+fn command_failover_and_executor_callbacks_match_mesos() {
     needs!("python3");
     let (cluster, mesos) = (Cluster::start(), RealMesos::start(&[]));
     for scenario in [failover, custom_executor, commands] {
@@ -195,7 +195,7 @@ fn logins(master: SocketAddr) -> Vec<Vec<String>> {
 
 #[test]
 #[ignore = "needs root, libmesos"]
-fn logins_give_the_callbacks_of_mesos() {
+fn authentication_callbacks_match_mesos() {
     needs!("python3");
     let mut cluster = Cluster::empty(Options::default());
     let credentials = format!("credentials={}", file(&cluster, "credentials", LOGINS).display());
@@ -223,7 +223,7 @@ fn across_leaders(url: &str, kill_leader: impl FnOnce()) -> Driver {
 
 #[test]
 #[ignore = "needs root, libmesos"]
-fn a_killed_leader_gives_the_callbacks_of_mesos() {
+fn leader_failover_callbacks_match_mesos() {
     needs!("python3", "java");
     // Mesos in one process has no election, so the test publishes its masters.
     let (ensemble, first, second) = (Ensemble::shared(), RealMesos::start(&[]), RealMesos::start(&[]));
@@ -256,7 +256,7 @@ fn a_killed_leader_gives_the_callbacks_of_mesos() {
 
 #[test]
 #[ignore = "needs root, libmesos"]
-fn reservations_and_volumes_have_the_older_format_as_with_mesos() {
+fn reservations_and_volumes_use_the_legacy_mesos_format() {
     needs!("python3");
     let resources = "cpus:2;mem:512;disk:1024;ports:[31000-31009];mem(web):64";
     let cluster =

@@ -52,7 +52,7 @@ fn an_executor_survives_a_restart_of_its_agent() {
 
 #[test]
 #[ignore = "needs root"]
-fn executors_in_networks_of_their_own_are_reached_there() {
+fn executors_in_private_networks_are_reachable() {
     needs!("ip", "nft", "nsenter", "unshare", "python3");
     let _network = Network::with_hosts(1);
     let mut cluster = Cluster::start_with(patient());
@@ -91,7 +91,7 @@ fn another_process_cannot_act_as_a_registered_executor() {
 
 #[test]
 #[ignore = "needs root, libmesos"]
-fn tasks_and_messages_go_on_with_the_next_leader() {
+fn tasks_and_messages_continue_with_the_next_leader() {
     needs!("python3", "java");
     let mut masters = Masters::start(2, &[]);
     let _agent = masters.agent(Options::default());

@@ -9,7 +9,7 @@ use super::raw::{CALL, RawDriver, call, contains};
 
 #[test]
 #[ignore = "needs root"]
-fn calls_wait_for_their_turn_and_too_many_are_an_error() {
+fn calls_are_throttled_and_overflow_is_an_error() {
     needs!();
     let limits = r#"--rate_limits={"aggregate_default_qps": 20, "aggregate_default_capacity": 20}"#;
     let cluster = Cluster::start_with(Options::default().master(limits));

@@ -163,7 +163,7 @@ impl Connection {
 
 #[test]
 #[ignore = "needs root"]
-fn connections_outlive_agents_and_networks_are_repaired() {
+fn connections_survive_agent_restarts_and_networks_are_repaired() {
     needs!("ip", "nft", "nsenter", "unshare");
     let mut nodes = Nodes::start(2, 0, Options::default());
     create_network(&nodes.master, "blue", &["--subnet=10.0.0.0/24"]);

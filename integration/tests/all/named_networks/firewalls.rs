@@ -82,7 +82,7 @@ fn follow_advice(agent: &mut Cluster, host: &Host, programs: &Path) {
 
 #[test]
 #[ignore = "needs root"]
-fn networks_work_beside_other_firewalls_or_the_agent_names_the_command() {
+fn networks_work_with_host_firewalls_or_the_agent_suggests_a_fix() {
     needs!("ip", "nft", "nsenter", "unshare");
     let mut nodes = Nodes::start(2, 0, Options::default());
     create_network(&nodes.master, "blue", &["--subnet=10.0.0.0/24"]);
@@ -134,7 +134,7 @@ fn networks_work_beside_other_firewalls_or_the_agent_names_the_command() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_host_in_a_named_network_is_no_router_for_others() {
+fn overlay_host_does_not_route_foreign_traffic() {
     needs!("ip", "nft", "nsenter", "unshare");
     let nodes = Nodes::start(1, 2, Options::default());
     create_network(&nodes.master, "blue", &["--subnet=10.0.0.0/24"]);

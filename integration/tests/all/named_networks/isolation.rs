@@ -89,7 +89,7 @@ fn start_apps(marathon: &Marathon, image: &str, targets: &mut Targets) -> Vec<In
 
 #[test]
 #[ignore = "needs root"]
-fn isolation_follows_policies_hosts_and_restarts() {
+fn isolation_tracks_policy_and_host_changes_and_survives_restarts() {
     needs!("ip", "nft", "nsenter", "unshare");
     let mut nodes = Nodes::start(2, 2, Options::default().master("--virtual_addresses=10.214.0.0/16"));
     let hosts = [0, 1, 2, 3, 4].map(|number| nodes.network.host(number));

@@ -50,7 +50,7 @@ fn start(scheduler: &mut Scheduler, id: &str, wanted: &[Wanted]) {
 
 #[test]
 #[ignore = "needs root"]
-fn mistakes_in_networks_are_refused_with_their_reason() {
+fn invalid_network_settings_are_rejected_with_a_reason() {
     needs!("ip", "nft", "nsenter", "unshare");
     let nodes = Nodes::start(1, 0, Options::default());
     create_network(&nodes.master, "blue", &["--subnet=10.0.0.0/24"]);

@@ -76,7 +76,7 @@ fn master_and_agent_each_obey_their_own_file() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_strict_file_without_agents_names_the_missing_list() {
+fn strict_acl_file_without_agent_rules_reports_the_missing_list() {
     needs!();
     let mut cluster = Cluster::empty(Options::default().master(r#"--acls={"permissive": false}"#));
     cluster.start_master();

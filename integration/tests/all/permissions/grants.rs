@@ -31,7 +31,7 @@ fn next_event(stream: &Stream) -> Option<Value> {
 
 #[test]
 #[ignore = "needs root"]
-fn a_cluster_is_closed_without_locking_out_admins_or_frameworks() {
+fn enabling_rbac_does_not_lock_out_admins_or_frameworks() {
     needs!("openssl");
     let mut shop = Shop::open(&[], &[]);
     let copy =
@@ -95,7 +95,7 @@ fn a_cluster_is_closed_without_locking_out_admins_or_frameworks() {
 
 #[test]
 #[ignore = "needs root"]
-fn shells_logs_and_tokens_follow_the_grants() {
+fn shells_logs_and_tokens_obey_rbac() {
     needs!("openssl");
     let shop = Shop::closed();
     let tasks = shop.command("vera", "task list --all").expect(0).stdout;
@@ -170,7 +170,7 @@ fn event_streams_show_only_a_clients_own_paths() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_editor_reserves_only_for_roles_at_the_own_path() {
+fn editor_can_reserve_only_for_roles_under_their_path() {
     needs!("openssl");
     let shop = Shop::closed();
     let disk = |role: &str, principal: &str, size: u32| {

@@ -25,7 +25,7 @@ fn wait_for_end(stream: &Stream) {
 
 #[test]
 #[ignore = "needs root"]
-fn removed_credentials_and_expired_tokens_lose_their_streams() {
+fn streams_close_when_credentials_are_removed_or_expire() {
     needs!("openssl");
     let shop = Shop::closed();
     let master = shop.cluster.master();
@@ -59,7 +59,7 @@ fn removed_credentials_and_expired_tokens_lose_their_streams() {
 
 #[test]
 #[ignore = "needs root"]
-fn tokens_stay_within_their_maker_and_sign_ins_are_audited() {
+fn tokens_cannot_exceed_their_issuers_rights_and_sign_ins_are_audited() {
     needs!("openssl");
     let shop = Shop::closed();
     let master = shop.cluster.master();

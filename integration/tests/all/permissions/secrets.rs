@@ -7,7 +7,7 @@ use super::Shop;
 
 #[test]
 #[ignore = "needs root"]
-fn secrets_need_a_role_at_their_directory() {
+fn secret_access_requires_a_role_on_its_directory() {
     needs!();
     let shop = Shop::closed();
     let status = |name: &str, method: &str, path: &str| {

@@ -151,7 +151,7 @@ fn children_resume_when_their_parent_dies_in_the_middle_of_a_layer() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_damaged_blob_costs_a_retry_and_is_removed() {
+fn corrupt_peer_blob_is_removed_and_retried() {
     let swarm = Swarm::start(2, Options::default());
     let registry = Registry::start();
     let pushed = registry.push("web", &image());

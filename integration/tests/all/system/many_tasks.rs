@@ -313,7 +313,7 @@ fn end_long_task(cluster: &Cluster, scheduler: &mut Scheduler) {
 
 #[test]
 #[ignore = "needs root"]
-fn each_of_many_tasks_ends_once_through_restarts_and_nothing_grows() {
+fn many_tasks_finish_once_across_restarts_without_leaks() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let image = registry.push("busybox", &busybox()).name;

@@ -6,7 +6,7 @@ use crate::server::site::{Site, Size, start_first_server};
 
 #[test]
 #[ignore = "needs root"]
-fn a_teams_workloads_stay_with_their_named_volumes() {
+fn team_workloads_are_pinned_to_their_named_volumes() {
     let site = Site::new();
     let mut server = site.host(1);
     let printed = start_first_server(&mut server, "tepui server");

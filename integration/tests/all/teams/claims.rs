@@ -7,7 +7,7 @@ use super::{TeamCluster, gateway_addresses, get, send};
 
 #[test]
 #[ignore = "needs root"]
-fn marathon_refuses_the_names_of_another_team() {
+fn marathon_rejects_names_claimed_by_another_team() {
     needs!();
     let teams = TeamCluster::start(gateway_addresses(), &[]);
     teams.change_grants(&json!({"grant": {"who": "anna", "role": "edit", "path": "/bank"}}));

@@ -10,7 +10,7 @@ use super::{SECRET, TeamCluster, gateway_addresses, send};
 
 #[test]
 #[ignore = "needs root"]
-fn restricted_downloads_stay_away_from_the_agents_host() {
+fn restricted_downloads_cannot_reach_the_agent_host() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let image = registry.push("busybox", &busybox()).name;
@@ -51,7 +51,7 @@ mod system {
 
     #[test]
     #[ignore = "needs root"]
-    fn a_member_pulls_on_agents_with_the_teams_secret() {
+    fn team_member_prepulls_images_with_the_teams_secret() {
         needs!("docker-registry", "skopeo");
         let (registry, password) = Registry::with_password();
         let image = registry.push("private", &busybox()).name;

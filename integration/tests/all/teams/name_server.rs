@@ -9,7 +9,7 @@ use crate::dns::NameServer;
 
 #[test]
 #[ignore = "needs root"]
-fn lists_of_all_names_need_a_role_for_the_whole_cluster() {
+fn listing_all_dns_names_requires_a_cluster_wide_role() {
     needs!();
     let teams = TeamCluster::start(gateway_addresses(), &[]);
     let flag = |name: &str, file: &str| format!("--{name}={}", teams.cluster.path(file).display());

@@ -9,7 +9,7 @@ use crate::authentication::login;
 
 #[test]
 #[ignore = "needs root"]
-fn refusals_are_limited_without_locking_anybody_out() {
+fn auth_failures_are_rate_limited_without_locking_out_valid_users() {
     needs!();
     let teams =
         TeamCluster::start_with(gateway_addresses(), &[], &["--refused_rate_limit=3/1days".to_owned()]);

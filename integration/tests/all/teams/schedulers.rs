@@ -189,7 +189,7 @@ fn try_all(name: &str, server: SocketAddr, path: &str, bodies: &[Value]) {
 
 #[test]
 #[ignore = "needs root"]
-fn no_route_shows_or_changes_what_belongs_to_others() {
+fn no_route_exposes_or_changes_other_teams_objects() {
     needs!("python3");
     let teams = TeamCluster::start(gateway_addresses(), &[]);
     let [shop, other] = ["shop", OTHER].map(|group| create_team(&teams, group));
@@ -251,7 +251,7 @@ fn a_quota_covers_the_apps_and_jobs_of_a_group_without_a_policy() {
 
 #[test]
 #[ignore = "needs root"]
-fn editors_change_their_own_apps_and_jobs_also_without_a_master() {
+fn editors_can_change_their_apps_and_jobs_without_a_master() {
     needs!();
     let mut teams = TeamCluster::start(gateway_addresses(), &[]);
     let (marathon, chronos) = (teams.marathon.address(), teams.chronos.address());

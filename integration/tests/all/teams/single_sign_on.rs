@@ -92,7 +92,7 @@ fn people_sign_in_to_consoles_and_commands_with_their_groups() {
 
 #[test]
 #[ignore = "needs ca-certificates"]
-fn a_provider_that_is_down_is_named_and_stops_nothing_else() {
+fn provider_outage_is_reported_and_affects_only_sso() {
     let (provider, mut cluster) = (TestEnv::new(), Cluster::empty(Options::default()));
     let login = |cluster: &Cluster| cluster.cli(&["login", "--token_file=token"]).wait().expect(1).stderr;
     cluster.start_master();

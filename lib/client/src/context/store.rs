@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn context_names_stay_within_the_store() {
+    fn unsafe_context_names_are_rejected() {
         for name in ["", ".", "..", "../x", "a/b", ".ca-1.pem", "-x", "a b", "local", &"x".repeat(65)] {
             assert!(name.parse::<ContextName>().is_err(), "{name}");
         }

@@ -69,7 +69,7 @@ fn directory(files: &[(&str, &str)]) -> tempfile::TempDir {
 }
 
 #[test]
-fn spellings_of_the_command_line() {
+fn all_flag_syntaxes_are_accepted() {
     let check = |arguments: &[&'static str], name: &str, expect: Option<&str>| {
         assert_eq!(Case::arguments(arguments).text(name).as_deref(), expect, "{arguments:?}");
     };
@@ -91,7 +91,7 @@ fn spellings_of_the_command_line() {
 }
 
 #[test]
-fn an_older_name_is_remembered_wherever_it_was_given() {
+fn deprecated_flag_name_is_recorded_from_any_source() {
     let shown = |case: Case| {
         let flags = case.resolve().unwrap();
         let shown = flags.values.iter().find(|(name, _)| name.ends_with("ping_timeout"));
@@ -112,7 +112,7 @@ fn an_older_name_is_remembered_wherever_it_was_given() {
 }
 
 #[test]
-fn variables_of_tls_are_those_of_mesos() {
+fn mesos_tls_variables_are_accepted() {
     let environment = BTreeMap::from([
         ("LIBPROCESS_SSL_ENABLED", "1"),
         ("LIBPROCESS_SSL_CERT_FILE", "/cert"),
@@ -136,7 +136,7 @@ fn variables_of_tls_are_those_of_mesos() {
 }
 
 #[test]
-fn an_address_for_the_library_is_one_for_the_flag() {
+fn libprocess_advertise_ip_is_the_flags_default() {
     let environment = BTreeMap::from([("LIBPROCESS_ADVERTISE_IP", "10.0.0.1"), ("LIBPROCESS_PORT", "0")]);
     let case = Case { environment: environment.clone(), ..Case::default() };
     assert_eq!(case.text("advertise_ip").as_deref(), Some("10.0.0.1"));
@@ -145,7 +145,7 @@ fn an_address_for_the_library_is_one_for_the_flag() {
 }
 
 #[test]
-fn an_unknown_flag_names_the_nearest() {
+fn unknown_flag_suggests_the_closest_match() {
     let error = Case::arguments(&["--wrok_dir=/a"]).resolve().unwrap_err();
     let text = error.to_string();
     assert!(text.contains("'--wrok_dir'") && text.contains("'--work_dir'"), "{text}");
@@ -154,7 +154,7 @@ fn an_unknown_flag_names_the_nearest() {
 }
 
 #[test]
-fn flags_without_meaning_get_one_note_each() {
+fn ignored_flags_get_one_note_each() {
     let mut case = Case::arguments(&["--quorum=2", "--launcher-dir", "/x"]);
     case.environment = BTreeMap::from([("MESOS_QUORUM", "2")]);
     let notes = case.resolve().unwrap().notes;
@@ -167,7 +167,7 @@ fn flags_without_meaning_get_one_note_each() {
 }
 
 #[test]
-fn the_order_is_command_line_environment_directory_default() {
+fn precedence_is_command_line_environment_directory_default() {
     let directory = directory(&[("port", "4\n"), ("resources", "cpus:1"), ("work_dir", "/directory")]);
     let mut case = Case { directory: Some(directory.path().to_owned()), ..Case::default() };
     assert_eq!(case.text("port").as_deref(), Some("4"));
@@ -183,7 +183,7 @@ fn the_order_is_command_line_environment_directory_default() {
 }
 
 #[test]
-fn directories_hold_switches_and_older_names() {
+fn flag_directories_support_booleans_and_deprecated_names() {
     let directory =
         directory(&[("?no-strict", ""), ("slave_ping_timeout", "2secs"), ("quorum", "1"), (".hidden", "x")]);
     std::fs::create_dir(directory.path().join("sub")).unwrap();
@@ -195,7 +195,7 @@ fn directories_hold_switches_and_older_names() {
 }
 
 #[test]
-fn directories_as_the_packages_and_puppet_write_them() {
+fn flag_directories_from_packages_and_puppet_are_read() {
     let directory = directory(&[("no-strict", "\n"), ("?no-logger", ""), ("?no-quorum", "text")]);
     std::fs::create_dir(directory.path().join("resources")).unwrap();
     for (name, value) in [("cpus", "4\n"), ("ports", "[1-5]\r\n"), (".hidden", "x")] {
@@ -210,7 +210,7 @@ fn directories_as_the_packages_and_puppet_write_them() {
 }
 
 #[test]
-fn a_directory_that_can_not_be_used_is_named() {
+fn a_directory_that_cannot_be_used_is_reported() {
     let wrong = directory(&[("prot", "1")]);
     let case = Case { directory: Some(wrong.path().to_owned()), ..Case::default() };
     let text = case.resolve().unwrap_err().to_string();
@@ -225,7 +225,7 @@ fn a_directory_that_can_not_be_used_is_named() {
 }
 
 #[test]
-fn a_value_can_stand_in_a_file() {
+fn flag_value_can_be_read_from_a_file() {
     let directory = directory(&[("r", "cpus:3\n")]);
     let url = format!("file://{}", directory.path().join("r").display());
     let mut case = Case::default();
@@ -241,7 +241,7 @@ fn a_value_can_stand_in_a_file() {
 
 /// For each way to read a value from a file.
 #[test]
-fn a_file_with_a_password_must_not_be_open() {
+fn password_file_must_be_private() {
     let (open, private, login) = (0o644, 0o600, "zk://me:secret@h:2181/mesos");
     for (value, mode, warns) in
         [(login, open, true), (login, private, false), ("zk://h:2181/mesos", open, false)]
@@ -269,7 +269,7 @@ fn a_file_with_a_password_must_not_be_open() {
 
 /// Mesos: JSON flags also accept a path, other flags only with `file://`.
 #[test]
-fn json_can_stand_in_a_file_named_by_its_path() {
+fn json_flag_accepts_a_file_path() {
     let directory = directory(&[("d", "{\"a\":1}\n")]);
     let path: &'static str = Box::leak(directory.path().join("d").display().to_string().into_boxed_str());
     let url: &'static str = Box::leak(format!("file://{path}").into_boxed_str());

@@ -95,7 +95,7 @@ fn cycles_and_deep_nesting_are_refused() {
 }
 
 #[test]
-fn small_mappings_count_with_their_memory() {
+fn small_mappings_count_against_the_memory_limit() {
     // Each list doubles the one before it, to 130,000 mappings in all.
     let aliases = lines(16, |this, next| format!("x-{next}: &a{next} [*a{this}, *a{this}]"));
     assert_one_error(&Case::new(format!("x-0: &a0 {{a: b}}\n{aliases}")), "too large");

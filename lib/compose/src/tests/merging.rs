@@ -20,7 +20,7 @@ fn an_override_file_is_merged_key_by_key() {
 }
 
 #[test]
-fn extends_resolves_paths_in_the_file_that_has_them() {
+fn extends_resolves_paths_relative_to_the_defining_file() {
     let main = "services: {a: {extends: b, user: !reset ~}, b: {extends: {file: lib/base.yaml, service: c}, user: b}}";
     let base = "services: {c: {extends: d, volumes: [./x:/x]}, d: {image: d}, unused: {image: '${NO?}'}}";
     let case = Case::new(main).file("lib/base.yaml", base);
@@ -58,7 +58,7 @@ volumes: {data: }";
 }
 
 #[test]
-fn files_and_name_come_from_flags_before_variables() {
+fn file_and_name_flags_override_environment_variables() {
     let mut case = Case::service("").file("sub/other.yaml", "{name: My.$N, services: {b: {image: b}}}");
     case.options.directory.push("sub");
     assert_eq!(case.at("/name"), "shop");

@@ -24,7 +24,7 @@ fn encodings_and_line_endings_do_not_matter() {
 }
 
 #[test]
-fn scalars_have_the_types_of_compose() {
+fn scalars_use_compose_types() {
     let read = yaml(
         "[no, 22:22, 022, 08, 0x1F, 1_000, 1.10, -2, TRUE, ~, '1', !!str 1, 1.2.3, 99999999999999999999]",
     );
@@ -55,7 +55,7 @@ fn invalid_yaml_that_compose_accepts_is_read() {
 }
 
 #[test]
-fn json_values_know_their_lines() {
+fn json_values_keep_their_line_numbers() {
     let documents =
         parse("a.json", b"{\n\t\"a\": [\n\t\t1,\n\t\t{\"b\":\"\\ud83d\\ude00\\/\"}\n\t]\n}").unwrap();
     assert_eq!(documents[0].to_json(), json!({"a": [1, {"b": "😀/"}]}));
@@ -76,7 +76,7 @@ fn variables_are_substituted_once() {
 }
 
 #[test]
-fn env_files_are_merged_below_the_environment() {
+fn environment_overrides_env_files() {
     let lines = "\u{feff}# x\r\nexport A = two words # x\r\nB='$A\\n'\nC=\"$A\\t\\\"\\$A\nx\" # x\nD: p#q\nHOME\nNO\nOWN=file";
     let keys = "env_file: [one, {path: two, format: raw}, {path: none, required: false}], environment: [OWN=own, UNSET]";
     let case = Case::service(keys).file("one", lines).file("two", "RAW=\"$A\"");
@@ -88,7 +88,7 @@ fn env_files_are_merged_below_the_environment() {
 }
 
 #[test]
-fn short_syntax_becomes_long() {
+fn short_syntax_expands_to_long_syntax() {
     for (key, short, long) in [
         ("command", r#""a 'b c' \"\" d\\ e $$(f g)""#, "[a, b c, '', d e, $$(f g)]"),
         ("entrypoint", "''", "[]"),

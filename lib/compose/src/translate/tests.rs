@@ -55,7 +55,7 @@ fn parameters(app: &Value) -> Vec<String> {
 }
 
 #[test]
-fn a_plain_service_is_an_unlimited_app_in_the_network_of_its_stack() {
+fn plain_service_becomes_an_app_without_limits_on_the_stack_network() {
     let stack =
         stack("services: {My_Web: {image: nginx, environment: [A=1, UNSET]}, tasks: {image: worker}}");
     let ids: Vec<&str> = stack.objects.iter().map(|object| object.id.as_str()).collect();
@@ -127,7 +127,7 @@ fn only_swarm_services_are_killed_when_unhealthy() {
 }
 
 #[test]
-fn requests_stay_within_limits() {
+fn resource_requests_never_exceed_limits() {
     let capped = Options { default_memory_limit: Some(256.0), ..Options::default() };
     let of_team = Options { limits_are_requests: true, ..Options::default() };
     for (keys, options, request, limit) in [
@@ -146,7 +146,7 @@ fn requests_stay_within_limits() {
 }
 
 #[test]
-fn updates_stop_first_where_two_instances_conflict() {
+fn updates_are_stop_first_when_two_instances_would_conflict() {
     for (keys, minimum, surplus) in [
         ("init: true", 0.0, 0.0),
         ("deploy: {update_config: {order: start-first}}", 1.0, 1.0),
@@ -162,7 +162,7 @@ fn updates_stop_first_where_two_instances_conflict() {
 }
 
 #[test]
-fn ports_never_widen_and_ingress_comes_first() {
+fn ports_are_never_exposed_more_widely_and_ingress_ports_come_first() {
     let yaml = web("ports: ['53:53', '53:53/udp', '127.0.0.1:9:9', '7'], expose: [3], \
                     labels: ['traefik.http.routers.a.rule=Host(`a`)']");
     let stack = stack(&yaml);
@@ -303,7 +303,7 @@ fn settings_that_cannot_work_get_one_error_with_their_line() {
 }
 
 #[test]
-fn a_stack_can_be_below_a_group() {
+fn stack_can_be_nested_in_a_group() {
     let yaml = b"services: {web: {image: app, volumes: [data:/d]}, init: {image: app, restart: 'no'}}\nvolumes: {data: }";
     let load = crate::Options {
         directory: "/".into(),

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_refused() {
+    fn unrelated_files_are_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("records.redb");
         std::fs::write(&path, "not a database at all".repeat(1000)).unwrap();
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn other_formats_are_refused_and_left_alone() {
+    fn unknown_formats_are_rejected_and_left_unchanged() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("records.redb");
         for (format, is_newer) in [(FORMAT + 1, true), (OLD_FORMAT, false)] {

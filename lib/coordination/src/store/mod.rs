@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_repeated_copy_leaves_only_the_new_records_under_a_higher_epoch() {
+    async fn repeated_store_copy_replaces_the_records_and_raises_the_epoch() {
         let contents = |epoch, pairs: &[(&str, u8)]| StoreContents {
             epoch,
             records: pairs.iter().map(|(key, value)| ((*key).to_owned(), vec![*value])).collect(),

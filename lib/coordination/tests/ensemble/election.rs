@@ -70,7 +70,7 @@ async fn the_first_candidate_leads_and_all_detectors_learn_of_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn a_lost_quorum_ends_the_lease_in_time_and_its_return_brings_a_leader() {
+async fn lease_expires_without_quorum_and_a_leader_is_elected_when_it_returns() {
     testkit::require_programs(&["java"]);
     let mut ensemble = Ensemble::start(3);
     let url = url(&ensemble, "/mesos");
@@ -104,7 +104,7 @@ async fn a_lost_quorum_ends_the_lease_in_time_and_its_return_brings_a_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn the_death_of_any_server_is_survived() {
+async fn election_survives_the_loss_of_any_server() {
     testkit::require_programs(&["java"]);
     let mut ensemble = Ensemble::start(3);
     let mut master = Candidate::start(url(&ensemble, "/mesos"), 1);
@@ -155,7 +155,7 @@ async fn assert_unchanged(receivers: &mut [watch::Receiver<Option<Leader>>], spa
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn sessions_that_the_ensemble_ends_are_followed_by_new_ones() {
+async fn expired_sessions_are_replaced() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let line = Proxy::to(ensemble.address(0));
@@ -189,7 +189,7 @@ async fn sessions_that_the_ensemble_ends_are_followed_by_new_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn a_master_whose_node_is_removed_by_hand_contends_anew() {
+async fn master_rejoins_the_election_if_its_znode_is_deleted() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let url = url(&ensemble, "/mesos");
@@ -212,7 +212,7 @@ async fn a_master_whose_node_is_removed_by_hand_contends_anew() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn nodes_of_others_masters_are_read() {
+async fn znodes_of_other_masters_are_parsed() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let client = Client::connect(&ensemble.connect_string()).await.unwrap();
@@ -238,7 +238,7 @@ async fn nodes_of_others_masters_are_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn only_masters_with_the_login_can_lead() {
+async fn only_authenticated_masters_can_lead() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let mut master = Candidate::start(url_as(&ensemble, "tepui:p@ss", "/mesos"), 1);
@@ -287,7 +287,7 @@ async fn a_lease_follows_the_negotiated_session_timeout() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn the_leader_is_unknown_after_a_session_timeout_without_readings() {
+async fn leader_becomes_unknown_after_a_session_timeout_without_contact() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let mut master = Candidate::start(url(&ensemble, "/mesos"), 1);
@@ -376,7 +376,7 @@ async fn a_path_created_between_two_requests_is_watched() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn a_lease_counts_from_the_request_on_a_slow_connection() {
+async fn lease_starts_at_request_time_on_a_slow_connection() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let line = Proxy::to(ensemble.address(0));

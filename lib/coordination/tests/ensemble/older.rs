@@ -217,7 +217,7 @@ async fn masters_lead_and_write_with_servers_of_zookeeper_3_4() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn a_server_that_closes_connections_is_not_retried_all_the_time() {
+async fn reconnects_to_a_closing_server_are_throttled() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let old = OldServer::before(ensemble.address(0), &[CREATE]).await;

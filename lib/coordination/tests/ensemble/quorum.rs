@@ -35,7 +35,7 @@ async fn until(what: &str, masters: &[Candidate], mut done: impl FnMut(Option<u1
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn whenever_the_quorum_returns_one_master_leads_and_one_only() {
+async fn exactly_one_master_leads_after_quorum_returns() {
     testkit::require_programs(&["java"]);
     let mut ensemble = Ensemble::start(3);
     let masters: Vec<Candidate> =

@@ -101,11 +101,11 @@ macro_rules! every_store {
 
 every_store! {
     a_new_leader_raises_the_epoch_and_reads_everything
-    a_batch_is_written_whole_or_not_at_all
+    batch_is_written_atomically
     a_deposed_leader_writes_nothing_more
     lost_responses_are_resolved
-    large_values_come_back_whole
-    keys_have_any_characters
+    large_values_round_trip
+    keys_may_contain_any_character
     ten_thousand_records_are_read_whole
 }
 
@@ -139,7 +139,7 @@ async fn a_new_leader_raises_the_epoch_and_reads_everything(place: &Place) {
 }
 
 /// The future of a write is dropped at any moment, as after a timeout or when a process ends.
-async fn a_batch_is_written_whole_or_not_at_all(place: &Place) {
+async fn batch_is_written_atomically(place: &Place) {
     let batch = |round: usize| -> Vec<RecordChange> {
         (0..ATOMIC_CHANGES).map(|n| put(format!("record-{n}"), round.to_string())).collect()
     };
@@ -220,7 +220,7 @@ async fn lost_responses_are_resolved(place: &Place) {
     assert_eq!(place.records().await.into_keys().collect::<Vec<_>>(), ["40"]);
 }
 
-async fn large_values_come_back_whole(place: &Place) {
+async fn large_values_round_trip(place: &Place) {
     let large = |seed: u8| -> Vec<u8> { (0..3u32 << 20).map(|n| (n % 251) as u8 ^ seed).collect() };
     let mut store = place.store();
     store.lead(0).await.unwrap();
@@ -254,7 +254,7 @@ async fn large_values_come_back_whole(place: &Place) {
     assert!(matches!(&too_large, FencedStoreError::TooLarge { key, .. } if key == "c"), "{too_large:?}");
 }
 
-async fn keys_have_any_characters(place: &Place) {
+async fn keys_may_contain_any_character(place: &Place) {
     let long = "ä".repeat(MAX_KEY / 2);
     let keys = [
         "a b/c",

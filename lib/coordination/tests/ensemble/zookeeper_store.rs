@@ -78,7 +78,7 @@ async fn nodes(client: &Client, root: &str) -> Vec<String> {
 /// Threats M5: nodes that were created before a login was configured would stay open to all clients.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn records_from_before_a_login_was_set_are_protected_by_it() {
+async fn existing_records_are_protected_once_credentials_are_set() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let mut open = Candidate::start(url(&ensemble, "/mesos"), 1);
@@ -180,7 +180,7 @@ async fn the_password_can_be_changed_while_others_have_the_old_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn writes_whose_answers_are_lost_are_done_once_or_not_at_all() {
+async fn writes_with_lost_responses_apply_at_most_once() {
     testkit::require_programs(&["java"]);
     let mut ensemble = Ensemble::start(3);
     let url = url(&ensemble, "/mesos");
@@ -242,7 +242,7 @@ async fn writes_whose_answers_are_lost_are_done_once_or_not_at_all() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn other_contents_and_newer_formats_are_refused_and_not_changed() {
+async fn foreign_data_and_newer_formats_are_rejected_unchanged() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let mut master = Candidate::start(url(&ensemble, "/mesos"), 1);
@@ -266,7 +266,7 @@ async fn other_contents_and_newer_formats_are_refused_and_not_changed() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn records_have_the_logins_rights() {
+async fn record_acls_match_the_credentials() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let mut master = Candidate::start(url_as(&ensemble, "me:secret", "/mesos"), 1);
@@ -285,7 +285,7 @@ async fn records_have_the_logins_rights() {
 /// A leader that ends between writing the parts of a large value and its record leaves unused parts.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs java"]
-async fn parts_that_no_record_names_are_removed() {
+async fn unreferenced_parts_are_removed() {
     testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let mut master = Candidate::start(url_as(&ensemble, "me:secret", "/mesos"), 1);

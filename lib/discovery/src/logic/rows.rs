@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_reached_at_the_host_or_at_the_container() {
+    fn ports_resolve_to_the_host_or_container_address() {
         let agent = Agent { address: "10.0.0.1:5051".parse().unwrap() };
         let mut task = Task {
             name: "web".to_owned(),

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn options_with_a_counterpart_are_read() {
+    fn supported_docker_options_are_parsed() {
         let options = RunOptions::read([
             ("env", "A=1=2"),
             ("env", "B="),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_about_docker_itself_has_no_effect() {
+    fn docker_daemon_options_are_ignored() {
         for (key, value) in
             [("label", "a=b"), ("--log-driver", "json-file"), ("Rm", "true"), ("health-cmd", "true")]
         {
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_refused_by_name() {
+    fn unsupported_options_are_rejected_by_name() {
         let why = |key, value| RunOptions::read([("env", "A=1"), (key, value)]).unwrap_err();
         assert!(why("device", "/dev/fuse").starts_with("'device' is not supported"));
         for (key, value) in [
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_container_says_itself_stays() {
+    fn container_fields_take_precedence_over_options() {
         let options = RunOptions::read([
             ("hostname", "h"),
             ("ulimit", "nofile=1"),

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn volumes_of_the_host() {
+    fn bind_mounts_are_parsed() {
         let read = |text| {
             volume(text).map(|one| (one.host_path().to_owned(), one.container_path.clone(), one.mode()))
         };
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_in_memory() {
+    fn tmpfs_mounts_are_parsed() {
         let of = |max_bytes, mode, executable| {
             Some(Tmpfs { path: "/run".to_owned(), max_bytes, mode, executable })
         };

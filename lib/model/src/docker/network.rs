@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn an_explicit_mode_wins_over_names() {
+    fn explicit_network_mode_overrides_network_names() {
         for (mode, name, existing, expected) in [
             (json!("NONE"), "web", "web", "NONE"),
             (json!("HOST"), "default", "", "HOST"),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_win_over_the_mode() {
+    fn docker_parameters_override_the_network_mode() {
         let with = |network: &str| {
             let parameters = json!([{"key": "--net", "value": network}, {"key": "ip", "value": "10.0.0.5"}]);
             resolved(json!({"network": "HOST", "parameters": parameters}), "default", "web")

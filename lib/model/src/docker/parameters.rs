@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_parsed_as_users_write_them() {
+    fn common_option_spellings_are_parsed() {
         let parsed = parse(&[
             ("--Group-Add", " 998\r\n"),
             ("cap-drop", "cap_chown"),
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_cause() {
+    fn errors_name_the_cause() {
         let long = "a".repeat(MAX_VALUE + 1);
         for (key, value, words) in [
             ("volume-driver", "rexray", "the only driver is local"),
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn schedulers_pass_on_what_the_sdk_does_not_know() {
+    fn schedulers_forward_parameters_unknown_to_the_sdk() {
         let (options, others) = split([("user", "web"), ("label", "a=b"), ("dns", "10.0.0.1")]);
         assert_eq!(options.user.as_deref(), Some("web"));
         assert_eq!(others, [v1::Parameter { key: "dns".to_owned(), value: "10.0.0.1".to_owned() }]);

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_have_names_and_numbers() {
+    fn signals_are_parsed_by_name_or_number() {
         let parsed = ["SIGHUP", "sys", "15", "SIGRTMIN+3", "0", "RTMIN+30", "SIG"].map(signal);
         assert_eq!(parsed, [Some(1), Some(31), Some(15), Some(37), None, None, None]);
     }

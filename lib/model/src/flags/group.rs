@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_flattened_into_one_table() {
+    fn flag_groups_are_flattened_into_one_table() {
         let row = |flag: &Flag| {
             format!("{} {:?} {:?} {:?} {}", flag.name, flag.aliases, flag.form, flag.default, flag.help)
         };

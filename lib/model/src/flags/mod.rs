@@ -194,7 +194,7 @@ mod tests {
     ];
 
     #[test]
-    fn values_are_read_by_form() {
+    fn flag_values_are_parsed_by_type() {
         let mut values = FlagValues::defaults(TABLE);
         assert_eq!(values.number::<u16>("port").unwrap(), Some(5050));
         values.set("port", "70000");
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_shown_under_the_names_they_were_given_by() {
+    fn flags_are_displayed_under_the_alias_used() {
         let mut values = FlagValues::defaults(TABLE);
         values.set_under("port", "door", "1");
         assert_eq!(values.text("port"), Some("1"));

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn subnets_know_their_addresses() {
+    fn subnet_addresses_are_computed() {
         for (text, first, last, netmask) in [
             ("10.0.0.0/24", "10.0.0.1", "10.0.0.254", "255.255.255.0"),
             ("10.0.0.8/29", "10.0.0.9", "10.0.0.14", "255.255.255.248"),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_subnet_is_refused() {
+    fn invalid_subnets_are_rejected() {
         for text in
             ["", "10.0.0.0", "10.0.0/24", "10.0.0.0/33", "10.0.0.0/-1", "10.0.0.0/24/1", "fd00::/8", "a/b"]
         {

@@ -36,7 +36,7 @@ fn interface(network: &str, interface: Option<&str>, address: Option<&str>) -> W
 }
 
 #[test]
-fn every_way_to_ask_for_a_named_network() {
+fn all_forms_of_overlay_network_requests_are_recognized() {
     assert!(wanted(None).is_empty());
     let mapped = v1::NetworkInfo {
         port_mappings: vec![PortMapping { host_port: 31_000, container_port: 80, protocol: None }],
@@ -82,7 +82,7 @@ fn known() -> Networks {
 }
 
 #[test]
-fn requests_that_can_work_are_accepted() {
+fn valid_network_requests_are_accepted() {
     let none = interface("vnet1", None, None);
     for wanted in [
         vec![],
@@ -96,7 +96,7 @@ fn requests_that_can_work_are_accepted() {
 }
 
 #[test]
-fn requests_that_can_not_work_are_refused_with_the_reason() {
+fn invalid_network_requests_are_rejected_with_the_reason() {
     let one = |network: &str| interface(network, None, None);
     let named = |name: &str| vec![interface("vnet1", Some(name), None)];
     let at = |address: &str| vec![interface("vnet1", None, Some(address))];
@@ -131,7 +131,7 @@ fn requests_that_can_not_work_are_refused_with_the_reason() {
 }
 
 #[test]
-fn a_long_list_of_networks_is_cut() {
+fn long_network_list_is_truncated() {
     let cni = (0..14).map(|number| format!("n{number}")).collect();
     let known = Networks { cni, ..Default::default() };
     let why = check(&[interface("web", None, None)], &known).unwrap_err();
@@ -139,7 +139,7 @@ fn a_long_list_of_networks_is_cut() {
 }
 
 #[test]
-fn names_of_networks() {
+fn network_names_are_validated() {
     for name in ["vnet1", "nw-vnet3", "dcos", "a_b.c", "1"] {
         assert_eq!(check_name(name), Ok(()), "{name}");
     }

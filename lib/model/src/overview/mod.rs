@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_come_in_parts() {
+    fn lists_are_paginated() {
         let all: Vec<usize> = (0..250).collect();
         let part = |query: &str| {
             let (start, rows) = list_query(query).page(&all);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn every_word_must_occur() {
+    fn search_requires_every_word_to_match() {
         let found = |query: &str| list_query(query).matches(|| "Node-1\nzone b".to_owned());
         for yes in ["", "q=", "q=node", "q=B+NODE"] {
             assert!(found(yes), "{yes}");

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_have_units() {
+    fn amounts_are_formatted_with_units() {
         let amounts = [("disk", 3.0 * 1024.0 * 1024.0), ("mem", 1536.0), ("cpus", 0.125), ("gpus", 0.0)];
         let amounts = amounts.map(|(name, value)| (name.to_owned(), value)).into();
         assert_eq!(amounts_text(&amounts), "0.125 cpus, 1.5 GiB mem, 3 TiB disk, 0 gpus");

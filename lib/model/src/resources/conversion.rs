@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_and_mount_disks_are_taken_whole() {
+    fn volumes_and_mount_disks_are_indivisible() {
         let why = apply(&read(&volume(50, "a")), "DESTROY", &format!(r#""volumes":[{}]"#, volume(20, "a")));
         assert!(why.unwrap_err().ends_with("not contain disk(reservations: [(DYNAMIC,db)])[v:a]:20"));
         let mount = |size| read(&disk(size, &format!(r#""disk":{{{MOUNT}}}"#)));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_of_a_shared_volume_are_counted_but_summed_once() {
+    fn shared_volume_copies_are_counted_but_their_size_only_once() {
         let shared = read(&volume(50, "a").replacen('{', r#"{"shared":{},"#, 1));
         let mut used = shared.clone();
         used.add(&shared);

@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_most_resources_have_in_common_is_in_memory_once_and_what_is_large_is_not_kept() {
+    fn common_resource_metadata_is_interned_unless_large() {
         let read = |role: &str, disk: bool| {
             let mut message = v1::Resource { name: "disk".to_owned(), ..Default::default() };
             message.set_type(Type::Scalar);
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn both_reservation_formats_say_the_same() {
+    fn both_reservation_formats_are_equivalent() {
         let mut old = scalar(2.0);
         old.role = Some("web".to_owned());
         let ours = Resource::from_wire(&old).unwrap();

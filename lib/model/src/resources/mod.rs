@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn adding_and_taking_away() {
+    fn resources_add_and_subtract() {
         let mut have = of("cpus:4;mem:1024;ports:[31000-31009]");
         assert!(have.try_subtract(&of("cpus:0.1;ports:[31003-31004]")));
         assert_eq!(have.to_string(), "cpus:3.9; mem:1024; ports:[31000-31002, 31005-31009]");
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_is_another_kind() {
+    fn reserved_and_unreserved_resources_are_distinct() {
         let mut have = of("cpus:4;cpus(web):2");
         assert_eq!(have.cpus(), Milli::from_f64(6.0).unwrap());
         assert!(!have.contains(&of("cpus:5")));
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn many_small_steps_lose_nothing() {
+    fn repeated_arithmetic_has_no_rounding_drift() {
         let mut have = of("cpus:1");
         for _ in 0..10 {
             assert!(have.try_subtract(&of("cpus:0.1")));
@@ -468,7 +468,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_taken_can_be_put_back(a in some_resources(), b in some_resources()) {
+        fn subtracting_then_adding_restores_resources(a in some_resources(), b in some_resources()) {
             let mut sum = a.clone();
             sum.add(&b);
             prop_assert!(sum.contains(&a) && sum.contains(&b));
@@ -479,7 +479,7 @@ mod tests {
         }
 
         #[test]
-        fn the_wire_form_comes_back(a in some_resources()) {
+        fn resources_round_trip_through_protobuf(a in some_resources()) {
             let back = Resources::from_wire(&a.to_wire()).unwrap();
             prop_assert_eq!(back, a);
         }

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_read() {
+    fn resource_strings_are_parsed() {
         let check = |text: &str, expect: &str| {
             assert_eq!(
                 parse(text, &Role::star()).map_or_else(|e| e.to_string(), |r| r.to_string()),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_that_are_mentioned() {
+    fn resource_names_include_those_with_zero_amounts() {
         let names = names("cpus:0; mem (web):1;junk;ports:[1-2]");
         assert_eq!(names.into_iter().collect::<Vec<_>>(), ["cpus", "mem", "ports"]);
     }
@@ -157,7 +157,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_is_read_again(parts in prop::collection::vec(part(), 0..6)) {
+        fn printed_resources_parse_back(parts in prop::collection::vec(part(), 0..6)) {
             // A text is refused only if it has the same name with two types of value.
             if let Ok(read) = parse(&parts.join(";"), &Role::star()) {
                 prop_assert_eq!(&parse(&read.to_string(), &Role::star()).unwrap(), &read);
@@ -169,7 +169,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_it_panic(text in "[a-z0-9:;,(){}\\[\\]. \\-]{0,80}", any in ".{0,60}") {
+        fn parser_never_panics(text in "[a-z0-9:;,(){}\\[\\]. \\-]{0,80}", any in ".{0,60}") {
             let _ = parse(&text, &Role::star());
             let _ = parse(&any, &Role::star());
             let _ = names(&any);

@@ -110,7 +110,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn like_sets_of_numbers(a in ranges(), b in ranges()) {
+        fn ranges_behave_like_integer_sets(a in ranges(), b in ranges()) {
             let mut sum = a.clone();
             sum.add(&b);
             prop_assert_eq!(set(&sum), set(&a).union(&set(&b)).copied().collect());

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_decimals() {
+    fn scalars_round_to_three_decimals() {
         for (value, text) in [
             (0.1, "0.1"),
             (1.0005, "1.001"),

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_travel_as_labels_and_have_no_special_bits() {
+    fn file_modes_are_passed_as_labels_without_special_bits() {
         let (key, value) = " 555".parse::<FileMode>().unwrap().label("/a:b");
         assert_eq!(value, "0555");
         let label = |value: &str| v1::Label { key: key.clone(), value: Some(value.to_owned()) };

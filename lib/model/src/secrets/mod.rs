@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn no_value_of_a_secret_is_left() {
+    fn redaction_removes_all_secret_values() {
         let container = r#"{"type":"MESOS",
             "mesos":{"image":{"type":"DOCKER","docker":{"name":"i",
                 "credential":{"principal":"p","secret":"CANARY"},

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_have_one_spelling() {
+    fn secret_paths_are_canonical() {
         for text in ["/shop/DB_1.pem", "shop/DB_1.pem", " //shop//DB_1.pem/ "] {
             assert_eq!(text.parse::<SecretPath>().unwrap().as_str(), "/shop/DB_1.pem");
         }
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_for_its_directory_and_all_below() {
+    fn secret_is_scoped_to_its_directory_and_descendants() {
         for (secret, user, is_allowed) in [
             ("/license", "/", true),
             ("/license", "/shop/web", true),

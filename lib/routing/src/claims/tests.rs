@@ -26,7 +26,7 @@ fn of_labels(pairs: &[(&str, &str)]) -> TaskClaims {
 }
 
 #[test]
-fn all_spellings_of_a_name_are_one_claim() {
+fn claim_names_are_normalized() {
     let shop = "host:shop.example path:shop.example/api";
     for (labels, expected) in [
         (&[("HAPROXY_0_VHOST", "Shop.Example.:80"), ("HAPROXY_0_PATH", "-i API")][..], shop),
@@ -53,7 +53,7 @@ fn all_spellings_of_a_name_are_one_claim() {
 }
 
 #[test]
-fn overlaps_are_found_from_both_sides() {
+fn claim_overlap_is_symmetric() {
     for (upper, lower, is_covered) in [
         ("host:*.example.com", "host:a.b.example.com", true),
         ("host:*.example.com", "host:*.b.example.com", true),

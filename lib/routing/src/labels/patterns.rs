@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_are_read_as_people_write_them() {
+    fn host_patterns_are_normalized() {
         let exact = |name: &str| Ok(HostPattern::Exact(name.to_owned()));
         assert_eq!(HostPattern::parse("Shop.Example.com."), exact("shop.example.com"));
         assert_eq!(HostPattern::parse("localhost:8081"), exact("localhost"));
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_match_by_their_beginning() {
+    fn paths_match_by_prefix() {
         let api = PathPattern::beginning("/api").unwrap();
         assert!(api.matches("/api") && api.matches("/api/v1") && api.matches("/apiary"));
         assert!(!api.matches("/ap") && !api.matches("/API") && !api.matches("/x/api"));

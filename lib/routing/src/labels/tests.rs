@@ -32,7 +32,7 @@ fn plain(host: &str) -> Exposure {
 }
 
 #[test]
-fn a_virtual_host_is_enough() {
+fn vhost_label_alone_creates_a_route() {
     let labels = [("HAPROXY_GROUP", "external"), ("HAPROXY_0_VHOST", "shop.example")];
     assert_eq!(one(&labels), plain("shop.example"));
     assert_eq!(read_all(&labels[1..]), Exposures::default());
@@ -91,7 +91,7 @@ fn labels_of_marathon_lb_are_read() {
 }
 
 #[test]
-fn a_bad_label_refuses_only_its_own_port() {
+fn invalid_label_disables_only_its_own_port() {
     for (name, value) in [
         ("VHOST", "http://shop.example/"),
         ("PATH", "-m /x"),
@@ -198,7 +198,7 @@ fn routers_of_traefik_are_read() {
 }
 
 #[test]
-fn middlewares_of_traefik_are_never_ignored_if_they_protect() {
+fn traefik_security_middlewares_are_never_ignored() {
     let rule = ("traefik.http.routers.web.rule", "Host(`shop.example`)");
     let uses = ("traefik.http.routers.web.middlewares", "one@marathon");
     let with = |key: &str, value: &str| {
@@ -237,7 +237,7 @@ fn middlewares_of_traefik_are_never_ignored_if_they_protect() {
 }
 
 #[test]
-fn most_tasks_have_no_such_labels() {
+fn routing_labels_are_detected_by_prefix() {
     let labels =
         |key: &str| BTreeMap::from([(key.to_owned(), "x".to_owned()), ("zone".to_owned(), String::new())]);
     assert!(!has_any(&labels("HAPROX")) && !has_any(&labels("team")) && !has_any(&BTreeMap::new()));
@@ -327,7 +327,7 @@ fn a_template_that_may_restrict_access_closes_its_route() {
 }
 
 #[test]
-fn limits_of_load_and_public_entry_points_keep_their_route() {
+fn load_limits_and_public_entry_points_keep_their_route() {
     for label in [
         ("traefik.backend.maxconn.amount", "10"),
         ("traefik.frontend.rateLimit.rateSet.a.average", "10"),
@@ -340,7 +340,7 @@ fn limits_of_load_and_public_entry_points_keep_their_route() {
 }
 
 #[test]
-fn no_open_router_gets_the_requests_of_a_restricted_one() {
+fn unrestricted_router_cannot_shadow_a_restricted_one() {
     let with = |fields: &[(&str, &str)]| {
         let keys: Vec<String> =
             fields.iter().map(|(key, _)| format!("traefik.http.routers.z.{key}")).collect();

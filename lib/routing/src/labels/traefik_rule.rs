@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_of_the_first_version_are_read() {
+    fn traefik_v1_rules_are_parsed() {
         let rule = parse_first_version("Host:a.b, c.d ; PathPrefixStrip:/x").unwrap();
         let expected = alternative(&["a.b", "c.d"], &[PathPattern::beginning("/x").unwrap()]);
         assert_eq!(rule, Alternative { stripped: vec!["/x".to_owned()], ..expected });

@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn only_newer_grants_open_a_closed_copy() {
+    fn stale_grants_cannot_disable_access_control() {
         assert!(closed(3).overrides(&open(0)));
         assert!(closed(3).overrides(&open(2)));
         assert!(!closed(3).overrides(&closed(3).reopened()));

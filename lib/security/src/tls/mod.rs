@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_stands_for_its_files() {
+    fn tls_directory_expands_to_its_files() {
         let dir = tempfile::tempdir().unwrap();
         let flag = ("ssl_dir", dir.path().to_str().unwrap());
         assert!(with(&[flag]).unwrap_err().why.contains("tepui ca join"));
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_flag() {
+    fn errors_name_the_flag() {
         for (name, value) in [
             ("ssl_enabled", "perhaps"),
             ("ssl_verify_server_cert", "false"),

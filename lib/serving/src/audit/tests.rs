@@ -81,7 +81,7 @@ async fn a_request_is_recorded_if_its_client_disconnects() {
 }
 
 #[tokio::test]
-async fn the_files_have_a_bounded_size_and_are_searched_across_both() {
+async fn audit_files_are_size_limited_and_both_are_searched() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join(FILE_NAME), "{\"time\":\"cut off").unwrap();
     let log = log_in(directory.path());
@@ -102,7 +102,7 @@ async fn the_files_have_a_bounded_size_and_are_searched_across_both() {
 }
 
 #[tokio::test]
-async fn entries_that_are_not_written_are_counted() {
+async fn unwritten_audit_entries_are_counted() {
     let directory = tempfile::tempdir().unwrap();
     let missing = directory.path().join("missing");
     fs::write(&missing, "no directory").unwrap();

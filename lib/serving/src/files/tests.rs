@@ -33,7 +33,7 @@ fn status<T: std::fmt::Debug>(result: Result<T, FilesError>) -> u16 {
 }
 
 #[test]
-fn browse_tells_what_ls_tells() {
+fn browse_output_matches_ls() {
     let shown = shown();
     let page = browse(&shown.attached, &query("path=/box/latest")).unwrap();
     let paths: Vec<&str> = page.as_array().unwrap().iter().map(|e| e["path"].as_str().unwrap()).collect();
@@ -51,7 +51,7 @@ fn browse_tells_what_ls_tells() {
 }
 
 #[test]
-fn read_finds_the_end_and_cuts_at_sixteen_pages() {
+fn read_reports_the_size_and_is_capped_at_sixteen_pages() {
     let shown = shown();
     let read = |text: &str| read(&shown.attached, &query(text));
     assert_eq!(read("path=/box/stdout").unwrap(), json!({"offset": 6, "data": ""}));
@@ -68,7 +68,7 @@ fn read_finds_the_end_and_cuts_at_sixteen_pages() {
 }
 
 #[test]
-fn what_makes_no_sense_is_400_and_what_is_not_there_404() {
+fn invalid_requests_get_400_and_missing_files_404() {
     let shown = shown();
     for bad in [
         "",
@@ -92,7 +92,7 @@ fn what_makes_no_sense_is_400_and_what_is_not_there_404() {
 }
 
 #[tokio::test]
-async fn a_download_is_the_whole_file() {
+async fn download_returns_the_whole_file() {
     let shown = shown();
     let mut download = download(shown.attached.clone(), query("path=/box/sub/big"), || ()).await.unwrap();
     assert_eq!(download.content_type, "application/octet-stream");
@@ -107,7 +107,7 @@ async fn a_download_is_the_whole_file() {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_nothing_is_cut_and_never_told_an_end() {
+async fn stalled_download_is_aborted_without_a_clean_eof() {
     let shown = shown();
     let (file, size) = find(&shown.attached, "/box/sub/big").unwrap().file().unwrap();
     let (sender, mut parts) = mpsc::channel(1);
@@ -122,7 +122,7 @@ async fn a_client_that_takes_nothing_is_cut_and_never_told_an_end() {
 }
 
 #[test]
-fn many_clients_that_take_nothing_hold_no_thread() {
+fn stalled_clients_hold_no_threads() {
     let shown = shown();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(2).build();
     runtime.unwrap().block_on(async {

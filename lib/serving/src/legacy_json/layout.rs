@@ -211,7 +211,7 @@ mod tests {
 
     /// http.md section 5, T: labels as a list of pairs, NetworkInfo with all its parts.
     #[test]
-    fn a_status_with_everything() {
+    fn full_task_status_is_serialized() {
         let label = |key: &str, value: Option<&str>| v1::Label {
             key: key.to_owned(),
             value: value.map(str::to_owned),

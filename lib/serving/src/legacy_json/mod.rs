@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_strings_look_as_mesos_prints_them() {
+    fn numbers_and_strings_are_formatted_as_in_mesos() {
         let out = object(|o| {
             o.number("whole", 4.0);
             o.number("part", 0.1);

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_moment_in_three_forms() {
+    fn snapshot_is_rendered_in_three_formats() {
         let mut now = Snapshot::default();
         now.gauge("master/uptime_secs", 1.25);
         now.gauge("never/told", f64::NAN);

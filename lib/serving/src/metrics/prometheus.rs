@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn families_have_descriptions_types_and_seconds() {
+    fn metric_families_have_help_type_and_second_units() {
         let mut now = Snapshot::default();
         now.gauge("master/uptime_secs", 1.25);
         now.gauge("master/cpus_total", 4.0);

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn those_who_come_sooner_wait() {
+    async fn requests_above_the_rate_wait() {
         let pace = RateLimiter::every(Duration::from_millis(40));
         let began = Instant::now();
         for _ in 0..4 {

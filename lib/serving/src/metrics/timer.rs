@@ -60,7 +60,7 @@ mod tests {
     use crate::metrics::Snapshot;
 
     #[test]
-    fn the_window_and_the_spread() {
+    fn timer_reports_percentiles_over_its_window() {
         let mut timer = Timer::new(Duration::from_secs(3600));
         let mut now = Snapshot::default();
         now.timer("x_ms", &timer);

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn load_balancers_name_their_clients() {
+    async fn proxy_protocol_header_gives_the_client_address() {
         let binary = |rest: &[u8]| [&V2_SIGNATURE[..], rest].concat();
         for (sent, expected) in [
             (b"PROXY TCP4 192.0.2.7 10.0.0.1 4711 80\r\nGET".to_vec(), Some("192.0.2.7:4711 GET")),

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_thread_has_its_own_processor_and_blocking_work_has_all() {
+    async fn workers_are_pinned_to_one_cpu_and_blocking_threads_are_not() {
         let allowed = own_processors();
         let workers = Workers::start(allowed.count() as usize).unwrap();
         let mut pinned = Vec::new();
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn another_number_of_threads_is_not_pinned() {
+    async fn workers_are_not_pinned_unless_one_per_cpu() {
         let allowed = own_processors();
         let workers = Workers::start(allowed.count() as usize + 1).unwrap();
         for Worker { runtime, .. } in workers.0.iter() {

@@ -12,7 +12,7 @@ fn error<T: V1Message>(body: &str) -> String {
 
 /// The texts are recorded from Mesos 1.11.
 #[test]
-fn errors_have_the_texts_of_mesos() {
+fn errors_use_mesos_texts() {
     for (body, text) in [
         ("", "Failed to parse body into JSON: syntax error at line 1 near: "),
         ("abc", "Failed to parse body into JSON: syntax error at line 1 near: abc"),
@@ -47,7 +47,7 @@ fn errors_have_the_texts_of_mesos() {
 }
 
 #[test]
-fn a_long_body_is_cut() {
+fn long_body_is_truncated_in_errors() {
     assert!(error::<Call>(&"x".repeat(10_000)).len() < 300);
     assert!(error::<Call>(&"[".repeat(10_000)).contains("nested too deeply"));
 }

@@ -39,7 +39,7 @@ fn task() -> TaskInfo {
 }
 
 #[test]
-fn accept_call() {
+fn accept_call_matches_golden_output() {
     let operation = offer::Operation {
         r#type: Some(offer::operation::Type::Launch as i32),
         launch: Some(offer::operation::Launch { task_infos: vec![task()] }),
@@ -77,7 +77,7 @@ fn accept_call() {
 }
 
 #[test]
-fn subscribed_event() {
+fn subscribed_event_matches_golden_output() {
     let event = Event {
         r#type: Some(event::Type::Subscribed as i32),
         subscribed: Some(event::Subscribed {
@@ -107,7 +107,7 @@ fn subscribed_event() {
 }
 
 #[test]
-fn update_event_with_bytes() {
+fn update_event_with_bytes_matches_golden_output() {
     let status = TaskStatus {
         task_id: TaskId { value: "web.1".into() },
         state: TaskState::TaskRunning as i32,

@@ -71,7 +71,7 @@ fn deep_protobuf_is_refused() {
 }
 
 #[test]
-fn unknown_groups_are_passed_over() {
+fn unknown_groups_are_skipped() {
     // value "v", then group 3 { varint 1, group 4 {} }
     let bytes = [0x0a, 1, b'v', 0x1b, 0x08, 5, 0x23, 0x24, 0x1c];
     assert_eq!(proto::decode::<ContainerId>(&bytes).unwrap().value, "v");
@@ -80,7 +80,7 @@ fn unknown_groups_are_passed_over() {
 }
 
 #[test]
-fn small_bodies_do_not_become_large_messages() {
+fn decoding_cannot_amplify_small_bodies() {
     let text = format!(r#"{{"accept":{{"operations":[{}{{}}]}}}}"#, "{},".repeat(MANY));
     assert_eq!(json::from_slice::<Call>(text.as_bytes()).unwrap_err(), JsonError::TooLarge);
     let mut bytes = vec![0x22];
@@ -177,7 +177,7 @@ proptest! {
 
     /// The value of an unknown key is accepted exactly when serde_json accepts it.
     #[test]
-    fn what_is_json_is_what_serde_json_says(value in almost_json()) {
+    fn json_validity_matches_serde_json(value in almost_json()) {
         let text = format!("{{\"unknown\":{value}}}");
         let theirs = serde_json::from_str::<serde_json::Value>(&text);
         let ours = json::from_slice::<Labels>(text.as_bytes());
@@ -186,7 +186,7 @@ proptest! {
     }
 
     #[test]
-    fn strings_are_what_serde_json_says(value in almost_json()) {
+    fn string_decoding_matches_serde_json(value in almost_json()) {
         let text = format!("{{\"key\":\"{value}\"}}");
         let theirs = serde_json::from_str::<serde_json::Value>(&text).ok();
         let ours = json::from_slice::<wire::v1::Label>(text.as_bytes()).ok();
@@ -209,7 +209,7 @@ proptest! {
     }
 
     #[test]
-    fn changed_messages_never_panic(seed: u64) {
+    fn mutated_messages_never_panic(seed: u64) {
         let mut rng = TestRng::new(seed);
         for functions in ALL_MESSAGES.iter() {
             let mut bytes = fill(&functions.descriptor(), &mut rng, 3).encode_to_vec();

@@ -18,7 +18,7 @@ fn code<T>(result: Result<T, NegotiationError>) -> Result<T, u16> {
 }
 
 #[test]
-fn content_types() {
+fn content_type_header_selects_the_format() {
     let table = [
         ("application/json", OK_JSON),
         ("application/x-protobuf", OK_PROTOBUF),
@@ -41,7 +41,7 @@ fn content_types() {
 }
 
 #[test]
-fn accepts() {
+fn accept_header_selects_the_format() {
     let table = [
         ("*/*", OK_JSON),
         ("application/*", OK_JSON),
@@ -80,7 +80,7 @@ fn accepts() {
 }
 
 #[test]
-fn agent_content_types() {
+fn agent_content_type_headers_select_the_format() {
     let json = ("content-type", "application/json");
     let records = ("content-type", "application/recordio");
     let inner = |value| ("message-content-type", value);
@@ -108,7 +108,7 @@ fn agent_content_types() {
 }
 
 #[test]
-fn agent_accepts() {
+fn agent_accept_headers_select_the_format() {
     let records = ("accept", "application/recordio");
     let inner = |value| ("message-accept", value);
     let table = [
@@ -140,7 +140,7 @@ fn agent_accepts() {
 
 /// Recorded case 3-nested/accept.
 #[test]
-fn errors_of_agents_have_the_texts_of_mesos() {
+fn errors_of_agents_use_mesos_texts() {
     let (json, records) = ("application/json", "application/recordio");
     let accept = |pairs: &[(&'static str, &str)]| media::agent_accept(&headers(pairs), true).unwrap_err();
     let content = |pairs: &[(&'static str, &str)]| media::agent_content_type(&headers(pairs)).unwrap_err();
@@ -168,7 +168,7 @@ fn errors_of_agents_have_the_texts_of_mesos() {
 }
 
 #[test]
-fn bodies_name_their_headers() {
+fn body_formats_yield_their_headers() {
     let body = BodyFormat::Records(ContentType::Protobuf);
     assert_eq!(body.content_type(), "application/recordio");
     assert_eq!(body.message_content_type(), Some("application/x-protobuf"));
@@ -178,7 +178,7 @@ fn bodies_name_their_headers() {
 }
 
 #[test]
-fn bodies_are_read_and_written_in_their_form() {
+fn bodies_round_trip_in_each_format() {
     let id = wire::v1::TaskId { value: "t".into() };
     for media in [ContentType::Json, ContentType::Protobuf] {
         let bytes = media::encode_message(media, &id);
@@ -191,7 +191,7 @@ fn bodies_are_read_and_written_in_their_form() {
 }
 
 #[test]
-fn the_link_wraps_its_messages() {
+fn link_messages_are_wrapped_in_an_envelope() {
     use wire::link::{FromAgent, FromMaster, Ping, Pong, from_agent, from_master};
     let pong = FromAgent::from(Pong { sequence: 4, problem: None });
     assert_eq!(pong.body, Some(from_agent::Body::Pong(Pong { sequence: 4, problem: None })));

@@ -17,7 +17,7 @@ fn decode(stream: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, RecordError> {
 
 proptest! {
     #[test]
-    fn chunk_borders_have_no_meaning(
+    fn chunk_boundaries_do_not_affect_decoding(
         records in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 0..8),
         cuts in prop::collection::vec(1_usize..40, 1..60),
     ) {
@@ -41,7 +41,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_in_any_chunks_end_the_same(stream in prop::collection::vec(
+    fn random_bytes_decode_the_same_in_any_chunks(stream in prop::collection::vec(
         prop_oneof![Just(b'\n'), Just(b'0'), b'0'..=b'9', any::<u8>()], 0..60), limit in 0_usize..50) {
         let whole = decode(&stream, limit);
         let mut decoder = Decoder::new(limit);
@@ -61,7 +61,7 @@ proptest! {
 }
 
 #[test]
-fn what_is_refused() {
+fn malformed_records_are_rejected() {
     let table: [(&[u8], RecordError); 14] = [
         (b"\n", RecordError::Empty),
         (b"1\na\n", RecordError::Empty),
@@ -84,7 +84,7 @@ fn what_is_refused() {
 }
 
 #[test]
-fn limits_are_inclusive_and_empty_records_are_records() {
+fn size_limit_is_inclusive_and_empty_records_are_valid() {
     assert_eq!(decode(b"0\n3\nabc0\n", 3).unwrap(), [&b""[..], b"abc", b""]);
     assert_eq!(decode(b"007\nabcdefg", 7).unwrap(), [b"abcdefg"]);
     assert_eq!(decode(b"", 0).unwrap(), Vec::<Vec<u8>>::new());
@@ -92,7 +92,7 @@ fn limits_are_inclusive_and_empty_records_are_records() {
 }
 
 #[test]
-fn an_error_stays_and_holds_nothing() {
+fn decoder_errors_are_permanent() {
     let mut decoder = Decoder::new(10);
     decoder.push(b"2\nabx");
     assert_eq!(decoder.next().unwrap().unwrap(), "ab");
@@ -104,7 +104,7 @@ fn an_error_stays_and_holds_nothing() {
 }
 
 #[test]
-fn digits_without_an_end_are_refused_early() {
+fn endless_length_prefix_is_rejected_early() {
     let mut decoder = Decoder::new(10);
     decoder.push(&[b'0'; 21]);
     assert_eq!(decoder.next(), Err(RecordError::Overlong));

@@ -33,7 +33,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn every_message_survives_protobuf_and_json(seed: u64) {
+    fn every_message_round_trips_through_protobuf_and_json(seed: u64) {
         for functions in ALL_MESSAGES.iter() {
             let bytes = random(functions, seed).encode_to_vec();
             let normal = (functions.normal)(&bytes).unwrap();
@@ -45,7 +45,7 @@ proptest! {
     }
 
     #[test]
-    fn our_protobuf_is_prost_reflects(seed: u64) {
+    fn protobuf_encoding_matches_prost_reflect(seed: u64) {
         for functions in ALL_MESSAGES.iter() {
             let message = random(functions, seed);
             let normal = (functions.normal)(&message.encode_to_vec()).unwrap();
@@ -55,7 +55,7 @@ proptest! {
 
     /// prost-reflect writes a Duration as text, as in proto3's JSON; Mesos writes an object.
     #[test]
-    fn our_json_is_prost_reflects(seed: u64) {
+    fn json_encoding_matches_prost_reflect(seed: u64) {
         for functions in ALL_MESSAGES.iter().filter(|functions| !holds_duration(&functions.descriptor(), 5)) {
             let message = random(functions, seed);
             let ours = (functions.to_json)(&message.encode_to_vec()).unwrap();

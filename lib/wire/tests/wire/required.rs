@@ -42,7 +42,7 @@ fn each_required_field_is_named_when_it_is_missing() {
 }
 
 #[test]
-fn paths_lead_through_lists_and_messages() {
+fn error_paths_include_lists_and_nested_messages() {
     let text = r#"{"framework_id": {}, "type": "ACCEPT", "accept": {"offer_ids": [{"value": "o"}, {}],
         "operations": [{}, {"type": "LAUNCH", "launch": {"task_infos": [{"task_id": {"value": "t"},
         "agent_id": {"value": "a"}, "limits": {"mem": {"value": 1}, "cpus": {}}}]}}]}}"#;
@@ -56,7 +56,7 @@ fn paths_lead_through_lists_and_messages() {
 }
 
 #[test]
-fn protobuf_paths_are_the_same() {
+fn protobuf_errors_have_the_same_paths_as_json() {
     // TaskInfo: name "n", task_id {}, agent_id {value: "a"}, resources [{}], limits {"": {}}.
     let bytes =
         [&[0x0a, 1, b'n', 0x12, 0, 0x1a, 3, 0x0a, 1, b'a', 0x22, 0][..], &[0x7a, 2, 0x12, 0]].concat();
@@ -103,7 +103,7 @@ fn map_values_are_always_written() {
 }
 
 #[test]
-fn prost_alone_would_not_notice() {
+fn required_fields_are_checked_unlike_in_plain_prost() {
     assert!(TaskInfo::decode(&[][..]).is_ok());
     assert_eq!(
         proto::decode::<TaskInfo>(&[]).unwrap_err().to_string(),
@@ -112,7 +112,7 @@ fn prost_alone_would_not_notice() {
 }
 
 #[test]
-fn an_unknown_required_enum_value_is_missing() {
+fn unknown_value_of_a_required_enum_counts_as_missing() {
     // Resource: name "x", type 99.
     let error = proto::decode::<wire::v1::Resource>(&[0x0a, 1, b'x', 0x10, 99]).unwrap_err();
     assert_eq!(error.to_string(), "Missing required fields: type");
@@ -120,7 +120,7 @@ fn an_unknown_required_enum_value_is_missing() {
 }
 
 #[test]
-fn reading_stops_after_some_missing_fields() {
+fn missing_field_reports_are_capped() {
     let text = format!(r#"{{"accept": {{"offer_ids": [{}{{}}]}}}}"#, "{},".repeat(100_000));
     let Err(JsonError::Missing(names)) = json::from_slice::<Call>(text.as_bytes()) else { panic!() };
     assert_eq!(names.len(), 10);

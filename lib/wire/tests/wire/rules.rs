@@ -22,7 +22,7 @@ fn unknown_keys_are_ignored_whatever_they_hold() {
 }
 
 #[test]
-fn null_is_unset() {
+fn null_is_treated_as_unset() {
     let text = r#"{"labels": null}"#;
     assert!(read::<Labels>(text).unwrap().labels.is_empty());
     assert_eq!(read::<Label>(r#"{"key": "k", "value": null}"#).unwrap().value, None);
@@ -32,7 +32,7 @@ fn null_is_unset() {
 }
 
 #[test]
-fn of_a_key_that_comes_twice_the_last_counts() {
+fn last_duplicate_key_wins() {
     let text = r#"{"key": "a", "value": "x", "key": "b", "value": null}"#;
     assert_eq!(read::<Label>(text).unwrap(), Label { key: "b".into(), value: None });
     assert_eq!(message::<Label>(r#"{"key": "a", "key": null}"#), "Missing required fields: key");
@@ -62,7 +62,7 @@ fn an_unknown_enum_name_is_dropped_unless_required() {
 }
 
 #[test]
-fn enums_go_by_name_only() {
+fn enums_are_parsed_by_name_only() {
     assert_eq!(
         message::<Call>(r#"{"type": 1}"#),
         "Failed to parse field 'type': expected the name of an enum value"
@@ -105,7 +105,7 @@ fn booleans_may_come_as_strings() {
 }
 
 #[test]
-fn whole_numbers_only_and_in_range() {
+fn integers_must_be_whole_and_in_range() {
     let failures = |number: &str| {
         read::<HealthCheck>(&format!(r#"{{"consecutive_failures": {number}}}"#))
             .map(|check| check.consecutive_failures)
@@ -124,7 +124,7 @@ fn whole_numbers_only_and_in_range() {
 }
 
 #[test]
-fn doubles_know_infinity_but_no_nan() {
+fn doubles_accept_infinity_but_not_nan() {
     let scalar =
         |text: &str| read::<wire::v1::value::Scalar>(&format!(r#"{{"value": {text}}}"#)).map(|it| it.value);
     assert_eq!(scalar(r#""Infinity""#).unwrap(), f64::INFINITY);
@@ -152,7 +152,7 @@ fn a_single_value_counts_as_a_list_of_one() {
 }
 
 #[test]
-fn a_value_of_another_type_is_an_error_that_names_the_place() {
+fn type_mismatch_error_includes_the_path() {
     let text = r#"{"accept": {"operations": [{}, {"launch": {"task_infos": [{"name": 5}]}}]}}"#;
     assert_eq!(
         message::<Call>(text),
@@ -183,7 +183,7 @@ fn bytes_are_standard_base64() {
 }
 
 #[test]
-fn one_of_a_choice() {
+fn oneof_fields_round_trip() {
     let text = r#"{"selector": {"attribute_name": "rack"}, "predicate": {"exists": {}}}"#;
     let constraint = read::<AttributeConstraint>(text).unwrap();
     assert_eq!(json::to_string(&constraint), text.replace(' ', ""));
@@ -194,7 +194,7 @@ fn one_of_a_choice() {
 }
 
 #[test]
-fn maps_are_objects() {
+fn maps_are_encoded_as_json_objects() {
     let text = r#"{"type":"CSI_VOLUME","csi_volume":{"plugin_name":"p","static_provisioning":{"volume_id":"v","volume_capability":{"mount":{},"access_mode":{"mode":"UNKNOWN"}},"volume_context":{"":"","a\"b":"c"}}}}"#;
     let source = read::<wire::v1::volume::Source>(text).unwrap();
     assert_eq!(json::to_string(&source), text);
@@ -204,7 +204,7 @@ fn maps_are_objects() {
 }
 
 #[test]
-fn a_duration_is_an_object_without_its_zeros() {
+fn duration_omits_zero_fields() {
     let drain = wire::v1::master::call::DrainAgent {
         max_grace_period: Some(wire::google::protobuf::Duration { seconds: 5, nanos: 0 }),
         ..Default::default()
@@ -227,7 +227,7 @@ fn strings_are_escaped_both_ways() {
 }
 
 #[test]
-fn lists_of_messages_have_a_form_of_their_own() {
+fn top_level_message_lists_round_trip() {
     let weights: Vec<WeightInfo> =
         json::list_from_slice(br#" [{"role": "a", "weight": 2}, {"weight": "0.5"}] "#).unwrap();
     let mut out = Vec::new();
@@ -251,7 +251,7 @@ fn value_type() -> i32 {
 }
 
 #[test]
-fn empty_messages_and_empty_lists() {
+fn empty_messages_are_printed_and_empty_lists_omitted() {
     assert_eq!(json::to_string(&Labels::default()), "{}");
     let value = Value { set: Some(wire::v1::value::Set::default()), ..Default::default() };
     assert_eq!(json::to_string(&value), r#"{"type":"SCALAR","set":{}}"#);

@@ -4,7 +4,7 @@ use wire::link::FromMaster;
 use wire::v1;
 
 #[test]
-fn what_there_is_much_of_is_small() {
+fn common_messages_stay_small_in_memory() {
     let rows = [size_of::<v1::Task>(), size_of::<v1::Resource>(), size_of::<v1::TaskStatus>()];
     let sizes = [rows.as_slice(), &[size_of::<FromMaster>()]].concat();
     println!("{sizes:?}");

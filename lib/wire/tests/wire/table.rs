@@ -11,7 +11,7 @@ const TABLE: &str = include_str!("v1-schema.tsv");
 type Row = [String; 9];
 
 #[test]
-fn every_row_of_the_schema_table_is_compiled_and_nothing_else() {
+fn compiled_schema_matches_the_schema_table() {
     let expected: BTreeSet<Row> = TABLE.lines().skip(1).map(row).collect();
     assert_eq!(expected.len(), TABLE.lines().count() - 1, "the table has a row twice");
     let mut compiled = BTreeSet::new();

@@ -208,7 +208,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_launch_with_a_name_of_another_team_is_refused() {
+fn launch_claiming_another_teams_name_is_rejected() {
     let mut cluster = Cluster::new();
     let vip = ("vip_PORT0", "tcp://db:5432");
     let port = ("HAPROXY_0_PORT", "10000");
@@ -231,7 +231,7 @@ fn a_launch_with_a_name_of_another_team_is_refused() {
 }
 
 #[test]
-fn teams_get_no_reserved_names_and_no_addresses_outside_of_the_range() {
+fn teams_cannot_claim_reserved_names_or_out_of_range_vips() {
     let mut cluster = Cluster::new();
     let outside = ("vip_PORT0", "tcp://10.0.0.9:5000");
     for (label, expected) in [
@@ -252,7 +252,7 @@ fn teams_get_no_reserved_names_and_no_addresses_outside_of_the_range() {
 }
 
 #[test]
-fn an_app_keeps_its_names_without_tasks_and_across_failovers() {
+fn app_keeps_its_claims_without_tasks_and_across_failovers() {
     let mut cluster = Cluster::new();
     cluster.declare("/bank/web", &["host:*.bank.example", "dns:web-bank.marathon"]).unwrap();
     for _ in 0..3 {
@@ -274,7 +274,7 @@ fn an_app_keeps_its_names_without_tasks_and_across_failovers() {
 }
 
 #[test]
-fn only_who_may_edit_both_paths_shares_a_host_name() {
+fn sharing_a_host_name_requires_edit_rights_on_both_paths() {
     let mut cluster = Cluster::new();
     cluster
         .launch("web", "/bank/web", &[BANK, ("HAPROXY_1_VHOST", BANK.1), ("HAPROXY_1_PATH", "/api")])
@@ -301,7 +301,7 @@ fn only_who_may_edit_both_paths_shares_a_host_name() {
 }
 
 #[test]
-fn only_tasks_of_its_owner_are_behind_a_vip() {
+fn vip_routes_only_to_its_owners_tasks() {
     let mut cluster = Cluster::new();
     cluster.launch("db", "/bank/db", &[("vip_PORT0", "tcp://db:5432")]).unwrap();
     let mut cluster = cluster.fail_over(cluster.registry.clone());
@@ -316,7 +316,7 @@ fn only_tasks_of_its_owner_are_behind_a_vip() {
 }
 
 #[test]
-fn names_that_were_shared_before_stay_shared() {
+fn names_shared_before_teams_existed_stay_shared() {
     let mut cluster = Cluster::open();
     cluster.launch("web", "/bank/web", &[BANK]).unwrap();
     cluster.launch("x", "/shop/x", &[BANK, ("vip_PORT0", "tcp://10.0.0.9:1")]).unwrap();
@@ -333,7 +333,7 @@ fn names_that_were_shared_before_stay_shared() {
 }
 
 #[test]
-fn frameworks_are_published_only_under_names_of_their_own() {
+fn frameworks_are_published_only_under_names_they_own() {
     let mut cluster = Cluster::new();
     cluster.subscribe("ben", "first", "kafka", "bank");
     for name in ["Kafka", "broker.kafka", "leader", "master0", "bank.marathon", "x.slave", "chronos", "first"]
@@ -351,7 +351,7 @@ fn frameworks_are_published_only_under_names_of_their_own() {
 }
 
 #[test]
-fn names_of_tasks_are_released_after_they_are_gone() {
+fn claims_are_released_after_their_tasks_are_gone() {
     let mut cluster = Cluster::new();
     cluster.launch("web", "/bank/web", &[BANK]).unwrap();
     for _ in 0..3 {

@@ -101,7 +101,7 @@ fn the_secret_of_another_team_is_refused() {
 }
 
 #[test]
-fn each_team_has_its_limit_until_abandoned_pulls_are_forgotten() {
+fn pulls_are_limited_per_team_until_abandoned_ones_expire() {
     let mut cluster = Cluster::new();
     for number in 0..MAX_PULLS {
         cluster.pull(&key(&format!("/shop/{number}"))).unwrap();

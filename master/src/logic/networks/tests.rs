@@ -150,7 +150,7 @@ impl Cluster {
 }
 
 #[test]
-fn agents_get_blocks_and_learn_of_each_other() {
+fn agents_get_address_blocks_and_peer_lists() {
     let mut cluster = Cluster::new(2, "10.0.0.0/24");
     cluster.needs(1, 1, vec![need("vnet1", 1, &[])]);
     assert_eq!(cluster.assigned(1), "1: vnet1 10.0.0.247-10.0.0.254");
@@ -194,7 +194,7 @@ fn nothing_is_assigned_before_it_is_in_the_registry() {
 }
 
 #[test]
-fn refused_addresses_are_assigned_when_they_are_free() {
+fn denied_addresses_are_assigned_once_free() {
     let mut cluster = Cluster::new(3, "10.0.0.0/24");
     cluster.needs(1, 1, vec![need("vnet1", 1, &["10.0.0.5"])]);
     cluster.needs(2, 1, vec![need("vnet1", 0, &["10.0.0.5", "10.0.0.250", "10.0.0.1", "x"])]);
@@ -226,7 +226,7 @@ fn refused_addresses_are_assigned_when_they_are_free() {
 }
 
 #[test]
-fn a_full_network_gives_smaller_blocks_and_then_none() {
+fn filling_network_assigns_smaller_blocks_until_exhausted() {
     let mut cluster = Cluster::new(2, "10.0.0.0/29");
     cluster.needs(1, 1, vec![need("vnet1", 2, &["10.0.0.3"])]);
     assert_eq!(cluster.assigned(1), "1: vnet1 10.0.0.4-10.0.0.6 +10.0.0.3");
@@ -238,7 +238,7 @@ fn a_full_network_gives_smaller_blocks_and_then_none() {
 }
 
 #[test]
-fn after_a_failover_agents_keep_what_the_registry_has() {
+fn agents_keep_their_stored_blocks_after_failover() {
     let mut cluster = Cluster::new(2, "10.0.0.0/24");
     cluster.needs(1, 1, vec![need("vnet1", 1, &["10.0.0.5"])]);
     cluster.fail_over();
@@ -257,7 +257,7 @@ fn after_a_failover_agents_keep_what_the_registry_has() {
 }
 
 #[test]
-fn the_first_answer_on_a_link_follows_a_write() {
+fn first_reply_on_a_link_waits_for_a_registry_write() {
     let mut cluster = Cluster::new(1, "10.0.0.0/24");
     cluster.needs(1, 7, vec![need("vnet1", 1, &[])]);
     cluster.is_held = true;
@@ -277,7 +277,7 @@ fn the_first_answer_on_a_link_follows_a_write() {
 }
 
 #[test]
-fn many_agents_are_informed_in_several_steps() {
+fn updates_to_many_agents_are_batched() {
     let count = 40;
     let mut cluster = Cluster::new(count, "10.0.0.0/16");
     for number in 1..=count {
@@ -343,7 +343,7 @@ fn agents_learn_whether_a_network_exists() {
 }
 
 #[test]
-fn settings_of_new_networks() {
+fn new_network_settings_are_defaulted_and_validated() {
     let valid = NewNetwork::parse(&new_network("vnet1", "10.0.0.0/24")).unwrap();
     assert_eq!((valid.gateway.to_string().as_str(), valid.vni), ("10.0.0.1", None));
     assert_eq!(valid.range.to_string(), "10.0.0.1-10.0.0.254");

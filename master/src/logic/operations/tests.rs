@@ -193,7 +193,7 @@ fn resources_that_break_a_rule_are_refused() {
 }
 
 #[test]
-fn only_volumes_that_are_not_shared_on_divisible_disks_are_resized() {
+fn only_unshared_volumes_on_divisible_disks_are_resized() {
     let data = |fields| with(volume(10.0, "db", "v"), fields);
     let mut mounted = volume(10.0, "db", "v");
     mounted["disk"]["source"] = json!({"type": "MOUNT", "mount": {"root": "/mnt"}});
@@ -222,7 +222,7 @@ fn older_agents_get_no_operations() {
 }
 
 #[test]
-fn an_operator_waits_for_the_agent_but_not_for_long() {
+fn operator_call_waits_for_the_agent_with_a_timeout() {
     let (mut master, body) = (Master::new(CAPABLE), json!({"resources": [disk(1.0, "db")]}));
     master.request("RESERVE", &body);
     assert_eq!(master.answers, []);

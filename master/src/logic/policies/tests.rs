@@ -206,7 +206,7 @@ fn without_image(task: &mut Value) {
 }
 
 #[test]
-fn the_policy_of_the_tasks_path_holds_for_every_scheduler() {
+fn task_path_policy_applies_to_every_scheduler() {
     for principal in ["anna", "marathon"] {
         let mut master = with_framework(principal, "shop");
         assert_refused(&master.launch(&[], without_image), "tepui policy set /shop --allow=no-image");
@@ -218,7 +218,7 @@ fn the_policy_of_the_tasks_path_holds_for_every_scheduler() {
 }
 
 #[test]
-fn labels_dont_take_a_task_out_of_its_policy() {
+fn labels_cannot_bypass_the_workload_policy() {
     let mut master = with_framework("marathon", "shop");
     assert_refused(&master.launch(&["/other"], without_image), "role shop is under the workload policy");
     assert_refused(&master.launch(&["/shop/.."], without_image), "label tepui.path is invalid");
@@ -236,7 +236,7 @@ fn tasks_run_in_the_role_that_has_their_quota() {
 }
 
 #[test]
-fn other_paths_cant_join_a_teams_network() {
+fn other_paths_cannot_join_a_teams_network() {
     let message = with_framework("bank", "bank").launch(&[], |_| ());
     assert_refused(&message, "the network shop belongs to another team");
 }
@@ -249,7 +249,7 @@ fn restricted_tasks_need_an_agent_that_enforces_policies() {
 }
 
 #[test]
-fn an_executor_has_tasks_of_one_policy() {
+fn executor_cannot_mix_tasks_of_different_policies() {
     let mut master = with_framework("anna", "shop");
     assert_refused(&master.launch_group("e", &["/shop/a", "/shop/legacy"]), "different workload policies");
     assert_eq!(master.launch_group("e", &["/shop/legacy"]), "");
@@ -287,7 +287,7 @@ fn restricted_tasks_use_no_memory_beyond_their_request() {
 }
 
 #[test]
-fn one_team_cant_take_all_ports_of_an_agent() {
+fn one_team_cannot_take_all_ports_of_an_agent() {
     let ports = |first: u16, last: u16| json!({"name": "ports", "type": "RANGES", "ranges": {"range": [{"begin": first, "end": last}]}});
     let mut master = with_framework("anna", "shop");
     let launch = |master: &mut Master, ports: Value| {
@@ -317,7 +317,7 @@ fn a_policy_needs_a_role_that_the_master_allows() {
 }
 
 #[test]
-fn members_cant_reserve_beyond_their_quota() {
+fn members_cannot_reserve_beyond_their_quota() {
     let mut master = with_framework("bank", "bank");
     assert_eq!(master.offers("f").len(), 1);
     assert_eq!(master.reserve("bank", "bank/a", scalar("cpus", 3.0)), "");
@@ -330,7 +330,7 @@ fn members_cant_reserve_beyond_their_quota() {
 }
 
 #[test]
-fn one_team_cant_use_up_the_reservations_of_an_agent() {
+fn one_team_cannot_use_up_the_reservations_of_an_agent() {
     let mut master = Master::new(true);
     let mut reserve = |numbers: std::ops::Range<usize>| {
         let one = |number| {
@@ -351,7 +351,7 @@ fn one_team_cant_use_up_the_reservations_of_an_agent() {
 }
 
 #[test]
-fn one_team_cant_fill_the_secrets_store() {
+fn one_team_cannot_fill_the_secrets_store() {
     let mut master = Master::new(true);
     let keys = Arc::new(SecretsKeys::parse(&"a".repeat(32)).unwrap());
     master.state.secrets.keys = Arc::new(Ok(keys.clone()));
@@ -386,7 +386,7 @@ fn a_team_has_a_limited_number_of_frameworks() {
 
 /// The victim has a task, so DRF alone would always prefer the teams.
 #[test]
-fn teams_cant_starve_others_by_holding_or_regaining_offers() {
+fn teams_cannot_starve_others_by_holding_or_regaining_offers() {
     for victim in ["marathon", "anna"] {
         for declines in [false, true] {
             let mut master = with_framework(victim, "shop");
@@ -431,7 +431,7 @@ fn tasks_outlive_the_credentials_of_their_scheduler_by_a_day() {
 }
 
 #[test]
-fn only_offers_to_members_expire() {
+fn only_offers_to_team_members_expire() {
     for (principal, stays) in [("marathon", true), ("anna", false)] {
         let mut master = with_framework(principal, "shop");
         let first = master.offers("f");

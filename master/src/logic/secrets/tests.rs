@@ -37,7 +37,7 @@ fn task(sources: &[&str]) -> v1::TaskInfo {
 }
 
 #[test]
-fn a_change_counts_when_it_is_stored() {
+fn secret_change_takes_effect_once_stored() {
     let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
     state.secrets = secrets(&[]);
     let step = |state: &mut State, event| {
@@ -62,7 +62,7 @@ fn a_change_counts_when_it_is_stored() {
 }
 
 #[test]
-fn secrets_of_a_lost_key_can_only_be_deleted() {
+fn secrets_with_a_lost_key_can_only_be_deleted() {
     let other = Secrets { keys: Arc::new(Ok(keys("b"))), ..secrets(&[("/a", b"one")]) };
     let why = other.check(&change(&keys("b"), "/b", Some(b"two"))).unwrap_err().to_string();
     assert!(why.contains(&keys("a").ids()) && why.contains(&keys("b").ids()), "{why}");
@@ -78,7 +78,7 @@ fn the_number_of_secrets_is_limited() {
 }
 
 #[test]
-fn a_launch_gets_values_and_redaction_restores_the_references() {
+fn secrets_are_resolved_at_launch_and_redacted_back_to_references() {
     let secrets = secrets(&[("/shop/db", b"hush"), ("/large", &[0; 200_000])]);
     let resolve = |task: &mut v1::TaskInfo, path: &str| Resolver::new(&secrets).resolve(task, Path::of(path));
     let mut resolved = task(&["shop/db"]);

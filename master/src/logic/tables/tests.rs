@@ -11,7 +11,7 @@ fn task(id: &str, agent: &str) -> Task {
 }
 
 #[test]
-fn the_index_by_agent_follows_tasks() {
+fn agent_index_tracks_task_changes() {
     let mut tasks = Tasks::default();
     for row in [task("t2", "a"), task("t1", "a"), task("t3", "b")] {
         tasks.insert_at(tasks.look_up(&row.key()).unwrap_err(), row);
@@ -29,7 +29,7 @@ fn the_index_by_agent_follows_tasks() {
 }
 
 #[test]
-fn the_counts_by_state_follow_tasks() {
+fn state_counts_track_task_changes() {
     let mut tasks = Tasks::default();
     for row in [task("t1", "a"), task("t2", "a"), task("t3", "b")] {
         tasks.insert_at(tasks.look_up(&row.key()).unwrap_err(), row);
@@ -57,7 +57,7 @@ fn the_oldest_unreachable_task_is_evicted() {
 }
 
 #[test]
-fn the_index_by_stream_follows_frameworks() {
+fn stream_index_tracks_framework_changes() {
     let mut frameworks = Frameworks::default();
     let id = "f".into();
     frameworks.insert(&id, FrameworkSpec::default(), false, Timestamp::ZERO);

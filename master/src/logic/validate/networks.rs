@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_of_older_versions_have_no_named_networks() {
+    fn agents_of_older_versions_have_no_overlay_networks() {
         let mut state = cluster();
         // Its needs may be on their way.
         assert_eq!((checked(&state, "vnet1"), checked(&state, "calico")), (Ok(()), Ok(())));

@@ -77,7 +77,7 @@ fn refused(network: &str, address: &str, reason: &str) -> link::NetworkAssignmen
 }
 
 #[test]
-fn addresses_are_assigned_in_a_circle() {
+fn addresses_are_assigned_round_robin() {
     let mut agent = Agent::new();
     agent.request("a", "web", None);
     assert_eq!(agent.addresses("a"), None);
@@ -100,7 +100,7 @@ fn addresses_are_assigned_in_a_circle() {
 }
 
 #[test]
-fn needs_are_sent_one_by_one_and_only_when_they_change() {
+fn address_requests_are_sent_singly_and_only_on_change() {
     let mut agent = Agent::new();
     assert_eq!(agent.needs(), None);
     agent.request("a", "web", None);
@@ -123,7 +123,7 @@ fn needs_are_sent_one_by_one_and_only_when_they_change() {
 }
 
 #[test]
-fn a_chosen_address_in_an_own_block_needs_no_master() {
+fn static_address_in_a_local_block_needs_no_master() {
     let mut agent = Agent::new();
     agent.request("a", "web", None);
     assert_eq!(agent.needs().as_deref(), Some("web:1"));
@@ -140,7 +140,7 @@ fn a_chosen_address_in_an_own_block_needs_no_master() {
 }
 
 #[test]
-fn an_address_that_was_given_back_is_requested_again() {
+fn released_address_is_requested_again() {
     let mut agent = Agent::new();
     agent.request("a", "web", Some("10.0.0.77"));
     assert_eq!(agent.needs().as_deref(), Some("web:0 10.0.0.77"));
@@ -161,7 +161,7 @@ fn an_address_that_was_given_back_is_requested_again() {
 }
 
 #[test]
-fn a_network_is_kept_for_some_time() {
+fn unused_network_is_retained_for_a_while() {
     let mut agent = Agent::new();
     agent.request("a", "web", None);
     agent.request("b", "nonsense", None);
@@ -195,7 +195,7 @@ fn a_network_is_kept_for_some_time() {
 }
 
 #[test]
-fn a_network_that_an_operator_created_hides_one_of_cni() {
+fn operator_network_shadows_a_cni_network() {
     let mut agent = Agent::new();
     agent.networks.set_cni_networks(vec!["bridged".to_owned(), "web".to_owned()]);
     assert_eq!(agent.needs().as_deref(), Some("bridged:0, web:0"));
@@ -210,7 +210,7 @@ fn a_network_that_an_operator_created_hides_one_of_cni() {
 }
 
 #[test]
-fn a_restarted_agent_requests_what_its_containers_have() {
+fn restarted_agent_requests_its_containers_addresses() {
     let mut networks = Ipam::new(ENDPOINT);
     networks.restore(&"a".into(), "web", Ipv4Addr::new(10, 0, 0, 5));
     networks.restore(&"b".into(), "web", Ipv4Addr::new(10, 0, 0, 77));

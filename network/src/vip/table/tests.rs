@@ -114,7 +114,7 @@ fn connections_are_spread_evenly() {
 
 #[test]
 #[ignore = "needs root"]
-fn only_connections_to_ended_instances_end() {
+fn only_connections_to_stopped_instances_are_closed() {
     on_another_host(|| {
         let instances = [1, 2].map(Instance::new);
         let [first, second] = &instances;
@@ -145,7 +145,7 @@ fn only_connections_to_ended_instances_end() {
 
 #[test]
 #[ignore = "needs root"]
-fn other_ports_are_refused_and_those_of_the_host_stay() {
+fn unknown_vip_ports_are_refused_and_host_ports_unaffected() {
     on_another_host(|| {
         let instances = [1, 2].map(Instance::new);
         let mut table = new_table("a");
@@ -215,7 +215,7 @@ fn a_table_is_restored_taken_over_and_removed() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_range_that_the_network_uses_gets_no_route() {
+fn vip_range_already_in_use_gets_no_route() {
     on_another_host(|| {
         let ip = |arguments: &str| {
             let done = Command::new("ip").args(arguments.split(' ')).status().unwrap();
@@ -256,7 +256,7 @@ impl Container {
 
 #[test]
 #[ignore = "needs root"]
-fn instances_on_this_host_are_reached_by_their_containers() {
+fn local_vip_backends_are_reached_at_their_container() {
     on_another_host(|| {
         let mut host = HostNetwork::claim(&["10.215.0.0/16".parse().unwrap()], None).unwrap();
         host.maintain([]).unwrap();
@@ -285,7 +285,7 @@ fn instances_on_this_host_are_reached_by_their_containers() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_udp_client_that_sent_before_the_first_address_reaches_an_instance() {
+fn udp_client_that_sent_before_the_vip_existed_reaches_a_backend() {
     on_another_host(|| {
         // Connections are only tracked if a rule needs it.
         crate::nat::create(&Netlink::netfilter().unwrap(), "tepui-test").unwrap();
@@ -302,7 +302,7 @@ fn a_udp_client_that_sent_before_the_first_address_reaches_an_instance() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_container_of_a_plugin_reaches_its_own_address() {
+fn cni_container_reaches_its_own_vip() {
     on_another_host(|| {
         // No table of the agent has rules for its interface.
         let host = HostNetwork::claim(&["10.215.0.0/16".parse().unwrap()], None).unwrap();
@@ -320,7 +320,7 @@ fn a_container_of_a_plugin_reaches_its_own_address() {
 
 #[test]
 #[ignore = "needs root"]
-fn connected_udp_clients_get_responses_of_a_server_on_all_addresses_of_their_host() {
+fn connected_udp_clients_get_replies_from_a_wildcard_bound_server() {
     on_another_host(|| {
         let mut host = HostNetwork::claim(&["10.215.0.0/16".parse().unwrap()], None).unwrap();
         host.maintain([]).unwrap();

@@ -61,7 +61,7 @@ fn limits(request: u64, limit: Option<u64>, memory: u64) -> Limits {
 }
 
 #[test]
-fn cpus_devices_and_huge_pages() {
+fn cpuset_io_and_hugetlb_limits_are_written() {
     let limits = Limits {
         cpuset_cpus: Some("0-3,5".into()),
         cpuset_mems: Some("0".into()),
@@ -103,7 +103,7 @@ fn cpus_devices_and_huge_pages() {
 }
 
 #[test]
-fn v2_values_are_those_of_mesos() {
+fn v2_values_match_mesos() {
     let want = [
         "cpu.max=200000 100000",
         "cpu.weight=150",
@@ -117,7 +117,7 @@ fn v2_values_are_those_of_mesos() {
 }
 
 #[test]
-fn v1_values_are_those_of_mesos() {
+fn v1_values_match_mesos() {
     let want = [
         "cpu.cfs_period_us=100000",
         "cpu.cfs_quota_us=200000",
@@ -184,7 +184,7 @@ fn optional_files_may_be_missing() {
 }
 
 #[test]
-fn a_missing_file_is_named() {
+fn a_missing_file_is_reported() {
     let limits = Limits { cpu_limit_milli: Some(1000), ..unlimited() };
     let error = write_with(&[], V2, &limits, Mode::Create).unwrap_err();
     assert!(matches!(&error, Error::Unsupported { path } if path.ends_with("cpu.max")), "{error}");

@@ -27,7 +27,7 @@ fn counts(read: u64, write: u64, discard: u64) -> IoCounts {
 }
 
 #[test]
-fn every_figure_of_v2() {
+fn all_v2_statistics_are_read() {
     let (_dir, mut directory) = directory(&[
         (
             "cpu.stat",
@@ -89,7 +89,7 @@ fn every_figure_of_v2() {
 }
 
 #[test]
-fn every_figure_of_v1() {
+fn all_v1_statistics_are_read() {
     let (_dir, mut directory) = directory(&[
         ("cpuacct.usage_user", "5000\n"),
         ("cpuacct.usage_sys", "4999\n"),
@@ -147,7 +147,7 @@ fn every_figure_of_v1() {
 }
 
 #[test]
-fn missing_files_give_no_zeros() {
+fn missing_files_are_not_reported_as_zero() {
     let (_dir, mut directory) = directory(&[]);
     let mut all = Statistics::default();
     v1::read(&mut directory, &mut all).unwrap();
@@ -171,7 +171,7 @@ fn statistics_of_older_versions_are_read() {
 
 proptest! {
     #[test]
-    fn no_text_makes_it_panic(text in "(?s).{0,200}", line in "[0-9]{1,3}:[0-9]{1,3}( [a-zR]{1,7}=?[0-9]{0,30}){0,6}") {
+    fn parser_never_panics(text in "(?s).{0,200}", line in "[0-9]{1,3}:[0-9]{1,3}( [a-zR]{1,7}=?[0-9]{0,30}){0,6}") {
         for text in [&text, &line] {
             let mut devices = io::parse_v1(text);
             io::add_operations(&mut devices, text);

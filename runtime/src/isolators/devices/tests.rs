@@ -39,7 +39,7 @@ fn run(program: &[Instruction], kind: u32, major: u32, minor: u32, access: u32) 
 }
 
 #[test]
-fn the_standard_policy() {
+fn default_policy_allows_only_standard_devices() {
     let program = compile(ALLOWED);
     let (block, char) = (1, 2);
     for (kind, major, minor, access, allowed) in [
@@ -77,7 +77,7 @@ fn the_standard_policy() {
 }
 
 #[test]
-fn the_program_decides_as_its_rules() {
+fn bpf_program_matches_its_rules() {
     let rules = [
         Rule { kind: Kind::Block, major: Some(8), minor: None, access: Access::Mknod },
         Rule { kind: Kind::Char, major: None, minor: Some(7), access: Access::Mknod },
@@ -149,7 +149,7 @@ fn an_empty_policy_denies_everything() {
 }
 
 #[test]
-fn rules_are_written_as_v1_lines() {
+fn device_rules_are_formatted_for_cgroup_v1() {
     let lines: Vec<String> = ALLOWED.iter().map(ToString::to_string).collect();
     assert_eq!(lines[..6], ["c *:* m", "b *:* m", "c 5:1 rwm", "c 4:0 rwm", "c 4:1 rwm", "c 136:* rwm"]);
 }

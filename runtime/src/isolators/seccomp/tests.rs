@@ -43,14 +43,14 @@ fn libseccomp_name(architecture: &str, number: u32) -> Option<String> {
 }
 
 #[test]
-fn every_name_is_a_call_of_some_architecture() {
+fn every_syscall_name_exists_on_some_architecture() {
     for name in listed() {
         assert!(ARCHITECTURES.iter().any(|(architecture, _)| architecture.number(name).is_some()), "{name}");
     }
 }
 
 #[test]
-fn no_name_is_in_two_tables() {
+fn no_syscall_is_listed_in_two_tables() {
     let mut seen = BTreeSet::new();
     let plain = [ALLOWED, DENIED, CONDITIONAL, UNLISTED].into_iter().flatten().copied();
     for name in plain.chain(by_capability()) {
@@ -59,7 +59,7 @@ fn no_name_is_in_two_tables() {
 }
 
 #[test]
-fn every_capability_is_one() {
+fn every_capability_name_is_valid() {
     for (capability, _) in BY_CAPABILITY {
         assert_eq!(capability.parse::<Capability>().unwrap().to_string(), *capability);
     }
@@ -67,7 +67,7 @@ fn every_capability_is_one() {
 
 #[test]
 #[ignore = "needs scmp_sys_resolver"]
-fn every_native_call_is_decided_on() {
+fn every_native_syscall_has_a_rule() {
     testkit::require_programs(&["scmp_sys_resolver"]);
     let listed = listed();
     let names = (0..600).filter_map(|number| libseccomp_name(std::env::consts::ARCH, number));
@@ -114,7 +114,7 @@ fn check(abi: SyscallAbi, arch: Architecture, cases: &[(&str, [u64; 5], Outcome)
 }
 
 #[test]
-fn k14_denied_calls_are_denied_natively() {
+fn k14_denied_native_syscalls_fail() {
     for name in DENIED.iter().copied().chain(by_capability()).filter(|name| *name != "chroot") {
         if let Some(number) = NATIVE.number(name) {
             assert_eq!(filtered(SyscallAbi::Native, number.into(), NOTHING), PERM, "{name}");
@@ -177,7 +177,7 @@ fn allowed_calls_reach_the_kernel() {
 }
 
 #[test]
-fn unknown_numbers_are_not_implemented() {
+fn unknown_syscalls_return_enosys() {
     for number in [600, 1000, 9999, 0x3fff_ffff] {
         assert_eq!(filtered(SyscallAbi::Native, number, NOTHING), NOSYS, "{number}");
     }
@@ -293,7 +293,7 @@ mod program {
     }
 
     #[test]
-    fn the_filter_decides_every_number_as_its_tables() {
+    fn filter_matches_its_tables_for_every_syscall() {
         for held in [Capability::defaults(), BTreeSet::new(), capabilities(&["CAP_SYS_ADMIN", "CAP_NET_RAW"])]
         {
             let filter = Filter::new(&held);
@@ -319,7 +319,7 @@ mod program {
     }
 
     #[test]
-    fn another_architecture_ends_the_process() {
+    fn foreign_architecture_syscall_kills_the_process() {
         let filter = Filter::new(&Capability::defaults());
         for architecture in [0, 0xc000_003d, 0x8000_0016, u32::MAX] {
             assert_eq!(run(filter.program(), architecture, 39, 0), 0x8000_0000);

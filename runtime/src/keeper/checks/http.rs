@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_configured_path_is_only_percent_encoded() {
+    fn check_path_is_percent_encoded_but_otherwise_unchanged() {
         for (path, sent) in [
             ("", "/"),
             ("health", "/health"),
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn redirects_lead_to_the_same_host_or_nowhere() {
+    fn redirects_are_followed_only_on_the_same_host() {
         let from = Target::new(([127, 0, 0, 1], 8080).into(), false, "/a/b?c=d");
         for (location, target) in [
             ("/x?next=http://other/", Some("127.0.0.1:8080 /x?next=http://other/")),
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn response_headers() {
+    fn response_status_and_location_are_parsed() {
         for (head, expected) in [
             ("HTTP/1.1 200 OK\r\nLocation: /x\r\n\r\n", Some((200, Some("/x")))),
             ("HTTP/1.0 404\n\n", Some((404, None))),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_of_the_last_response_counts() {
+    fn final_response_status_decides_the_check() {
         let of = |answers| status(Target::new(server(answers), false, "/health"));
         assert_eq!(of(vec!["/health HTTP/1.1 503 No\r\n\r\nwhy"]), Ok(503));
         let moved = "/health HTTP/1.1 301 Moved\r\nLocation: /new\r\n\r\n";

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_open_or_not() {
+    fn tcp_check_detects_open_and_closed_ports() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         assert_eq!(check_port(address), Outcome::found(Finding::Connected(true)));
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_may_listen_on_the_other_address_alone() {
+    fn tcp_check_falls_back_to_the_other_address() {
         let listener = TcpListener::bind("127.0.0.2:0").unwrap();
         let usual = SocketAddr::from(([127, 0, 0, 1], listener.local_addr().unwrap().port()));
         let checked = |other: Option<[u8; 4]>| with_other_address(usual, other.map(IpAddr::from), check_port);

@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn an_overlay_of_many_odd_paths_by_parts() {
+    fn overlay_mounts_many_unusual_paths() {
         in_private_namespace(|dir| {
             overlay_works(dir, |layers| Linux.overlay(layers));
         });
@@ -289,7 +289,7 @@ mod tests {
     /// Linux 6.5 and 6.6 have fsconfig, but not the option for one layer.
     #[test]
     #[ignore = "needs root"]
-    fn an_overlay_on_a_kernel_without_the_option_for_layers() {
+    fn overlay_mounts_without_the_per_layer_option() {
         in_private_namespace(|dir| {
             overlay_works(dir, |layers| overlay_as_possible(layers, "no-such-option"));
         });
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn an_overlay_of_many_odd_paths_on_an_older_kernel() {
+    fn overlay_mounts_many_unusual_paths_on_an_older_kernel() {
         in_private_namespace(|dir| {
             overlay_works(dir, overlay_by_options);
         });
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn a_read_only_clone_can_not_be_written_through() {
+    fn read_only_mount_clone_rejects_writes() {
         in_private_namespace(|dir| {
             let file = dir.join("program");
             fs::write(&file, "x").unwrap();

@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn namespaces_are_joined_without_their_users() {
+    fn namespaces_are_joined_without_their_user_namespace() {
         testkit::require_root();
         let seen = in_child(|| {
             let file =

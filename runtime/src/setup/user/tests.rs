@@ -22,7 +22,7 @@ fn resolve_in(dir: &tempfile::TempDir, wanted: &str) -> Result<ExecUser, Failure
 }
 
 #[test]
-fn names_and_numbers() {
+fn users_and_groups_resolve_by_name_or_id() {
     let dir = rootfs();
     let web = ExecUser { uid: 33, gid: 34, groups: vec![34, 77], home: "/var/www".into() };
     assert_eq!(resolve_in(&dir, "web"), Ok(web.clone()));
@@ -37,7 +37,7 @@ fn names_and_numbers() {
 }
 
 #[test]
-fn lines_may_end_after_the_ids() {
+fn passwd_lines_may_omit_trailing_fields() {
     let dir = rootfs();
     fs::write(dir.path().join("etc/passwd"), "one:x:5:6\ntwo:x:7:8:of two\nthree:x:9\n").unwrap();
     let of = |uid, gid| ExecUser { uid, gid, groups: vec![gid], home: "/".into() };
@@ -107,7 +107,7 @@ fn k16_hostile_user_databases_are_refused() {
 }
 
 #[test]
-fn a_link_stays_inside_the_container() {
+fn symlinked_user_database_resolves_inside_the_container() {
     let (dir, outside) = (rootfs(), tempfile::tempdir().unwrap());
     let canary = outside.path().join("passwd");
     fs::write(&canary, "web:x:0:0::/:\n").unwrap();

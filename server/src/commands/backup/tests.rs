@@ -48,7 +48,7 @@ fn each_defect_of_a_backup_file_has_its_own_error() {
 }
 
 #[test]
-fn passphrases_ignore_how_they_were_saved() {
+fn passphrase_is_independent_of_file_formatting() {
     assert!(passphrase("\u{feff} \"twelve chars\" \r\n") == passphrase("twelve chars"));
     for bad in ["", "eleven char", "the first line\nthe second line", &"x".repeat(1025)] {
         assert!(Passphrase::parse(bad.as_bytes(), Purpose::Encrypt).is_err(), "{bad}");
@@ -56,7 +56,7 @@ fn passphrases_ignore_how_they_were_saved() {
 }
 
 #[test]
-fn the_schedule_ignores_backups_from_the_future() {
+fn schedule_ignores_backups_with_future_timestamps() {
     let due = |times: &[u64]| time_until_due(times, Duration::from_secs(100), 1000).as_secs();
     assert_eq!([due(&[]), due(&[900]), due(&[800, 930]), due(&[930, 5000]), due(&[5000])], [0, 0, 30, 30, 0]);
     let deleted = |keep| outdated(&[100, 200, 300, 5000], keep, 1000).collect::<Vec<_>>();
@@ -67,7 +67,7 @@ fn the_schedule_ignores_backups_from_the_future() {
 }
 
 #[test]
-fn a_series_has_only_the_scheduled_backups_of_its_cluster() {
+fn backup_series_includes_only_this_clusters_scheduled_backups() {
     let dir = tempfile::tempdir().unwrap();
     let series = |prefix: &str| Series { dir: dir.path().to_owned(), prefix: prefix.to_owned() };
     let own = series("tepui-a-");

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn each_agent_has_a_place_of_its_own() {
+    fn each_agent_has_a_unique_name_and_address() {
         let plans = AgentPlan::all(2, 2);
         let described: Vec<String> =
             plans.iter().map(|plan| format!("{} {} {}", plan.name(), plan.suffix(), plan.ip())).collect();

@@ -116,7 +116,7 @@ mod tests {
     use crate::commands::dev::DevFlags;
 
     #[test]
-    fn ports_that_are_given_and_those_that_are_tried() {
+    fn port_candidates_follow_flags_and_the_previous_run() {
         let dir = tempfile::tempdir().unwrap();
         let mut flags = DevFlags::default();
         let begin = |flags: &DevFlags, is_fixed| {

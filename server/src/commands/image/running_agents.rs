@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agents_flags_name_its_store() {
+    fn image_store_is_derived_from_agent_flags() {
         let of = |flags: Value| store_in(view(&json!({ "flags": flags })));
         assert_eq!(of(json!({"work_dir": "/no/such"})), Some("/no/such/images".into()));
         assert_eq!(of(json!({"work_dir": "/a", "docker_store_dir": "/b"})), Some("/b".into()));

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn packaged_units_are_used_if_they_fit() {
+    fn packaged_units_are_used_if_compatible() {
         for (work_dir, is_copied) in [(cluster::AGENT_DIR, false), ("/srv/agent", true)] {
             let root = tempfile::tempdir().unwrap();
             let root = root.path();

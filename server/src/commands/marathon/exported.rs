@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn definitions_are_what_remains_of_answers() {
+    fn exported_definitions_drop_status_fields() {
         let app = json!({
             "id": "/prod/web", "cmd": "run", "instances": 2, "version": "2017-01-01T00:00:00.000Z", "tasksRunning": 2,
             "tasks": [{"id": "t"}], "versionInfo": {}, "deployments": [], "uris": ["http://a/b.tgz"],
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn any_answer_will_do() {
+    fn every_marathon_response_shape_is_accepted() {
         let ids = |text: &str| {
             let found = read(text);
             let ids: Vec<&str> = found.apps.keys().map(PathId::as_str).collect();

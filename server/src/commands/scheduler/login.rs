@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_is_used_or_refused() {
+    fn scheduler_credentials_are_applied_or_rejected() {
         let me = Ok(Some("me".to_owned()));
         assert_eq!(with(&[]), Ok(None));
         assert_eq!(with(&[(PRINCIPAL, "me")]), me);

@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_kept_beside_the_masters_node() {
+    fn scheduler_state_is_stored_next_to_the_masters_znode() {
         let sibling_node = |master| sibling_node(master, "marathon");
         assert_eq!(
             sibling_node("zk://a:b@h1:2181,h2/mesos/x").as_deref(),

@@ -104,7 +104,7 @@ fn healthy_clusters_need_no_attention() {
 }
 
 #[test]
-fn a_lost_server_is_one_problem_on_the_screen() {
+fn lost_server_is_shown_as_one_problem() {
     let mut facts = healthy(3);
     facts.view.last_backup = Some(Backup { time: NOW - 600, server: ip(1), interval: Some(DAY) });
     stop(&mut facts, 3);
@@ -128,7 +128,7 @@ fn a_lost_server_is_one_problem_on_the_screen() {
 }
 
 #[test]
-fn a_missing_master_hides_its_consequences() {
+fn missing_master_suppresses_dependent_problems() {
     let mut facts = Facts { hosts: None, agents: None, ..healthy(2) };
     stop(&mut facts, 1);
     assert_attention(&facts, NOW, &["run `tepui restore`", "no master leads"]);
@@ -167,7 +167,7 @@ fn agent_problems_fit_one_screen() {
 }
 
 #[test]
-fn backups_and_certificates_age() {
+fn old_backups_and_expiring_certificates_are_reported() {
     let mut facts = healthy(1);
     assert_attention(&facts, NOW + DAY, &["there is no backup"]);
     facts.view.last_backup = Some(Backup { time: NOW, server: ip(1), interval: None });
@@ -182,7 +182,7 @@ fn backups_and_certificates_age() {
 }
 
 #[test]
-fn targets_follow_the_storage_phase() {
+fn scrape_targets_depend_on_the_storage_phase() {
     assert_eq!([1, 2, 3, 4].map(|count| api::server_targets(&healthy(count).view).len()), [6, 9, 18, 24]);
     let target = api::agent_target(&agent(9), &"10.0.0.1:5050".parse().unwrap());
     assert_eq!(target["targets"][0], "10.0.0.1:5050");

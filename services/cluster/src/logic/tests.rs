@@ -84,7 +84,7 @@ impl Cluster {
 }
 
 #[test]
-fn an_agent_token_yields_no_address_of_another_host() {
+fn agent_token_cannot_claim_another_hosts_address() {
     let mut cluster = Cluster::new();
     cluster.join("agent", 4, HostKind::Agent, &key()).unwrap();
     assert_refused(cluster.join("agent", 1, HostKind::Agent, &key()), "address of the server h1;");
@@ -101,7 +101,7 @@ fn an_agent_token_yields_no_address_of_another_host() {
 }
 
 #[test]
-fn a_join_can_be_repeated_without_using_the_token_again() {
+fn retried_join_does_not_consume_the_token_again() {
     let mut cluster = Cluster::new();
     let second = key();
     cluster.join("server", 2, HostKind::Server, &second).unwrap();
@@ -174,7 +174,7 @@ fn a_dead_server_is_replaced_and_its_key_stays_revoked() {
 }
 
 #[test]
-fn a_user_token_is_for_one_login() {
+fn user_token_is_single_use() {
     let mut cluster = Cluster::new();
     cluster.token("user", NewToken::user(User::first_admin())).unwrap();
     let mut login = |token: &str, attempt: &str| {
@@ -193,7 +193,7 @@ fn a_user_token_is_for_one_login() {
 }
 
 #[test]
-fn the_storage_only_moves_with_its_records() {
+fn storage_change_that_would_lose_records_is_rejected() {
     let mut cluster = Cluster::new();
     let ensemble = Ensemble::External { url: "zk://z/tepui".to_owned() };
     let embedded = Storage::Embedded { server: ip(1) };

@@ -84,7 +84,7 @@ fn only_the_current_key_of_a_member_is_renewed() {
 }
 
 #[test]
-fn no_other_host_gets_the_address_of_the_authority() {
+fn token_for_the_cas_own_address_is_rejected() {
     let (_dir, authority) = authority();
     let token = authority.create_token(names("a1 ::ffff:10.0.0.1").unwrap(), Duration::from_secs(60));
     assert_refused(token, "own address");

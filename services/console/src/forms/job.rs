@@ -116,7 +116,7 @@ mod tests {
     use crate::forms::Subject;
 
     #[test]
-    fn a_form_is_a_definition() {
+    fn form_converts_to_a_job_definition() {
         let write = |job: &Value, form: &str| Subject::Job.write(job, &Query::parse(form));
         let new = Subject::Job.new_definition();
         let job = write(
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_keep_what_the_form_does_not_show() {
+    fn secret_fields_missing_from_the_form_are_preserved() {
         let job = json!({"name": "a", "secrets": [{"source": "/key", "file": "key", "fileMode": "0400"}]});
         let form = "secrets.0.source=/new&secrets.1.source=/pull&secrets.1.kind=pullConfig";
         let expected = json!([{"source": "/new", "file": "key", "fileMode": "0400"}, {"source": "/pull", "pullConfig": true}]);

@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_as_people_write_them() {
+    fn numbers_are_parsed_leniently() {
         let read = |text| number(text).map(|number| number.map(|number| number.to_string()));
         for (text, json) in
             [("2", "2"), ("0.5", "0.5"), ("0,5", "0.5"), ("0,125", "0.125"), ("16384", "16384")]
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_fit_into_no_line_stay() {
+    fn multiline_variables_are_preserved() {
         let old = || {
             let all =
                 [("A", "1 ".into()), ("KEY", "one\ntwo".into()), ("S", serde_json::json!({"secret": "s"}))];

@@ -192,7 +192,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
-    fn a_page_of_a_large_cluster_is_small_and_shows_texts_as_texts() {
+    fn large_cluster_page_is_small_and_escaped() {
         let evil = "<img src=x onerror=alert(1)>";
         let agent = |at: usize| {
             json!({

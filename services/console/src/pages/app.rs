@@ -252,7 +252,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
-    fn what_users_write_stays_text_and_why_an_instance_waits_is_told() {
+    fn app_page_escapes_user_input_and_shows_wait_reasons() {
         let evil = "\"><script>alert(1)</script>";
         let app = json!({
             "id": "/shop/search", "instances": 2, "cpus": 4, "mem": 24576, "cmd": evil,

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_button_is_one_request() {
+    fn each_button_maps_to_one_api_request() {
         let sent = |form: &str| {
             let request = api_request("/shop/web", &Query::parse(form));
             request.map(|(method, path, body)| format!("{method} {path} {}", body.unwrap_or_default())).ok()

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_all_instances_and_streams_are_in_the_order_of_time() {
+    fn log_lines_of_all_instances_are_sorted_by_time() {
         let a = task_output("a", ["2\n5\n6", "1\r\n", "1000 0 stderr\n1000 0 stdout\n9000 2 stdout\n"]);
         let mut b = task_output("b", ["cut\n3\n4\n", "", "2000 0 stdout\ndamaged\n3000 106 stdout\n"]);
         b.files[0].offset = 100;
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_bounded_and_shows_each_instance_without_times() {
+    fn app_log_is_bounded_and_includes_instances_without_timestamps() {
         let many = "x\n".repeat(5000);
         let lines = merged(&[task_output("a", [&many, "", ""]), task_output("b", [&many, "", ""])]);
         assert_eq!(

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_is_said_with_numbers() {
+    fn app_problems_are_described_with_counts() {
         let state = |app: Value| status(&serde_json::from_value(app).unwrap(), 1000.0);
         let unhealthy = state(json!({"state": "unhealthy", "unhealthy": 1, "running": 3}));
         assert_eq!((unhealthy.look, unhealthy.text.as_str()), (Look::Bad, "1 unhealthy"));

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instances_are_summed_and_gaps_stay_empty() {
+    fn usage_is_summed_over_instances_and_gaps_stay_empty() {
         let point = |age, mem| UsagePoint { age, cpus: 0.0, mem };
         let points = [point(0, 10.0), point(0, 20.0), point(30, 60.0), point(3570, 0.0), point(9000, 999.0)];
         let app = App { instances: 2, mem: 15.0, ..App::default() };

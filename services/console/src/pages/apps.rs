@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn apps_stand_in_their_groups_and_names_are_text() {
+    fn apps_are_grouped_and_names_are_escaped() {
         let app = |id: &str, image: &str| json!({"id": id, "instances": 1, "running": 1, "image": image});
         let apps = [app("/shop/web", "nginx:1"), app("/shop/db", "<i>x</i>"), app("/ops/log", "nginx:2")];
         let html = shown(json!({

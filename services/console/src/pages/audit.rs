@@ -119,7 +119,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
-    fn entries_are_texts_and_the_newest_comes_first() {
+    fn audit_entries_are_escaped_and_newest_first() {
         let evil = "<script>alert(1)</script>";
         let entries = json!({"has_more": true, "entries": [
             {"time": "2026-02-28T10:00:00.000Z", "who": evil, "action": "older", "target": evil, "allowed": true},

@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_log_begins_with_a_whole_line() {
+    fn log_tail_starts_at_a_line_boundary() {
         let ids = json!({"id": "t", "framework_id": "F", "agent_id": "S 0", "executor_id": "t"});
         let task: Task = serde_json::from_value(ids).unwrap();
         let log = |offset, data: &str| {
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_goes_on_where_its_last_part_ended() {
+    fn log_continues_from_the_previous_offset() {
         for (data, length, end) in [
             ("gr\u{fc}n\n", 6, 106),
             // Cut after half of the third character.

@@ -107,7 +107,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
-    fn a_task_that_was_left_running_is_no_trouble() {
+    fn detached_task_is_not_shown_as_a_problem() {
         let status = |label: &str| {
             let framework =
                 json!({"state": "disconnected", "labels": [{"name": "tepui.run", "value": label}]});
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_of_a_framework_is_a_link_and_never_a_script() {
+    fn framework_url_cannot_inject_a_script() {
         let html = |url: &str| {
             let all = json!({"frameworks": [{"id": "F", "name": "<b>spark</b>", "state": "connected", "webui_url": url}]});
             FrameworksPage { frame: frame(), all: serde_json::from_value(all).unwrap(), now: 0.0 }

@@ -158,7 +158,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
-    fn runs_lead_to_their_logs_and_what_users_write_is_text() {
+    fn runs_link_to_their_logs_and_user_input_is_escaped() {
         let evil = "<script>alert(1)</script>";
         let job =
             json!({"name": "night", "command": evil, "schedule": "30 2 * * *", "mem": 128, "disabled": true});

@@ -166,7 +166,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
-    fn jobs_tell_how_they_are_and_names_are_text() {
+    fn jobs_show_their_status_and_names_are_escaped() {
         let evil = "<script>alert(1)</script>";
         let job = json!({
             "name": "import", "state": "failing", "failures": 3, "schedule": "R/2026-11-12T09:45:00.000Z/PT15M", "next": 180.0,
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn schedules_are_put_into_words_where_that_is_easy() {
+    fn simple_schedules_are_described_in_words() {
         let words = |schedule: &str| starts(schedule, "", &[]);
         assert_eq!(words("R/2026-11-12T09:45:00.000Z/P1D"), "every 1 d");
         assert_eq!(words("30 2 * * *"), "30 2 * * *");

@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_have_what_they_were_given() {
+    fn links_keep_their_parameters() {
         assert_eq!(link("/ui/agents", &[("q", "a b"), ("state", "")]), "/ui/agents?q=a%20b");
         assert_eq!(app_link("/shop/<b>"), "/ui/app/shop/%3Cb%3E");
         assert_eq!(task_link("f", "a/../b"), "/ui/task/f/a%2F..%2Fb");
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn instances_have_the_names_that_commands_accept() {
+    fn instance_names_match_the_cli() {
         let uuid = "2c2ab1f6-5d4e-4f6b-9a3c-0d9f1e6b7a58";
         let name =
             |id: &str, name: &str| task_name(&Task { id: id.into(), name: name.into(), ..Task::default() });
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_lead_to_their_neighbours() {
+    fn pagination_links_to_adjacent_pages() {
         let pager = Pager::new(100, 100, 250, "/ui/agents?q=a");
         assert_eq!(pager.text, "101 to 200 of 250");
         assert_eq!(pager.before.as_deref(), Some("/ui/agents?q=a&offset=0"));

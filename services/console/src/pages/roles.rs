@@ -76,7 +76,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
-    fn roles_have_their_quota_reservations_and_obstacles() {
+    fn roles_page_shows_quota_reservations_and_blockers() {
         let evil = "<script>&";
         let reservation =
             json!({"agent_id": "S1", "hostname": evil, "reserved": {"disk": 2048}, "volumes": [evil]});

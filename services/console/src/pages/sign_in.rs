@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signing_in_leads_to_pages_of_this_console_only() {
+    fn sign_in_redirects_only_within_the_console() {
         assert_eq!(own_page(Some("/ui/agents?q=a")), "/ui/agents?q=a");
         for other in ["//evil.example/ui/", "https://evil.example", "/teardown", "/ui/\\evil", ""] {
             assert_eq!(own_page(Some(other)), "/ui/", "{other}");

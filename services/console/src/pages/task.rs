@@ -255,7 +255,7 @@ mod tests {
     use crate::pages::files::FileRow;
 
     #[test]
-    fn logs_and_names_with_markup_are_text() {
+    fn markup_in_logs_and_names_is_escaped() {
         let evil = "</pre><script>alert(document.cookie)</script>";
         let task = json!({
             "id": "t", "name": evil, "framework_id": "F", "framework": evil, "agent_id": "S0", "hostname": evil,
@@ -299,13 +299,13 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_single_words_for_a_shell() {
+    fn ids_are_shell_quoted() {
         assert_eq!(shell_word("ct:1:0:night:"), "ct:1:0:night:");
         assert_eq!(shell_word("a';$(reboot)"), r"'a'\'';$(reboot)'");
     }
 
     #[test]
-    fn the_way_to_a_task_is_that_of_its_scheduler() {
+    fn task_breadcrumbs_follow_its_scheduler() {
         let task = |framework: &str, id: &str, name: &str| Task {
             framework_id: framework.to_owned(),
             id: id.to_owned(),
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_does_not_answer_leaves_the_rest_of_the_page() {
+    fn task_page_renders_when_the_agent_is_unresponsive() {
         let shown = AgentData {
             directory: String::new(),
             file: String::new(),

@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_typed_is_a_call_that_agents_know() {
+    fn terminal_input_becomes_a_valid_agent_call() {
         let id = json!({"value": "shell", "parent": {"value": "c1"}});
         let keys = |text: &str| Keys { size: Size { rows: 24, columns: 100 }, text: text.to_owned() };
         let calls = read(&input(&id, &keys("é\r")));

@@ -47,7 +47,7 @@ fn shown(rows: impl Serialize) -> Value {
 }
 
 #[test]
-fn names_are_found_as_people_write_them() {
+fn name_lookup_normalizes_its_input() {
     let directory = directory();
     for name in ["leader.mesos", "leader.mesos.", "Leader.Mesos", "leader.*.mesos"] {
         let expected = json!([{ "host": "leader.mesos.", "ip": "10.0.0.9" }]);

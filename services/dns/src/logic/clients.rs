@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn public_clients_are_internal_only_if_they_are_agents() {
+    fn public_ips_count_as_internal_only_for_agents() {
         let agent: IpAddr = "203.0.113.7".parse().unwrap();
         let is_served = |client: &str| is_internal(client.parse().unwrap(), [agent].into_iter());
         for client in ["10.1.2.3", "127.0.0.1", "100.64.0.1", "fd00::1", "::ffff:192.168.0.1", "203.0.113.7"]

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn names_between_others_exist_without_records() {
+    fn empty_non_terminal_names_exist() {
         let mut zone = Zone::new(vec![record("_web._tcp.marathon.mesos.", 80)]);
         for name in ["_web._tcp.marathon.mesos.", "_tcp.marathon.mesos.", "marathon.mesos.", "mesos."] {
             assert!(zone.get(name).is_some(), "{name}");
@@ -284,7 +284,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn like_a_set_that_counts(changes in proptest::collection::vec((any::<bool>(), 0..5_usize, 0..8_u8), 0..200)) {
+        fn zone_behaves_like_a_multiset(changes in proptest::collection::vec((any::<bool>(), 0..5_usize, 0..8_u8), 0..200)) {
             const NAMES: [&str; 5] = ["mesos.", "a.mesos.", "b.a.mesos.", "c.b.a.mesos.", "d.mesos."];
             let (mut zone, mut expected) = (Zone::default(), BTreeMap::new());
             for (adds, name, last) in changes {

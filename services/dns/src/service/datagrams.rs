@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reply_that_can_not_be_sent_is_left_out() {
+    async fn unsendable_reply_is_skipped() {
         let (server, client) =
             (UdpSocket::bind("127.0.0.1:0").await.unwrap(), UdpSocket::bind("127.0.0.1:0").await.unwrap());
         let mut replies = Replies::default();

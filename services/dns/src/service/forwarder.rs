@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_good_answer_counts() {
+    async fn first_valid_upstream_answer_wins() {
         let (dead, failing) = (closed_address().await, server(ResponseCode::ServFail).await);
         let good = server(ResponseCode::NXDomain).await;
         for (servers, code) in [
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn domains_may_have_servers_of_their_own() {
+    async fn zones_can_have_their_own_resolvers() {
         let (other, own) = (server(ResponseCode::NXDomain).await, server(ResponseCode::NoError).await);
         for (name, code) in [
             ("a.consul.", ResponseCode::NoError),
@@ -261,14 +261,14 @@ mod tests {
     }
 
     #[test]
-    fn the_servers_of_this_host_are_read() {
+    fn host_resolvers_are_parsed() {
         let text = "# nameserver 10.0.0.9\nsearch a.example\n nameserver\t10.0.0.1 \r\nnameserver fd00::1\nnameserver\noptions x";
         let servers: Vec<String> = listed(text).map(|server| server.to_string()).collect();
         assert_eq!(servers, ["10.0.0.1:53", "[fd00::1]:53"]);
     }
 
     #[test]
-    fn a_server_does_not_ask_itself() {
+    fn server_never_forwards_to_itself() {
         let is_self = |own: &str, server: &str| super::is_self(own.parse().unwrap(), server.parse().unwrap());
         assert!(is_self("127.0.0.1:53", "127.0.0.1:53") && is_self("0.0.0.0:53", "127.0.0.53:53"));
         assert!(!is_self("127.0.0.1:8053", "127.0.0.1:53") && !is_self("127.0.0.1:53", "127.0.0.53:53"));

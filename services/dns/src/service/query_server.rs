@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn messages_have_their_length_before_them() {
+    async fn tcp_messages_are_length_prefixed() {
         let (mut client, mut server) = tokio::io::duplex(100);
         write(&mut client, b"one").await.unwrap();
         write(&mut client, b"").await.unwrap();

@@ -124,7 +124,7 @@ fe8000000000000000fc00fffe000001 04 40 20 80     eth0
     }
 
     #[tokio::test]
-    async fn a_port_has_one_server() {
+    async fn port_cannot_be_bound_twice() {
         let any = (Ipv4Addr::LOCALHOST, 0).into();
         let first = open(any, &[]).unwrap();
         assert!(first.udp.iter().all(|socket| socket.local_addr().unwrap() == first.address));

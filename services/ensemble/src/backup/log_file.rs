@@ -96,7 +96,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_whole_records_count() {
+    fn incomplete_log_records_are_ignored() {
         let whole = log(&[5, 6]);
         let expected = Records { length: whole.len() as u64, last: Some(6) };
         assert_eq!(measure(&mut whole.as_slice()).unwrap(), expected);

@@ -62,7 +62,7 @@ fn a_backup_has_the_newest_complete_snapshot_and_all_later_transactions() {
 }
 
 #[test]
-fn what_is_no_backup_is_refused_and_changes_nothing() {
+fn invalid_backup_is_rejected_and_changes_nothing() {
     let from = data(&[("snapshot.0", snapshot("all")), ("log.1", log(&[1, 2]))]);
     let good = from.path().join("good");
     try_save(from.path(), &good).unwrap();

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_server_copies_the_data_of_a_majority() {
+    fn empty_server_joins_a_serving_ensemble() {
         for own in [StartState::Empty, StartState::Ready, StartState::Lost] {
             assert_eq!(next(own, Peer::Serving, Peer::Serving), Admission::Join);
             assert_eq!(next(own, EMPTY, Peer::Serving), Admission::Join);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_servers_never_begin_anew_while_another_may_have_data() {
+    fn empty_servers_never_bootstrap_while_another_may_have_data() {
         for own in [StartState::Empty, StartState::Lost] {
             let reason = waits(own, EMPTY, Peer::Alone);
             assert!(reason.contains("2 of 3") && reason.contains("tepui ensemble restore"), "{reason}");
@@ -164,7 +164,7 @@ mod tests {
 
     /// Three new servers query each other in any order, each with the states of that moment.
     #[test]
-    fn new_servers_all_begin_in_any_order() {
+    fn new_servers_bootstrap_in_any_order() {
         for seed in 0..500u32 {
             let mut states = [EMPTY; 3];
             let mut random = seed;

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_of_a_waiting_member_is_read_by_the_others() {
+    fn waiting_members_status_is_parsed_by_its_peers() {
         for start_state in [StartState::Empty, StartState::Ready, StartState::Lost] {
             let waiting = Waiting {
                 start_state,

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_has_a_file_of_members() {
+    fn member_config_includes_a_membership_file() {
         let client = "10.0.0.1:2181".parse().ok();
         let member = MemberSettings { data_dir: "/data/ü", client, members: Some("/data/zoo.cfg.dynamic") };
         let text = settings("maxClientCnxns=0; initLimit=20;4lw.commands.whitelist=stat, ruok").text(member);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_tepui_makes_are_refused() {
+    fn managed_settings_cannot_be_overridden() {
         for (text, word) in [
             ("maxClientCnxns", "name=value"),
             ("dataDir=/x", "set by tepui"),

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn problems_are_described() {
+    fn health_problems_are_described() {
         let problem = |observation: Observation| HealthMonitor::default().observe(&observation).problem;
         assert_eq!(problem(LEADER), None);
         let full = Observation { free_bytes: Some(100 << 20), ..LEADER };
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_grow_until_a_server_is_stable() {
+    fn restart_backoff_grows_until_a_server_is_stable() {
         let (short, long) = (Duration::from_secs(2), Duration::from_secs(100));
         let mut delay = RestartDelay::default();
         let delays: Vec<u64> = (0..7).map(|_| delay.after(short).as_secs()).collect();

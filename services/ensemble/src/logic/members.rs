@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_read() {
+    fn server_lists_are_parsed() {
         let found = list("m1, 10.0.0.2:2182,m3:2889:3889,7=[fd00::1]:2183,fd00::2").unwrap();
         assert_eq!(
             found.lines(),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_lists_are_refused() {
+    fn invalid_server_lists_are_rejected() {
         for (text, word) in [
             ("", "m1,m2,m3"),
             ("m1,m1", "twice"),

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_remembers_its_member() {
+    fn data_directory_records_its_member() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("a/b");
         let directory = DataDir::open(&path).unwrap();
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_data_is_kept_once() {
+    fn only_the_latest_corrupt_data_is_set_aside() {
         let temporary = tempfile::tempdir().unwrap();
         let directory = DataDir::open(temporary.path()).unwrap();
         for content in ["first", "second"] {

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_reason_of_an_end_is_in_the_log() {
+    async fn exit_reason_is_found_in_the_log() {
         let log = "printf '%s\\n' 'ERROR QuorumPeer - Unable to load database on disk' 'java.io.IOException: outer' \
                    '\tat X' 'Caused by: java.io.IOException: CRC check failed' '\tat Y' 'ERROR Z - Exiting JVM with code 1'";
         let mut process = JavaProcess::start(shell(&format!("{log}; exit 1")), Severity::Info).await.unwrap();
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_ends_in_order() {
+    async fn server_shuts_down_gracefully() {
         let directory = tempfile::tempdir().unwrap();
         let (ready, ended) = (directory.path().join("ready"), directory.path().join("ended"));
         let script = format!(

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_closed_connection_is_a_refusal_not_silence() {
+    async fn closed_connection_counts_as_refused_not_timed_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address: HostPort = listener.local_addr().unwrap().to_string().parse().unwrap();
         let probe = Probe::default();

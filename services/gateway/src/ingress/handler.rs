@@ -291,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_has_one_host() {
+    fn request_must_have_exactly_one_host() {
         let host = |uri: &str, hosts: &[&str]| {
             let mut request = Request::builder().uri(uri);
             for host in hosts {
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn redirects_keep_the_address() {
+    fn https_redirect_keeps_host_path_and_query() {
         let location = |host: &str, port| {
             let request = Request::builder().uri("/a%20b?c=d").header(HOST, host).body(()).unwrap();
             https_location(&request, port)

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_instances_get_requests_in_turn() {
+    fn idle_instances_are_picked_round_robin() {
         let all = instances(4);
         let firsts: Vec<u16> = (0..5).map(|_| ports(&all.choose(empty()))[0]).collect();
         assert_eq!(firsts, [1, 2, 3, 4, 1]);
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fewest_open_requests_win() {
+    fn instance_with_the_fewest_open_requests_is_picked() {
         let all = instances(3);
         let _open = [all.all[0].load.begin(), all.all[0].load.begin(), all.all[1].load.begin()];
         for _ in 0..3 {
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_come_back_to_their_instance() {
+    fn sticky_clients_return_to_their_instance() {
         let all = instances(3);
         let cookie = all.all[1].cookie.clone();
         for _ in 0..3 {

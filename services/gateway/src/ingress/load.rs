@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_count_until_they_end() {
+    fn requests_count_as_load_until_they_finish() {
         let load = Arc::new(UpstreamLoad::default());
         let (first, second) = (load.begin(), load.begin());
         assert_eq!(load.open_requests(), 2);

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_flag() {
+    fn errors_name_the_flag() {
         for (name, value) in [
             ("ingress_address", "shop.example"),
             ("ingress_http_port", "http"),

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cookies_are_found_again() {
+    fn sticky_cookies_round_trip() {
         let mut response = HeaderMap::new();
         remember("web", "0123", &mut response);
         remember("api", "4567", &mut response);

@@ -190,7 +190,7 @@ async fn the_cluster_ca_certifies_only_routed_names() {
 }
 
 #[tokio::test]
-async fn plain_requests_are_redirected() {
+async fn http_requests_are_redirected_to_https() {
     let mut cluster = Cluster::start();
     let app = App::start("one").await;
     cluster.add("1", &app, &[SHOP, ("HAPROXY_0_REDIRECT_TO_HTTPS", "true")], 1).await;
@@ -200,7 +200,7 @@ async fn plain_requests_are_redirected() {
 }
 
 #[tokio::test]
-async fn no_request_fails_when_an_instance_goes() {
+async fn no_request_fails_when_an_instance_stops() {
     let mut cluster = Cluster::start();
     let (old, new) = (App::start("old").await, App::start("new").await);
     cluster.add("1", &old, &[SHOP], 1).await;
@@ -237,7 +237,7 @@ async fn rules_apply_to_the_client_behind_a_trusted_proxy() {
 }
 
 #[tokio::test]
-async fn the_proxy_protocol_names_the_client_on_all_ports() {
+async fn proxy_protocol_gives_the_client_address_on_all_ports() {
     // The socket reserves the port, and lets the gateway bind it too.
     let reserved = tokio::net::TcpSocket::new_v4().unwrap();
     reserved.set_reuseaddr(true).unwrap();
@@ -314,7 +314,7 @@ async fn apps_neither_get_nor_set_session_cookies() {
 }
 
 #[tokio::test]
-async fn no_spelling_of_a_path_avoids_its_restriction() {
+async fn path_encoding_cannot_bypass_access_restrictions() {
     let mut cluster = Cluster::start();
     let labels = [
         SHOP,
@@ -351,7 +351,7 @@ async fn no_spelling_of_a_path_avoids_its_restriction() {
 }
 
 #[tokio::test]
-async fn a_restriction_is_enforced_or_closes_its_route() {
+async fn route_is_disabled_if_its_restriction_cannot_be_enforced() {
     let mut cluster = Cluster::start();
     let labels = [
         SHOP,

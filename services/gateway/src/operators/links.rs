@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_links_to_the_own_service_get_the_ticket() {
+    async fn ticket_is_added_only_to_links_within_the_service() {
         let page =
             r#"<img src='/service/a/i'><a href="/service/ab/" title="/service/a/"><a href="/service/a/"> sr"#;
         let expected = r#"<img src='/T/service/a/i'><a href="/service/ab/" title="/service/a/"><a href="/T/service/a/"> sr"#;

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirects_stay_behind_the_gateway() {
+    fn redirects_are_rewritten_to_the_gateway() {
         let hosts = ["10.0.0.1:31000".to_owned(), "gw.example".to_owned()];
         let prefix = Prefix { outside: "/service/web", inside: "", hosts: Some(&hosts) };
         let of = |location: &str| {
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn masters_lead_to_their_leader_through_the_gateway() {
+    fn leader_redirects_go_through_the_gateway() {
         let prefix = Prefix { outside: "/mesos", inside: "", hosts: None };
         assert_eq!(adapted("//m2.example:5050/state", &prefix).as_deref(), Some("/mesos/state"));
         let page = Prefix { outside: "/service/kafka", inside: "/ui", hosts: None };

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn apps_get_only_their_own_cookies_and_logins() {
+    fn apps_get_only_their_own_cookies_and_credentials() {
         let mut sent =
             headers(&[("authorization", "token=a"), ("cookie", "a=1; dcos-acs-auth-cookie=x;b=2")]);
         sent.append(COOKIE, HeaderValue::from_static("dcos-acs-info-cookie=y; c=3"));

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_missing_name_is_added() {
+    async fn cluster_name_is_added_only_if_missing() {
         assert_eq!(named(r#"{"hostname":"m"}"#).await, r#"{"cluster":"a \"b\"","hostname":"m"}"#);
         assert_eq!(named("{}").await, r#"{"cluster":"a \"b\""}"#);
         for other in [r#"{"hostname":"m","cluster":"mine"}"#, "[]", ""] {

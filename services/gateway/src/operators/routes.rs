@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_get_their_own_paths() {
+    fn backend_paths_are_rewritten() {
         use ServerName::{Chronos, Dns, Ensemble, Marathon, Master};
         for (path, expected) in [
             ("/mesos/", (Master, "/mesos", "/")),
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_have_their_routes() {
+    fn service_and_console_paths_are_routed() {
         for slashless in
             ["/mesos", "/marathon", "/service/marathon", "/agent/M-S0", "/system/v1/leader/mesos"]
         {
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_no_login_is_harmless() {
+    fn unauthenticated_routes_are_harmless() {
         let public: Vec<&str> =
             PATHS.iter().filter(|(_, route)| is_public(*route)).map(|(path, _)| *path).collect();
         assert_eq!(

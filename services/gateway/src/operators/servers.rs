@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn names_and_addresses_are_found() {
+    async fn backend_names_and_addresses_are_resolved() {
         let found = server("[::1]:8080", false).upstreams().await.unwrap();
         assert_eq!((found[0].address, found[0].tls.as_deref()), ("[::1]:8080".parse().unwrap(), None));
         let named = server("localhost:8080", true);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_leader_there_is_no_master() {
+    fn master_is_unavailable_without_a_leader() {
         let (_sender, directory) = watch::channel(Directory::default());
         let master = Master::new(directory, &"127.0.0.1:5050".parse().unwrap(), false);
         assert_eq!(master.upstream().unwrap_err().status(), StatusCode::SERVICE_UNAVAILABLE);

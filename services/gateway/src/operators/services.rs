@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_owner_of_a_name_is_behind_it() {
+    async fn service_name_routes_only_to_its_owner() {
         let name = ("DCOS_SERVICE_NAME", "ledger");
         let unowned = ("tepui.claims", r#"{"unowned": ["service:ledger"]}"#);
         let mut page = framework("kafka", Some("http://10.0.0.2/"));
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_not_on_the_gateways_own_host() {
+    fn service_pages_cannot_point_at_local_addresses() {
         let of = |text: &str, is_local_cluster| is_public(text.parse().unwrap(), is_local_cluster);
         assert!(of("127.0.0.1", true) && of("10.0.0.1", false) && of("fd00::1", false));
         assert!(!of("127.0.0.1", false) && !of("::ffff:127.0.0.1", false) && !of("::1", false));

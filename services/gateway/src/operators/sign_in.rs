@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_leads_back_to_this_gateway_only() {
+    fn sign_in_redirects_only_within_the_gateway() {
         assert_eq!(own_path(Some("/service/a/?b=1")), "/service/a/?b=1");
         for other in ["//evil.example/", "https://evil.example", "/\\evil", "/\t/evil.example", ""] {
             assert_eq!(own_path(Some(other)), "/", "{other}");
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn browsers_see_the_page_and_programs_an_error() {
+    fn browsers_get_the_sign_in_page_and_api_clients_an_error() {
         let uri: Uri = "/mesos/?a=1".parse().unwrap();
         let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static("text/html,*/*"))]);
         assert!(is_browser(&Method::GET, &headers) && !is_browser(&Method::POST, &headers));

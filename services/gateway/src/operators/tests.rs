@@ -176,7 +176,7 @@ async fn a_server_gateway_reaches_the_cluster_service_and_the_schedulers_of_the_
 }
 
 #[tokio::test]
-async fn each_route_leads_to_its_server() {
+async fn each_route_reaches_its_backend() {
     let (marathon, dns) = (start_master(None).to_string(), start_master(None).to_string());
     let gateway =
         start(start_master(None), &[("marathon", &marathon), ("dns", &dns), ("hostname", "gw.test")]).await;
@@ -220,7 +220,7 @@ async fn each_route_leads_to_its_server() {
 }
 
 #[tokio::test]
-async fn dcoscli_finds_what_it_needs() {
+async fn endpoints_needed_by_dcoscli_are_served() {
     let gateway = start(start_master(None), &[("hostname", "gw.test"), ("cluster", "mine")]).await;
     let get = async |path: &str| {
         let response = send(gateway, &[&format!("GET {path} HTTP/1.1"), "Accept-Encoding: gzip"], "").await;
@@ -237,7 +237,7 @@ async fn dcoscli_finds_what_it_needs() {
 }
 
 #[tokio::test]
-async fn logins_in_a_file_are_replaced_by_the_gateways_own() {
+async fn file_credentials_are_replaced_with_the_gateways_own() {
     let file = |content: &str| {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), content).unwrap();
@@ -312,7 +312,7 @@ async fn a_token_of_the_cluster_signs_a_browser_in() {
 }
 
 #[tokio::test]
-async fn logins_of_the_master_go_on_with_each_request() {
+async fn master_credentials_are_forwarded_with_each_request() {
     let gateway = start(start_master(Some(BASIC)), &[("hostname", "gw.test")]).await;
     for path in ["/mesos/state", "/pkgpanda/active.buildinfo.full.json"] {
         let response = send(gateway, &[&format!("GET {path} HTTP/1.1")], "").await;
@@ -355,7 +355,7 @@ async fn browsers_sign_in_on_a_page() {
 }
 
 #[tokio::test]
-async fn the_console_has_the_users_of_the_gateway() {
+async fn console_accepts_the_gateways_users() {
     let login = |headers: http::HeaderMap| async move {
         headers.get(AUTHORIZATION).map_or("nobody".to_owned(), |login| login.to_str().unwrap().to_owned())
     };
@@ -487,7 +487,7 @@ async fn a_session_is_invalid_after_logout() {
 }
 
 #[tokio::test]
-async fn removed_users_lose_the_pages_of_apps_and_sign_ins_are_audited() {
+async fn removed_users_lose_access_and_sign_ins_are_audited() {
     let is_removed = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let removal = is_removed.clone();
     let master = start_server(move |request, _| {

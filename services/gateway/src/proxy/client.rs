@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_trusted_proxies_name_the_client() {
+    fn only_trusted_proxies_can_set_the_client_address() {
         let trusted = TrustedProxies::parse("10.0.0.0/8, fd00::1").unwrap();
         for (peer, list, expected) in [
             ("192.0.2.1", "10.0.0.2", ("192.0.2.1", false)),

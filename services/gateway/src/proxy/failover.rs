@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_survives_a_lost_leader_and_the_recovery_of_the_next() {
+    async fn read_request_survives_leader_failover() {
         let has_recovered = Arc::new(AtomicBool::new(false));
         let next = start_server(move |_, _| {
             let is_ready = has_recovered.swap(true, Ordering::Relaxed);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_that_has_arrived_is_not_repeated() {
+    async fn delivered_write_request_is_not_retried() {
         let has_answered = Arc::new(AtomicBool::new(false));
         let server = start_server(move |_, _| {
             let is_repeated = has_answered.swap(true, Ordering::Relaxed);

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_of_the_clients_connection_are_removed() {
+    fn hop_by_hop_headers_are_removed() {
         let request = Request::get("/x?y=1")
             .header("host", "shop.example")
             .header("connection", "close, X-Secret, host")
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_of_http_2_become_ordinary_ones() {
+    fn http2_requests_are_converted_to_http1() {
         let request = Request::get("https://me@shop.example:8443/x")
             .version(Version::HTTP_2)
             .header("cookie", "a=1")
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn only_trusted_proxies_describe_the_client() {
+    fn forwarded_headers_are_kept_only_from_trusted_proxies() {
         let request = || {
             let names = [
                 "forwarded",
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_get_their_own_address() {
+    fn host_header_is_set_to_the_upstream_address() {
         let of = |address: &str, tls: Option<&str>| {
             let upstream = Upstream {
                 address: address.parse().unwrap(),

@@ -41,7 +41,7 @@ async fn answer(stream: &mut TcpStream, body: &str) {
 }
 
 #[tokio::test]
-async fn servers_see_who_asks() {
+async fn backends_see_the_client_address() {
     let front = start_proxy(&proxy(), vec![upstream(start_mirror())]);
     let response =
         send(front, &["GET /a%20b?c HTTP/1.1", "X-Forwarded-For: 192.0.2.1", "Keep-Alive: 5"], "").await;
@@ -138,7 +138,7 @@ async fn websockets_pass_through() {
 }
 
 #[tokio::test]
-async fn servers_that_refuse_connections_are_passed_over() {
+async fn servers_that_refuse_connections_are_skipped() {
     let (_socket, refusing) = refusing_address();
     let upstreams = vec![upstream(refusing), upstream(start_mirror())];
     let load = upstreams[0].load.clone().unwrap();
@@ -156,7 +156,7 @@ async fn servers_that_refuse_connections_are_passed_over() {
 }
 
 #[tokio::test]
-async fn only_harmless_requests_are_repeated() {
+async fn only_safe_requests_are_retried() {
     let asked = Arc::new(AtomicUsize::new(0));
     let count = asked.clone();
     let breaking = start_raw_server(move |_, mut stream| {
@@ -176,7 +176,7 @@ async fn only_harmless_requests_are_repeated() {
 }
 
 #[tokio::test]
-async fn requests_move_on_when_the_host_stops_answering() {
+async fn requests_fail_over_when_the_host_stops_responding() {
     // The request's connection fills the accept queue, so the kernel drops further handshakes, like a host that is gone.
     let (socket, silent) = refusing_address();
     let _listener = socket.listen(0).unwrap();
@@ -188,7 +188,7 @@ async fn requests_move_on_when_the_host_stops_answering() {
 }
 
 #[tokio::test]
-async fn connections_are_used_again_until_the_server_closes_them() {
+async fn connections_are_reused_until_the_server_closes_them() {
     // Each connection answers two requests.
     let server = start_raw_server(|number, mut stream| async move {
         for _ in 0..2 {
@@ -228,7 +228,7 @@ async fn responses_without_a_body_keep_their_headers() {
 }
 
 #[tokio::test]
-async fn the_time_out_begins_after_the_request() {
+async fn timeout_starts_after_the_request_is_sent() {
     let server = start_raw_server(|_, mut stream| async move {
         let request = read_until(&mut stream, "\r\n\r\n").await;
         if request.starts_with("POST") {
@@ -254,7 +254,7 @@ async fn the_time_out_begins_after_the_request() {
 }
 
 #[tokio::test]
-async fn servers_decide_whether_a_body_is_sent() {
+async fn expect_continue_is_decided_by_the_upstream() {
     let server = start_raw_server(|number, mut stream| async move {
         let head = read_until(&mut stream, "\r\n\r\n").await;
         assert!(head.contains("\r\nexpect: 100-continue\r\n"), "{head}");

@@ -41,7 +41,7 @@ fn a_volume_that_is_created_again_is_empty() {
 }
 
 #[test]
-fn files_stay_if_the_end_of_their_volume_is_not_written() {
+fn volume_files_are_kept_if_the_destroy_checkpoint_fails() {
     let (work, mut file, one, data) = with_volume();
     // The temporary file can't be created.
     fs::create_dir(work.path().join("meta/resources/reservations.info.tmp")).unwrap();
@@ -51,7 +51,7 @@ fn files_stay_if_the_end_of_their_volume_is_not_written() {
 }
 
 #[test]
-fn a_restart_completes_what_the_checkpoint_names() {
+fn restart_completes_checkpointed_operations() {
     for to in [None, Some(volume("web", "v"))] {
         let (work, file, one, data) = with_volume();
         let departures = vec![Departure { from: one.to_wire(), to: to.as_ref().map(Resource::to_wire) }];
@@ -67,7 +67,7 @@ fn a_restart_completes_what_the_checkpoint_names() {
 }
 
 #[test]
-fn a_volume_does_not_move_over_other_files() {
+fn moving_a_volume_never_overwrites_other_files() {
     let (work, mut file, from, data) = with_volume();
     fs::create_dir_all(work.path().join("volumes/roles/web/v/old")).unwrap();
     let to = volume("web", "v");
@@ -76,7 +76,7 @@ fn a_volume_does_not_move_over_other_files() {
 }
 
 #[test]
-fn files_outlive_a_damaged_checkpoint_and_come_back_with_their_volume() {
+fn volume_files_survive_a_corrupt_checkpoint() {
     let (work, _, one, data) = with_volume();
     fs::write(work.path().join("meta/resources/reservations.info"), "rubbish").unwrap();
     assert!(matches!(restart(&work), Err(CheckpointError::Damaged { .. })));

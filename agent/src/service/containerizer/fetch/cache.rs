@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_used_file_makes_room() {
+    fn least_used_cache_entry_is_evicted() {
         let place = tempfile::tempdir().unwrap();
         let cache = Cache::new(place.path().join("cache"), 10);
         let keep = |name: &str, bytes: &[u8]| cache.add(key(name), &of(bytes), &|| false).unwrap();
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn who_wants_the_same_waits() {
+    fn concurrent_fetches_of_one_uri_wait_for_the_first() {
         let cache = Cache::new(PathBuf::from("/none"), 10);
         let first = cache.download_lock(&key("a"));
         let held = first.try_lock().unwrap();

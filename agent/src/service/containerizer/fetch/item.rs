@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn names_say_what_is_done() {
+    fn file_extension_selects_the_fetch_action() {
         for (value, output, action) in [
             ("http://a/b/app.tar", "app.tar", FileAction::Unpack),
             ("  https://a/app.tgz ", "app.tgz", FileAction::Unpack),
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_the_host() {
+    fn local_uris_resolve_to_host_paths() {
         let home = Some(Path::new("/opt/home"));
         for (value, home, path) in [
             ("/etc/app.tgz", None, "/etc/app.tgz"),
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_say_why_and_no_secret() {
+    fn fetch_errors_give_the_reason_without_secrets() {
         let output = |name: &str| Uri { output_file: Some(name.to_owned()), ..uri("http://a/b") };
         for (uri, why) in [
             (uri("hdfs://store/x.tgz"), "hdfs:// is not supported"),

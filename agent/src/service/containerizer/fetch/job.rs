@@ -344,7 +344,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_takes_the_place_of_what_an_archive_left_there() {
+    fn fetched_file_replaces_an_extracted_entry() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         fs::write(path("kept"), "kept").unwrap();

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_operator_and_modes_allow() {
+    fn local_fetch_obeys_allowed_directories_and_file_modes() {
         let place = tempfile::tempdir().unwrap();
         let path = |name: &str| place.path().join(name);
         let mode =

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_tasks_have_the_reason_in_their_message() {
+    fn fetch_failure_reason_is_reported_for_tasks_but_not_executors() {
         let message = |program| failure_message(&launch_of(program, Resources::none()), "'x': it is gone");
         assert!(message(Program::Task(Arc::default())).ends_with("': 'x': it is gone"));
         assert!(message(Program::Executor(Arc::default())).ends_with("': exited with status 1"));

@@ -49,7 +49,7 @@ fn standalone_containers_have_limits_of_their_own() {
 }
 
 #[test]
-fn nested_containers_share_the_limits_around_them_unless_they_have_their_own() {
+fn nested_containers_share_parent_limits_unless_they_set_their_own() {
     let top = runtime::ContainerId::new("top").unwrap();
     let inner = of(task("cpus:1"), true).unwrap();
     assert_eq!((inner.shares_limits_with.as_ref(), inner.shares_ipc_with.as_ref()), (Some(&top), Some(&top)));
@@ -63,7 +63,7 @@ fn nested_containers_share_the_limits_around_them_unless_they_have_their_own() {
 }
 
 #[test]
-fn commands_of_api_calls_find_only_their_sandbox() {
+fn api_containers_get_only_the_sandbox_variable() {
     let program = Program::Client { parent: None, task: Arc::default() };
     let launch = launch_of(program, Resources::none());
     let prepared = prepared(Network::Host);

@@ -32,7 +32,7 @@ fn prepared(network: Network) -> Prepared<'static> {
 }
 
 #[test]
-fn tasks_in_a_group_share_what_their_executor_has() {
+fn tasks_in_a_group_share_the_executors_container_setup() {
     let overhead = Overhead { cpus: Milli::from_millis(100), mem: Milli::ZERO };
     let config = Config { overhead, ..defaults() };
     let top = runtime::ContainerId::new("top").unwrap();
@@ -72,7 +72,7 @@ fn a_task_in_a_group_without_a_command_is_started_and_fails() {
 }
 
 #[test]
-fn some_options_are_for_groups_and_some_are_not() {
+fn container_options_are_validated_for_task_groups() {
     let linux = |share_cgroups, share_pid_namespace| {
         with_linux(v1::LinuxInfo { share_cgroups, share_pid_namespace, ..Default::default() })
     };
@@ -88,7 +88,7 @@ fn some_options_are_for_groups_and_some_are_not() {
 }
 
 #[test]
-fn groups_have_user_namespaces_and_none_of_the_hosts_files() {
+fn task_groups_in_user_namespaces_get_no_host_files() {
     let ids = runtime::IdRange { base: 200_000, length: 65_536 };
     let config = Config { user_namespace: Some(ids), ..defaults() };
     let of = |program: &Program, image| {
@@ -115,7 +115,7 @@ fn variables(config: &Config, program: Program, prepared: &Prepared<'_>, checkpo
 
 /// Recorded cases 1-executor/environment, environment-checkpoint and 2-group/environment.
 #[test]
-fn the_variables_of_mesos() {
+fn executors_get_the_mesos_environment_variables() {
     let mut executor = v1::ExecutorInfo::default();
     let config = defaults();
     let custom = Program::Executor(Arc::new(executor.clone()));
@@ -154,7 +154,7 @@ fn the_variables_of_mesos() {
 }
 
 #[test]
-fn executors_in_a_network_of_their_own_reach_an_agent_on_the_loopback_interface() {
+fn executors_in_a_private_network_reach_an_agent_on_loopback() {
     let in_bridge = Prepared {
         gateway: Some([10, 215, 0, 1].into()),
         ..prepared(Network::Attached(AttachedNetwork::default()))
@@ -174,7 +174,7 @@ fn executors_in_a_network_of_their_own_reach_an_agent_on_the_loopback_interface(
 }
 
 #[test]
-fn executors_in_a_named_network_have_a_socket_of_their_own() {
+fn executors_in_a_overlay_network_have_a_socket_of_their_own() {
     let network = Network::Attached(AttachedNetwork::default());
     let with_socket = Prepared { agent_port: Some(40_000), ..prepared(network) };
     let all = variables(&defaults(), Program::Executor(Arc::default()), &with_socket, false);

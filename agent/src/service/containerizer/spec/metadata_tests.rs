@@ -73,7 +73,7 @@ async fn pulled(store: &ImageStore, layout: &Path) -> ImageConfig {
 
 #[tokio::test]
 #[ignore = "needs busybox"]
-async fn k15_labels_and_annotations_of_an_image_steer_nothing() {
+async fn k15_image_labels_and_annotations_have_no_effect() {
     testkit::require_programs(&["busybox"]);
     let dir = tempfile::tempdir().unwrap();
     let keys = keys();

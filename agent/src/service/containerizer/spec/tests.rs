@@ -147,7 +147,7 @@ pub(super) fn overlay() -> Rootfs {
 }
 
 #[test]
-fn a_task_with_an_image() {
+fn task_spec_combines_task_and_image_settings() {
     let image = image();
     let spec = spec(
         &defaults(),
@@ -195,7 +195,7 @@ fn a_task_with_an_image() {
 }
 
 #[test]
-fn a_task_without_an_image_works_in_its_sandbox() {
+fn task_without_an_image_starts_in_its_sandbox() {
     let spec =
         spec(&defaults(), &launch(task("cpus:1;mem:64")), Path::new("/srv/s"), None, Network::Host).unwrap();
     assert_eq!((spec.rootfs, spec.cwd.to_str()), (Rootfs::Host, Some("/srv/s")));
@@ -203,7 +203,7 @@ fn a_task_without_an_image_works_in_its_sandbox() {
 }
 
 #[test]
-fn users() {
+fn user_is_selected_from_task_framework_or_image() {
     let image = image();
     let of = |defaults: &Config, own: Option<&str>, framework: &str| {
         let mut task = task("cpus:1");
@@ -248,7 +248,7 @@ fn a_container_of_type_docker_has_the_user_of_its_image() {
 }
 
 #[test]
-fn a_task_reads_what_it_asks_for() {
+fn stdin_is_null_a_pipe_or_a_terminal_as_requested() {
     let of = |change: &dyn Fn(&mut v1::TaskInfo)| {
         let mut task = task("cpus:1");
         change(&mut task);
@@ -264,7 +264,7 @@ fn a_task_reads_what_it_asks_for() {
 }
 
 #[test]
-fn limits_as_mesos_sets_them() {
+fn limits_are_set_as_in_mesos() {
     let limits = |resources: &str, limits: &[(&str, f64)], cfs: bool| {
         let mut task = task(resources);
         task.limits = limits
@@ -321,7 +321,7 @@ fn an_overhead_is_added_to_requests_and_limits() {
 }
 
 #[test]
-fn what_is_not_supported_or_wrong_is_named() {
+fn unsupported_and_invalid_settings_are_reported() {
     let of = |change: &dyn Fn(&mut v1::TaskInfo)| {
         let mut task = task("cpus:1");
         change(&mut task);
@@ -335,7 +335,7 @@ fn what_is_not_supported_or_wrong_is_named() {
 }
 
 #[test]
-fn checks_are_made_in_the_container() {
+fn checks_run_inside_the_container() {
     let mut info = task("cpus:1");
     info.health_check = Some(v1::HealthCheck { command: info.command.clone(), ..Default::default() });
     let mut check = v1::CheckInfo { tcp: Some(v1::check_info::Tcp { port: 80 }), ..Default::default() };
@@ -347,7 +347,7 @@ fn checks_are_made_in_the_container() {
 }
 
 #[test]
-fn rlimits_come_in_pairs() {
+fn rlimits_need_both_soft_and_hard_values() {
     let limits = |soft: Option<u64>, hard: Option<u64>| {
         let mut limit = v1::r_limit_info::RLimit { soft, hard, ..Default::default() };
         limit.set_type(RlimitType::RlmtNofile);
@@ -369,7 +369,7 @@ pub(super) fn with_linux(linux: v1::LinuxInfo) -> v1::TaskInfo {
 
 /// isolators.md: namespaces/pid and namespaces/ipc share with the agent, refused when that is disallowed.
 #[test]
-fn what_is_shared_with_the_host_is_allowed_by_the_operator() {
+fn sharing_with_the_host_requires_operator_permission() {
     let pid = with_linux(v1::LinuxInfo { share_pid_namespace: Some(true), ..Default::default() });
     let ipc = with_linux(v1::LinuxInfo { ipc_mode: Some(IpcMode::ShareParent.into()), ..Default::default() });
     for (task, flag) in [
@@ -388,7 +388,7 @@ fn what_is_shared_with_the_host_is_allowed_by_the_operator() {
 
 /// isolators.md: shm_size only with PRIVATE.
 #[test]
-fn shared_memory_has_a_size_of_its_own_only_in_private() {
+fn shm_size_requires_private_ipc_mode() {
     let linux = |mode: Option<IpcMode>, size| v1::LinuxInfo {
         ipc_mode: mode.map(Into::into),
         shm_size: size,
@@ -405,7 +405,7 @@ fn shared_memory_has_a_size_of_its_own_only_in_private() {
 
 /// behaviour.md section 5: share_cgroups=false on a task that is in no group is an error.
 #[test]
-fn sharing_cgroups_is_for_task_groups() {
+fn share_cgroups_is_only_valid_in_task_groups() {
     let linux = |share| with_linux(v1::LinuxInfo { share_cgroups: share, ..Default::default() });
     assert!(check(&linux(Some(false))).unwrap_err().contains("share_cgroups"));
     assert_eq!(check(&linux(Some(true))), Ok(()));
@@ -414,7 +414,7 @@ fn sharing_cgroups_is_for_task_groups() {
 
 /// isolators.md: isolation that an operator sets is never dropped silently.
 #[test]
-fn a_user_namespace_needs_an_image_and_shares_nothing() {
+fn user_namespace_requires_an_image_and_no_shared_namespaces() {
     let ids = IdRange { base: 200_000, length: 65_536 };
     let defaults = Config { user_namespace: Some(ids), shares_pid: true, shares_ipc: true, ..defaults() };
     let image = image();
@@ -434,7 +434,7 @@ fn a_user_namespace_needs_an_image_and_shares_nothing() {
 }
 
 #[test]
-fn limits_of_the_operator_are_every_containers() {
+fn operator_limits_apply_to_every_container() {
     let limits = Limits { cpuset_cpus: Some("0".to_owned()), io_weight: Some(7), ..Limits::default() };
     let defaults = Config { limits, ..defaults() };
     let all = limits_of(&defaults, &task("cpus:1;mem:64"));

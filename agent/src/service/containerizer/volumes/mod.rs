@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_operator_allows_is_found_and_made() {
+    fn only_allowed_host_paths_are_resolved_and_created() {
         let place = tempfile::tempdir().unwrap();
         let top = fs::canonicalize(place.path()).unwrap();
         for directory in ["allowed/inner", "made", "other"] {

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_names_belong_to_the_team_group_or_role() {
+    fn unqualified_volume_names_are_scoped_to_team_group_or_role() {
         for (workload, role, is_restricted, expected) in [
             ("/", "*", false, "/"),
             ("/web", "marathon", false, "/"),

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_source() {
+    fn every_volume_source_type_is_parsed() {
         assert_eq!(read(""), Ok(Vec::new()));
         let host = || VolumeSource::Host("/h".into());
         let sandbox = || VolumeSource::Sandbox("a/b".into());
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_may_be_that_of_the_executor() {
+    fn sandbox_volume_can_refer_to_the_parent() {
         for (kind, is_in_parent) in [("SELF", false), ("PARENT", true)] {
             let path = format!(r#""sandbox_path":{{"type":"{kind}","path":"a/b"}}"#);
             let [one] = wanted(&of("SANDBOX_PATH", &path)).unwrap().try_into().unwrap();
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_mounted_is_named() {
+    fn invalid_volumes_are_reported() {
         let image = r#"{"mode":"RO","container_path":"/c","host_path":"/h","image":{"type":"DOCKER"}}"#;
         let large = "QUFB".repeat(MAX_SECRET_BYTES / 3 + 1);
         for (volumes, why) in [
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_of_docker_run_come_last() {
+    fn docker_parameter_volumes_are_mounted_last() {
         let parameter =
             |key: &str, value: &str| v1::Parameter { key: key.to_owned(), value: value.to_owned() };
         let docker = v1::container_info::DockerInfo {

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_those_of_the_times() {
+    fn statistics_are_computed_from_run_durations() {
         let times: Vec<Duration> = (1..=100).map(Duration::from_secs).collect();
         let of = |name: &str, times: &[Duration]| Figure::named(name).unwrap().of(times);
         assert_eq!([of("99thPercentile", &times), of("median", &times)], [99_000, 50_000]);

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_say_where_an_app_is_reached() {
+    fn app_addresses_are_derived_from_labels() {
         let definition =
             PortDefinition { labels: labels(&[("VIP_0", "/web:80")]), ..PortDefinition::default() };
         let spec = Spec {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_of_traefik_name_hosts() {
+    fn hosts_are_extracted_from_traefik_rules() {
         for (rule, expected) in [
             ("Host(`a.example`) && PathPrefix(`/x`)", &["a.example"][..]),
             ("Host(`a.example`, `b.example`) || Host('c.example')", &["a.example", "b.example", "c.example"]),

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_have_their_kind() {
+    fn attributes_keep_their_type() {
         for (text, kind, value) in [
             ("r1", "text", json!("r1")),
             ("2.5", "scalar", json!(2.5)),

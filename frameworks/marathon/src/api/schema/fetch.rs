@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uris_have_no_blanks_and_braces() {
+    fn uris_with_spaces_or_braces_are_rejected() {
         for good in
             ["http://files.example.org/a%20b.tgz?x=[1]#y", "hdfs://store/x.tgz", "/etc/a.tgz", "http://é/"]
         {

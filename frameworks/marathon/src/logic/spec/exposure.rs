@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ports_that_something_leads_to_need_a_server() {
+    fn only_exposed_ports_need_a_listener() {
         let definitions = Some(vec![PortDefinition::default(); 2]);
         let worker = Spec { port_definitions: definitions, ..Spec::default() };
         assert!(worker.served_ports(&[31_000, 31_001]).is_empty());
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn one_check_is_left_to_the_agent() {
+    fn one_health_check_is_delegated_to_the_agent() {
         let definition = PortDefinition { labels: labels(&["VIP_0"]), ..PortDefinition::default() };
         let of = |health_checks: &[HealthCheck], mode: NetworkMode| {
             let (port_definitions, networks) =

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_name_interface_and_address() {
+    fn labels_set_interface_name_and_address() {
         let blue = named("blue", &[(INTERFACE_NAME, "eth1"), (IP_ADDRESS, " 10.0.0.5 ")]);
         let wanted = WantedInterface {
             network: "blue".to_owned(),
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_check_ports_that_only_the_network_has() {
+    fn agents_check_ports_that_are_only_on_the_container_network() {
         let mapping = |host_port| PortMapping { host_port, ..PortMapping::default() };
         let port_mappings = Some(vec![mapping(None), mapping(Some(0))]);
         let container = Some(Container { port_mappings, ..Container::default() });

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_exact() {
+    fn capacity_fractions_round_exactly() {
         let of = |share: f64, count| {
             let share = Share::from_f64(share).unwrap();
             (share.of_rounded_up(count), share.of_rounded_down(count))

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_options() {
+    fn options_are_parsed_from_labels() {
         for (value, seconds) in [("0", 0), (" 30", 30), ("2mins", 120)] {
             let delay = Some(Duration::from_secs(seconds));
             assert_eq!(read(DRAIN_DELAY, value).unwrap().drain_delay, delay, "{value}");
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_ones_are_named() {
+    fn invalid_option_labels_are_reported() {
         for (name, value, expect) in [
             (DRAIN_DELAY, "soon", "'soon' is not a duration"),
             (DRAIN_DELAY, "-1", "not a duration"),

@@ -50,7 +50,7 @@ fn running(app: &Value, port: u16) -> (InstanceId, View) {
 }
 
 #[test]
-fn ports_are_checked_where_they_are_reached() {
+fn health_checks_use_the_reachable_address_of_a_port() {
     let checked_at = |mut app: Value, check: &Value| {
         app["id"] = json!("/web");
         app["healthChecks"] = json!([check]);
@@ -126,7 +126,7 @@ async fn first_result(answer: Option<&'static str>) -> Result<(), String> {
 }
 
 #[tokio::test]
-async fn results_are_those_of_marathon() {
+async fn results_match_marathon() {
     let redirect = "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n";
     assert_eq!(first_result(Some(redirect)).await, Ok(()));
     let broken = first_result(Some("HTTP/1.1 500 Oops\r\nContent-Length: 0\r\n\r\n")).await;
@@ -135,7 +135,7 @@ async fn results_are_those_of_marathon() {
 }
 
 #[tokio::test]
-async fn a_quick_failure_after_a_slow_answer_counts() {
+async fn fast_failure_after_a_slow_success_is_reported() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {

@@ -167,7 +167,7 @@ fn log(lines: &[(u64, &str)]) -> Vec<Line> {
 }
 
 #[test]
-fn violations_are_found() {
+fn checker_detects_invariant_violations() {
     let first = [(1, "registry taken over epoch=5 zxid=1"), (2, "leading epoch=5 agents=1")];
     let second = [(5, "registry taken over epoch=6 zxid=4"), (6, "leading epoch=6 agents=1")];
     let check = |one: &[(u64, &str)], two: &[(u64, &str)], agent: &[(u64, &str)]| {

@@ -220,7 +220,7 @@ fn number_from_env(variable: &str) -> Option<u64> {
 
 #[test]
 #[ignore = "needs root, cgroup2"]
-fn nothing_is_lost_or_done_twice_while_everything_fails() {
+fn no_work_is_lost_or_duplicated_under_random_faults() {
     needs!("java", "ip", "nft", "nsenter", "unshare");
     let soak = testkit::is_soak();
     let seed = number_from_env("SEED").unwrap_or_else(|| scheduler::now_micros() % 1_000_000);

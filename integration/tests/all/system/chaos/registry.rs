@@ -121,7 +121,7 @@ impl Write {
 }
 
 #[test]
-fn a_write_after_a_takeover_is_found() {
+fn write_by_a_deposed_leader_is_detected() {
     let write = |zxid, session, epoch, serial| Write {
         zxid,
         session,

@@ -13,19 +13,19 @@ use integration::{OrFail, needs};
 
 /// Tests of the runtime that run in the machine.
 const RUNTIME_TESTS: [&str; 17] = [
-    "isolation::k12_cgroups_can_not_be_changed_from_inside",
+    "isolation::k12_cgroups_cannot_be_changed_from_inside",
     "isolation::k18_only_default_devices_are_allowed",
     "threats::k18_devices_stay_denied_without_a_keeper_and_in_nested_cgroups",
     "limits::cpus_and_memory_nodes_can_be_selected",
     "limits::disk_throughput_is_limited_and_counted",
-    "limits::the_io_weight_is_set_or_refused_by_name",
+    "limits::io_weight_is_applied_or_reported_as_unsupported",
     "limits::huge_pages_are_limited_or_the_missing_controller_is_reported",
     "limits::statistics_are_complete_with_and_without_the_keeper",
-    "limits::requested_memory_is_protected_around_the_containers",
+    "limits::requested_memory_is_protected_in_parent_cgroups",
     "limits::an_oom_kill_is_distinguished_from_other_kills",
     "limits::limits_of_a_running_container_can_be_changed",
-    "namespaces::root_of_a_user_namespace_is_nobody_outside",
-    "output::limits_can_be_read_inside",
+    "namespaces::user_namespace_root_is_unprivileged_on_the_host",
+    "output::cgroup_limits_are_readable_inside_the_container",
     "neighbours::k20_sockets_refuse_containers_on_the_hosts_network",
     "sharing::a_container_without_a_command_lasts_until_it_is_killed",
     "sharing::containers_in_one_network_reach_each_other_but_not_the_hosts_loopback",
@@ -54,7 +54,7 @@ fn runtime_tests() -> PathBuf {
 
 #[test]
 #[ignore = "needs root, Debian, x86-64"]
-fn pure_cgroup_v2() {
+fn containers_run_on_a_pure_cgroup_v2_host() {
     needs!("qemu-system-x86_64", "mmdebstrap", "umoci");
     let tests = runtime_tests();
     let probe = build_dir().join("keeper-probe");

@@ -48,7 +48,7 @@ fn wait_until_reached(cluster: &SharedCluster, urls: &[String]) {
 
 #[test]
 #[ignore = "needs root"]
-fn containers_reach_their_team_the_outside_and_what_is_exposed() {
+fn containers_reach_their_team_the_internet_and_exposed_ports() {
     let cluster = SharedCluster::start();
     let mut httpd = cluster.outside().command("busybox");
     let _outside = Daemon::start("httpd", httpd.args(["httpd", "-f"]), &cluster.master.path("httpd.log"));

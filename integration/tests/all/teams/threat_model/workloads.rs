@@ -129,7 +129,7 @@ fn assert_data_of_bank_is_private(cluster: &SharedCluster) {
 
 #[test]
 #[ignore = "needs root"]
-fn members_stay_within_their_names_secrets_and_quota() {
+fn members_are_confined_to_their_teams_names_secrets_and_quota() {
     let cluster = SharedCluster::start();
     let exposed = |id: &str, host: &str| {
         let mut app = cluster.app(id, &format!("echo {id} >index.html; exec httpd -f -p $PORT0"));

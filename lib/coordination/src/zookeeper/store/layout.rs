@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_names_and_back() {
+    fn keys_round_trip_through_node_names() {
         for key in ["1b2-S0", "a b/c", ".", "..", "a.b", "%41", "ä\u{1}", ""] {
             let name = name_of(key);
             assert!(name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.%".contains(c)), "{name}");

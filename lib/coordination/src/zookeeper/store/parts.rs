@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_never_taken_for_a_list() {
+    fn value_is_never_mistaken_for_a_part_list() {
         let list = PartList { bytes: 3, parts: vec!["7-1-0".to_owned()] };
         let content = list.content();
         assert_eq!(PartList::read(&content).unwrap(), Some(list));

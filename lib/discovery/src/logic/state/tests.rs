@@ -67,7 +67,7 @@ fn tasks(state: &State) -> String {
 }
 
 #[test]
-fn tables_follow_tasks() {
+fn tables_track_task_changes() {
     let mut state = State::default();
     assert!(!state.directory().is_known() && state.directory().leader().is_none());
     state.step(at(0), snapshot(&[1, 2], &[("web.1", 1)], &[]));
@@ -100,7 +100,7 @@ fn tables_follow_tasks() {
 }
 
 #[test]
-fn health_stays_until_the_next_result() {
+fn health_status_is_kept_until_the_next_result() {
     let mut state = State::default();
     state.step(at(0), snapshot(&[1], &[("web.1", 1)], &[]));
     let key = task("web.1", 1).0;
@@ -191,7 +191,7 @@ fn a_task_that_ended_without_a_leader_is_removed() {
 
 /// A framework may reuse the id of an ended task.
 #[test]
-fn a_task_is_not_removed_with_another_agent_that_had_its_id() {
+fn removing_an_agent_keeps_a_task_whose_id_moved_elsewhere() {
     for event in [Event::AgentRemoved(agent(1).0), Event::AgentsRecovered(BTreeSet::new()), added(agent(1))] {
         let mut state = State::default();
         state.step(at(0), snapshot(&[1, 2], &[("web.1", 1)], &[]));
@@ -233,7 +233,7 @@ fn differences<K: Ord + Clone, V: PartialEq>(one: &CowMap<K, V>, other: &CowMap<
 proptest! {
     /// After any sequence of events, the changes name each row that differs, and the index matches the tasks.
     #[test]
-    fn changes_are_complete(events in prop::collection::vec(event(), 0..60)) {
+    fn every_state_change_is_reported(events in prop::collection::vec(event(), 0..60)) {
         let mut state = State::default();
         for (second, event) in (0..).zip(events) {
             let before = state.directory().clone();

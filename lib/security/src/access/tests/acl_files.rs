@@ -29,7 +29,7 @@ fn decide(policy: &AccessPolicy, list: &str, principal: Option<&str>, names: &st
 }
 
 #[test]
-fn decisions_are_those_of_mesos() {
+fn decisions_match_mesos() {
     let mut decisions = 0;
     for line in include_str!("mesos_decisions.jsonl").lines() {
         let row: Value = serde_json::from_str(line).unwrap();
@@ -56,7 +56,7 @@ fn files_that_mesos_refuses_are_refused() {
 }
 
 #[test]
-fn messages_name_the_place_and_the_remedy() {
+fn acl_errors_give_the_location_and_remedy() {
     for (text, message) in [
         (r#"{"run_task": []}"#, "run_task: unknown; did you mean run_tasks?"),
         (r#"{"View_Tasks": []}"#, "View_Tasks: unknown; did you mean view_tasks?"),

@@ -117,7 +117,7 @@ fn only_volumes_and_files_of_the_sandbox_are_allowed() {
 }
 
 #[test]
-fn privileges_need_their_rule() {
+fn each_privilege_requires_its_policy_rule() {
     assert_needs(&docker(&json!({"privileged": true})), &[Privileged, HostUsers]);
     for (key, value, rules) in [
         ("env", "A=1", &[][..]),
@@ -206,7 +206,7 @@ fn invalid_policies_are_refused() {
 }
 
 #[test]
-fn networks_and_roles_belong_to_their_paths() {
+fn networks_and_roles_are_restricted_to_their_paths() {
     let policy = json!({"networks": ["shop"], "role": "shop"});
     let grants = set(&AccessRecord::default(), &json!({"path": "/shop/web", "policy": policy})).unwrap();
     let may_join = |path, network| grants.check_network(&Path::of(path), network).is_ok();

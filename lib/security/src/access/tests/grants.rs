@@ -47,7 +47,7 @@ fn token(name: &str, claims: &Value) -> Subject {
 }
 
 #[test]
-fn a_role_holds_at_its_path_and_below() {
+fn role_applies_to_its_path_and_descendants() {
     for (name, action, path, allowed) in [
         ("anna", Action::EditApp, "/shop", true),
         ("anna", Action::LaunchSessionAsUser, "/shop/web/front", true),
@@ -72,7 +72,7 @@ fn a_role_holds_at_its_path_and_below() {
 }
 
 #[test]
-fn a_task_belongs_to_its_label_its_role_or_its_principal() {
+fn task_path_comes_from_label_role_or_principal() {
     for (label, role, principal, path) in [
         (Some("/shop/web"), "eng", Some("marathon"), "/shop/web"),
         (None, "eng/web", Some("spark"), "/eng/web"),
@@ -87,13 +87,13 @@ fn a_task_belongs_to_its_label_its_role_or_its_principal() {
 }
 
 #[test]
-fn at_first_everything_is_allowed() {
+fn everything_is_allowed_by_default() {
     assert!(AccessPolicy::default().rights(Subject::default()).may_all(Action::ALL));
     assert!(AccessPolicy::default().is_open() && !shop().is_open());
 }
 
 #[test]
-fn the_last_admin_stays() {
+fn last_admin_cannot_be_removed() {
     let first = AccessRecord::default();
     assert!(change(&first, revoke("everyone", "/")).unwrap_err().contains("tepui access grant NAME admin"));
     let misspelled = change(&first, grant("opps", "admin", "/")).unwrap();
@@ -127,7 +127,7 @@ fn the_record_has_a_stable_json_form() {
 }
 
 #[test]
-fn limits_of_a_token_only_narrow_and_its_groups_are_teams() {
+fn token_scopes_only_narrow_access_and_groups_map_to_teams() {
     let robot = token("anna", &json!({"access": [["view", "/shop/web"]]}));
     assert!(may(&robot, Action::ViewApp, "/shop/web"));
     assert!(!may(&robot, Action::EditApp, "/shop/web") && !may(&robot, Action::ViewApp, "/shop/db"));

@@ -44,7 +44,7 @@ pub(super) fn finish(tracker: &mut Tracker, number: u64, stage: Option<Stage>) {
 }
 
 #[test]
-fn simultaneous_pulls_form_a_binary_tree_below_one_download() {
+fn concurrent_pulls_form_a_binary_tree_with_one_registry_download() {
     let mut tracker = tracker_of(10_000);
     assert_eq!(ask(&mut tracker, 1, &[]), None);
     for number in 2..=10_000 {
@@ -58,7 +58,7 @@ fn simultaneous_pulls_form_a_binary_tree_below_one_download() {
 }
 
 #[test]
-fn the_children_of_a_lost_parent_cause_one_more_download() {
+fn losing_a_parent_peer_causes_one_extra_registry_download() {
     let mut tracker = tracker_of(7);
     (1..=7).for_each(|number| _ = ask(&mut tracker, number, &[]));
     tracker.leave(LinkId(1));
@@ -67,7 +67,7 @@ fn the_children_of_a_lost_parent_cause_one_more_download() {
 }
 
 #[test]
-fn complete_holders_come_first_and_partial_ones_last() {
+fn peers_with_the_complete_image_are_preferred() {
     let mut tracker = tracker_of(7);
     finish(&mut tracker, 1, Some(Stage::Partial));
     assert_eq!(ask(&mut tracker, 2, &[]), Some(1));
@@ -89,7 +89,7 @@ fn a_free_parent_in_the_same_zone_is_preferred() {
 }
 
 #[test]
-fn images_travel_only_where_they_can_and_may() {
+fn images_are_shared_only_with_reachable_and_permitted_peers() {
     type Change = fn(&mut link::ImagePeer);
     let plain: Change = |_| {};
     let tls: Change = |peer| peer.uses_tls = true;
@@ -131,7 +131,7 @@ fn images_travel_only_where_they_can_and_may() {
 }
 
 #[test]
-fn a_name_is_resolved_only_for_the_same_or_no_credentials() {
+fn tag_is_resolved_only_for_matching_or_anonymous_credentials() {
     let mut tracker = tracker_of(5);
     let reports = [
         ("old", "v1", "", 10),

@@ -48,7 +48,7 @@ fn result(name: &str, valid: Result<(Vec<Resources>, LaunchExecutor), String>) -
 }
 
 #[test]
-fn executors_of_tasks() {
+fn task_executors_are_validated() {
     type Change = fn(&mut ExecutorInfo);
     let changes: &[(&str, Change)] = &[
         ("nothing changed", |_| {}),
@@ -119,7 +119,7 @@ fn older_agents_run_command_tasks_only() {
 }
 
 #[test]
-fn task_groups() {
+fn task_groups_are_validated() {
     type Change = fn(&mut LaunchGroup);
     const USES: &str = "cpus:0.1;mem:32;disk:1";
     let changes: &[(&str, Change)] = &[

@@ -147,7 +147,7 @@ fn nanos(nanoseconds: i64) -> Option<v1::DurationInfo> {
 }
 
 #[test]
-fn identity_and_times() {
+fn task_ids_and_durations_are_validated() {
     let got = table! {
         "nothing changed": |_: &mut TaskInfo| {},
         "empty id": id(""),
@@ -198,7 +198,7 @@ fn only(name: &'static str, value: f64) -> impl FnOnce(&mut TaskInfo) {
 }
 
 #[test]
-fn what_a_task_may_use() {
+fn task_resources_are_validated_against_the_offer() {
     let got = table! {
         "all there is": uses("cpus:4;mem:1024;gpus:4;ports:[31000-31009]"),
         "a thousandth too much": uses("cpus:4.001"),
@@ -256,7 +256,7 @@ fn limit(name: &'static str, value: f64) -> impl FnOnce(&mut TaskInfo) {
 }
 
 #[test]
-fn limits_of_tasks() {
+fn task_limits_are_validated() {
     let got = table! {
         "as requested": limit("cpus", 1.0),
         "more": limit("mem", 128.0),
@@ -302,7 +302,7 @@ fn command(value: Option<&str>) -> v1::CommandInfo {
 }
 
 #[test]
-fn health_checks() {
+fn health_checks_are_validated() {
     let got = table! {
         "no type": health(|_| {}),
         "unknown type": health(|check| check.set_type(health_check::Type::Unknown)),
@@ -351,7 +351,7 @@ fn checks(change: impl FnOnce(&mut CheckInfo)) -> impl FnOnce(&mut TaskInfo) {
 }
 
 #[test]
-fn checks_of_tasks() {
+fn task_checks_are_validated() {
     let got = table! {
         "no type": checks(|_| {}),
         "unknown type": checks(|check| check.set_type(check_info::Type::Unknown)),
@@ -398,7 +398,7 @@ fn secret(kind: v1::secret::Type, value: Option<&'static [u8]>) -> Option<v1::Se
 }
 
 #[test]
-fn environment_variables() {
+fn environment_variables_are_validated() {
     use v1::secret::Type::{Reference, Unknown, Value};
     let got = table! {
         "value": variable(|v| v.value = Some("x".to_owned())),
@@ -448,7 +448,7 @@ fn volume(change: impl FnOnce(&mut v1::Volume)) -> impl FnOnce(&mut TaskInfo) {
 }
 
 #[test]
-fn containers_of_tasks() {
+fn task_containers_are_validated() {
     use v1::volume::source;
     let got = table! {
         "plain": container(|_| {}),

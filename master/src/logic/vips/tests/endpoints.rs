@@ -29,7 +29,7 @@ fn lose(cluster: &mut Cluster, number: u64) {
 }
 
 #[test]
-fn silent_agents_get_traffic_only_if_all_are_silent() {
+fn unresponsive_agents_get_traffic_only_as_a_last_resort() {
     let mut cluster = two_instances();
     let since = Some(cluster.now);
     cluster.step(Event::LinkSilence { link: LinkId(102), since });
@@ -65,7 +65,7 @@ fn unreachable_instances_are_a_fallback_and_return_with_their_agent() {
 }
 
 #[test]
-fn gated_tasks_follow_the_reports_of_their_scheduler() {
+fn readiness_gated_tasks_follow_scheduler_reports() {
     let mut cluster = Cluster::new(2);
     let gate = v1::Label { key: READINESS_GATE.to_owned(), value: None };
     cluster.report(101, &[web("t1", 31_001)]);
@@ -80,7 +80,7 @@ fn gated_tasks_follow_the_reports_of_their_scheduler() {
 
 /// Mesos' TASK_UPDATED comes with the state, and none follows for the status that has the container's address.
 #[test]
-fn an_endpoint_is_published_with_its_running_status() {
+fn endpoint_is_published_together_with_task_running() {
     let mut cluster = Cluster::new(1);
     cluster.report(101, &[v1::Task { state: v1::TaskState::TaskStaging.into(), ..web("t1", 31_001) }]);
     cluster.step(Event::Watch { stream: StreamId(1), caller: Caller::default() });

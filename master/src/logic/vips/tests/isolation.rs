@@ -74,7 +74,7 @@ fn in_overlay(team: &str, port: u32, labels: &[(&str, &str)]) -> v1::Task {
 }
 
 #[test]
-fn only_agents_with_isolated_containers_follow_the_hosts() {
+fn only_agents_with_isolated_containers_get_host_updates() {
     let mut cluster = Cluster::new(2);
     cluster.pass(SECOND * 10);
     cluster.subscribe(1, &["/shop"], 1);
@@ -120,7 +120,7 @@ fn ports_are_open_to_their_team_and_shared_vips_to_all() {
 }
 
 #[test]
-fn a_vip_leads_to_no_host_port_that_its_container_has_not_mapped() {
+fn vip_never_routes_to_an_unmapped_host_port() {
     let mut cluster = Cluster::new(1);
     cluster.report(101, &[in_overlay("shop", 5051, &[])]);
     assert_eq!(cluster.table(1), "");
@@ -143,7 +143,7 @@ fn a_new_leader_closes_ports_only_after_its_recovery() {
 }
 
 #[test]
-fn a_gateway_with_the_role_view_opens_only_ports_of_its_host() {
+fn viewer_gateway_can_open_only_its_own_hosts_ports() {
     let mut cluster = Cluster::new(2);
     cluster.pass(SECOND * 10);
     cluster.isolate();

@@ -225,7 +225,7 @@ impl Cluster {
 }
 
 #[test]
-fn instances_follow_their_tasks() {
+fn vip_backends_track_task_changes() {
     let mut cluster = Cluster::new(2);
     cluster.report(101, &[web("t1", 31_001), web("t2", 31_002)]);
     cluster.report(102, &[web("t3", 31_001)]);
@@ -279,7 +279,7 @@ fn a_task_with_a_health_check_waits_for_its_first_success() {
 }
 
 #[test]
-fn an_address_is_written_before_it_is_sent() {
+fn vip_is_stored_before_it_is_sent_to_agents() {
     let mut cluster = Cluster::new(1);
     cluster.is_held = true;
     cluster.report(101, &[web("t1", 31_001)]);
@@ -291,7 +291,7 @@ fn an_address_is_written_before_it_is_sent() {
 }
 
 #[test]
-fn many_changes_need_few_messages() {
+fn vip_changes_are_coalesced() {
     let mut cluster = Cluster::new(1);
     cluster.report(101, &[web("t1", 31_001)]);
     assert_eq!(cluster.sent, 1);
@@ -311,7 +311,7 @@ fn many_changes_need_few_messages() {
 }
 
 #[test]
-fn agents_get_everything_after_a_registration_if_there_is_anything() {
+fn agents_get_the_full_vip_table_on_registration_unless_empty() {
     let mut cluster = Cluster::new(2);
     cluster.report(101, &[v1::Task { discovery: None, ..web("t1", 31_001) }]);
     cluster.pass(SECOND);
@@ -327,7 +327,7 @@ fn agents_get_everything_after_a_registration_if_there_is_anything() {
 }
 
 #[test]
-fn many_agents_are_informed_in_several_steps() {
+fn updates_to_many_agents_are_batched() {
     let mut cluster = Cluster::new(30);
     let tasks: Vec<v1::Task> = (0..1000).map(|number| web(&format!("t{number}"), 31_000 + number)).collect();
     cluster.report(101, &tasks);
@@ -362,7 +362,7 @@ fn agents_keep_their_tables_until_a_new_master_knows_the_tasks() {
 }
 
 #[test]
-fn a_fixed_address_belongs_to_one_role() {
+fn fixed_vip_is_owned_by_one_role() {
     let mut cluster = Cluster::new(2);
     cluster.report(101, &[task("marathon", "t1", 31_001, "11.1.2.3:80")]);
     // The second task has another port of the address.
@@ -379,7 +379,7 @@ fn a_fixed_address_belongs_to_one_role() {
 }
 
 #[test]
-fn names_get_free_addresses() {
+fn named_vips_get_free_addresses() {
     let mut cluster = Cluster::new(1);
     let tasks = [
         task("marathon", "t1", 31_001, "11.0.0.1:81"),
@@ -415,7 +415,7 @@ fn unused_ports_and_addresses_are_forgotten() {
 }
 
 #[test]
-fn masters_without_a_range_have_no_virtual_addresses() {
+fn masters_without_a_range_have_no_vips() {
     let mut cluster = Cluster::with(Settings { virtual_addresses: None, ..settings() }, 1);
     cluster.report(101, &[web("t1", 31_001)]);
     cluster.pass(HOUR);
@@ -435,7 +435,7 @@ fn container(name: Option<&str>, protocol: Option<&str>) -> v1::ContainerInfo {
 }
 
 #[test]
-fn backends_are_ports_of_the_host() {
+fn vip_backends_are_host_ports() {
     let mapped = "10.9.0.1:31005";
     for (container, scope, number, backends) in [
         (None, None, 31_001, "10.9.0.1:31001"),

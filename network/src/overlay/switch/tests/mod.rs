@@ -180,7 +180,7 @@ fn agents_on_one_host_need_different_ports() {
 
 #[test]
 #[ignore = "needs root"]
-fn removed_parts_are_restored() {
+fn deleted_network_devices_are_restored() {
     on_another_host(|| {
         let host = NetworkNamespace::create().unwrap();
         let endpoints = ["127.0.0.1:4789", "127.0.0.1:4790"];
@@ -243,7 +243,7 @@ fn serve_virtually(table: &mut VipTable, to: SocketAddrV4) -> SocketAddr {
 
 #[test]
 #[ignore = "needs root"]
-fn ports_of_the_host_lead_to_containers() {
+fn host_ports_are_forwarded_to_containers() {
     on_another_host(|| {
         let mut host = HostNetwork::claim(&["10.215.0.0/16".parse().unwrap()], None).unwrap();
         host.maintain([]).unwrap();

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn zk_may_replace_servers_but_not_the_ensemble() {
+    fn zk_flag_can_change_hosts_but_not_the_ensemble() {
         let options = with_zk("zk://me:secret@a,d/tepui").unwrap();
         assert_eq!(options.public_url().unwrap(), "zk://a:2181,d:2181/tepui");
         assert!(options.given_for("zk://a:2181,b:2181/tepui").is_some());

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_third_started_server_begins_the_move() {
+    fn third_server_triggers_the_move_to_zookeeper() {
         let embedded = Storage::Embedded { server: ip(1) };
         assert_eq!(growth(&view(&[1, 2], embedded.clone()), None), None);
         let mut three = view(&[1, 2, 3], embedded);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn zk_can_be_corrected_until_the_state_has_moved() {
+    fn zk_url_can_be_corrected_until_migration_finishes() {
         let external = |url: &str| Ensemble::External { url: url.to_owned() };
         let embedded = Storage::Embedded { server: ip(1) };
         let plan = |storage, url: Option<&str>| growth(&view(&[1], storage), url.map(str::to_owned));

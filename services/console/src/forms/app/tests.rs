@@ -11,7 +11,7 @@ fn written(app: &Value, form: &str) -> Value {
 }
 
 #[test]
-fn a_form_is_a_definition() {
+fn form_converts_to_an_app_definition() {
     let form = "id=+/shop/web+&image=nginx&cpus=0,5&mem=64&instances=2&ports.0.name=http&ports.0.inside=80&ports.0.host=\
         &ports.1.name=&ports.1.inside=&ports.1.host=&volumes.0.inside=/data&volumes.0.host=/srv/data&volumes.0.mode=RO\
         &volumes.1.inside=&volumes.1.host=&volumes.1.mode=RW&check=HTTP&target=/health&grace=5&env=A=1%0D%0A";
@@ -41,7 +41,7 @@ fn sent_back(app: &Value, changes: &[(&str, &str)]) -> Value {
 }
 
 #[test]
-fn what_a_form_does_not_show_stays() {
+fn fields_missing_from_the_form_are_preserved() {
     let app = json!({
         "id": "/a", "instances": "all", "cpus": 1.0, "mem": 128.0, "cmd": "set -e\nexec x", "args": ["x"], "labels": {"team": "shop"},
         "container": {"type": "DOCKER", "docker": {"image": "a:1", "privileged": true}, "portMappings": [
@@ -70,7 +70,7 @@ fn what_a_form_does_not_show_stays() {
 }
 
 #[test]
-fn an_app_joins_networks_and_stays_in_them() {
+fn app_form_sets_and_preserves_networks() {
     let vnet1 = json!({"mode": "container", "name": "vnet1", "labels": {"interfaceName": "eth1"}});
     let mappings = json!([{"containerPort": 80, "name": "http"}, {"containerPort": 81, "hostPort": 0}]);
     let app = json!({"id": "/a", "cmd": "x", "networks": [vnet1], "container": {"type": "MESOS", "portMappings": mappings}});
@@ -105,7 +105,7 @@ fn a_health_check_keeps_its_arguments_until_its_command_changes() {
 }
 
 #[test]
-fn host_names_are_a_label() {
+fn host_names_are_stored_as_a_label() {
     let app = json!({"id": "/a", "cmd": "x", "labels": {"team": "shop"}});
     let exposed = sent_back(&app, &[("hosts", "a.example, b.example")]);
     let labels =
@@ -115,7 +115,7 @@ fn host_names_are_a_label() {
 }
 
 #[test]
-fn ports_of_the_host_are_fixed_or_any() {
+fn host_ports_are_fixed_or_dynamic() {
     let app = json!({"id": "/a", "cmd": "x", "portDefinitions": [{"port": 10_001, "protocol": "udp"}], "requirePorts": false});
     let fixed = sent_back(&app, &[("ports.1.host", "8080")]);
     let ports = json!([{"port": 0, "protocol": "udp"}, {"port": 8080}]);
@@ -140,7 +140,7 @@ fn an_app_without_an_image_can_have_volumes_and_ports() {
 
 /// Users can enter anything as JSON, and then open the form.
 #[test]
-fn items_that_are_no_objects_are_replaced() {
+fn non_object_items_are_replaced() {
     let app = json!({"id": "/a", "cmd": "x", "portDefinitions": [8080], "healthChecks": ["TCP"]});
     let changed = sent_back(&app, &[("ports.1.host", "80"), ("check", "TCP")]);
     assert_eq!(changed["portDefinitions"], json!([{"port": 0}, {"port": 80}]));
@@ -148,7 +148,7 @@ fn items_that_are_no_objects_are_replaced() {
 }
 
 #[test]
-fn each_input_that_cannot_be_used_is_named() {
+fn each_invalid_input_is_reported() {
     let form = "cpus=x&ports.0.inside=b&check=HTTP&interval=often&env=x";
     let errors = Subject::App.write(&Subject::App.new_definition(), &Query::parse(form)).unwrap_err();
     let fields: Vec<&str> = errors.iter().filter_map(|error| Some(error.split_once(':')?.0)).collect();

@@ -11,7 +11,7 @@ fn shown(cluster: serde_json::Value) -> String {
 }
 
 #[test]
-fn a_page_without_trouble_is_quiet() {
+fn healthy_cluster_shows_no_warnings() {
     let html = shown(json!({
         "now": 1000.0, "agents": {"active": 1}, "tasks": {"TASK_RUNNING": 2},
         "total": {"cpus": 4, "mem": 2048}, "used": {"cpus": 1, "mem": 512},
@@ -28,7 +28,7 @@ fn a_page_without_trouble_is_quiet() {
 }
 
 #[test]
-fn troubles_without_a_row_are_counted() {
+fn problems_without_a_row_are_counted() {
     let away = json!([{"id": "S0", "hostname": "node-01", "since": 0}]);
     let cluster = json!({"agents": {"active": 1, "disconnected": 12}, "away": away});
     let jobs =
@@ -40,7 +40,7 @@ fn troubles_without_a_row_are_counted() {
 }
 
 #[test]
-fn an_agent_has_the_words_of_the_master() {
+fn agent_problem_text_comes_from_the_master() {
     let problem = "the disk with /data (--work_dir) is full: less than 1GB are free";
     let agent =
         json!({"id": "S0", "hostname": "node-01", "state": "active", "since": 940, "problem": problem});
@@ -78,7 +78,7 @@ fn hosts_have_short_names() {
 }
 
 #[test]
-fn markup_in_names_is_text() {
+fn markup_in_names_is_escaped() {
     let evil = "</title><script>alert(1)</script>\" onclick=\"x";
     let html = shown(json!({
         "cluster": evil, "now": 1000.0, "agents": {"active": 1}, "total": {"mem": 1},
@@ -92,7 +92,7 @@ fn markup_in_names_is_text() {
 }
 
 #[test]
-fn tasks_that_fail_again_and_again_are_told_once() {
+fn repeated_task_failures_are_shown_once() {
     let task = |id: &str, message: &str| json!({"id": id, "name": "web", "framework_id": "F", "state": "TASK_FAILED", "message": message});
     let html = shown(json!({"failures": [task("c", "exit 3"), task("b", "exit 3"), task("a", "killed")]}));
     assert!(html.contains("exit 3 (2 times)") && html.contains("> killed<"), "{html}");
@@ -100,7 +100,7 @@ fn tasks_that_fail_again_and_again_are_told_once() {
 }
 
 #[test]
-fn a_large_cluster_has_ten_columns() {
+fn large_cluster_is_summarized_in_ten_buckets() {
     let tenths = [812, 640, 1105, 2210, 4380, 7904, 11_206, 12_311, 7420, 2012];
     let html = shown(json!({"agents": {"active": 50_000}, "fill": {"tenths": tenths}}));
     assert_eq!(html.matches("% of their memory allocated").count(), 10);

@@ -52,7 +52,7 @@ fn directory() -> Directory {
 }
 
 #[test]
-fn names_lead_to_records_of_the_own_domain() {
+fn dcos_names_map_to_records_in_the_local_domain() {
     let directory = directory();
     let addresses = |name: &str| {
         let records = node(&directory, name).into_iter().flat_map(Node::records);

@@ -72,7 +72,7 @@ fn of(rules: &Rules, task: &Task, framework: &str) -> Vec<Record> {
 }
 
 #[test]
-fn ids_become_five_digits() {
+fn task_ids_are_hashed_to_five_characters() {
     for (id, hash) in [
         ("test", "iffe9"),
         ("liquor-store.b8db9f73-562f-11e4-a088-c20493233aa5", "4dfjd"),
@@ -84,7 +84,7 @@ fn ids_become_five_digits() {
 }
 
 #[test]
-fn a_task_without_discovery_has_the_ports_of_its_host() {
+fn task_without_discovery_info_publishes_its_host_ports() {
     let task = Task { host_ports: Ranges::one(31_364, 31_365), ..task("car.store") };
     let mut expected = vec![
         "car-store.marathon.mesos. A 10.0.0.1".to_owned(),
@@ -103,7 +103,7 @@ fn a_task_without_discovery_has_the_ports_of_its_host() {
 }
 
 #[test]
-fn a_task_with_discovery_has_its_ports() {
+fn task_with_discovery_info_publishes_its_declared_ports() {
     let netinfo = vec!["10.3.0.1".parse().unwrap()];
     let task = Task {
         host_ports: Ranges::one(31_000, 31_000),
@@ -134,7 +134,7 @@ fn a_task_with_discovery_has_its_ports() {
 }
 
 #[test]
-fn a_name_to_be_found_by_counts_twice() {
+fn discovery_name_is_published_verbatim_and_normalized() {
     let task = Task { discovery: discovered("pg.db_1.prod", &[("", 5432, "tcp")]), ..task("x") };
     check(
         &of(&rules(), &task, "Marathon"),
@@ -158,7 +158,7 @@ fn a_name_to_be_found_by_counts_twice() {
 
 /// A host port is forwarded into the container. Nothing listens on that port at the container's own address.
 #[test]
-fn a_mapped_port_is_at_its_agent() {
+fn mapped_port_resolves_to_its_agent() {
     let mut task = Task { discovery: discovered("web", &[("", 31_005, "tcp")]), ..task("web") };
     let target = |task: &Task| {
         let all = of(&rules(), task, "marathon");
@@ -175,7 +175,7 @@ fn a_mapped_port_is_at_its_agent() {
 }
 
 #[test]
-fn the_first_source_with_addresses_counts() {
+fn first_ip_source_with_addresses_wins() {
     let ips = |text: &str| text.split_whitespace().map(|ip| ip.parse().unwrap()).collect::<Vec<IpAddr>>();
     let addresses = TaskAddresses {
         netinfo: ips("10.3.0.1 fd01:b::1:8000:2"),
@@ -198,7 +198,7 @@ fn the_first_source_with_addresses_counts() {
 }
 
 #[test]
-fn names_that_no_query_can_hold_are_left_out() {
+fn invalid_dns_names_are_omitted() {
     let long = "a".repeat(63);
     let of = |name: &str, framework: &str| lines(&of(&rules(), &task(name), framework));
     // The label has no room for the suffix, so the name is cut.
@@ -210,7 +210,7 @@ fn names_that_no_query_can_hold_are_left_out() {
 }
 
 #[test]
-fn rfc_952_is_for_frameworks_too() {
+fn rfc_952_also_applies_to_framework_names() {
     let rules = Rules { labels: LabelRule::Rfc952, domain: "a.example".to_owned(), ..rules() };
     let records = of(&rules, &task("some_box"), "chronos with a space AND MIXED CASE-2.0.1");
     let name = "some-box.chronoswithaspaceandmixe.a.example. A 10.0.0.1";
@@ -218,7 +218,7 @@ fn rfc_952_is_for_frameworks_too() {
 }
 
 #[test]
-fn agents_and_frameworks_have_names() {
+fn agents_and_frameworks_get_dns_records() {
     let agent = |text: &str| of_agent(&rules(), &Agent { address: text.parse().unwrap() });
     check(&agent("10.0.0.1:5051"), &["slave.mesos. A 10.0.0.1", "_slave._tcp.mesos. SRV slave.mesos. 5051"]);
     check(&agent("[fd00::1]:1"), &["slave.mesos. AAAA fd00::1", "_slave._tcp.mesos. SRV slave.mesos. 1"]);
@@ -284,7 +284,7 @@ fn masters_are_numbered_as_listed() {
 }
 
 #[test]
-fn this_server_has_a_name() {
+fn dns_server_has_its_own_record() {
     check(&of_name_server(&rules()), &["ns1.mesos. A 10.0.0.9", "ns1.mesos. AAAA fd00::9"]);
 }
 

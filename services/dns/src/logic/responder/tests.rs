@@ -77,7 +77,7 @@ fn shown(answer: &Message) -> Vec<String> {
 }
 
 #[test]
-fn names_are_answered() {
+fn known_names_are_resolved() {
     let (responder, directory) = (Responder::new(authority()), directory(1));
     let soa = "authority mesos. 60 IN SOA ns1.mesos. root.ns1.mesos. 7 60 600 86400 30";
     for (name, kind, expected) in [
@@ -122,7 +122,7 @@ fn names_are_answered() {
 
 /// DC/OS has a zone for each kind of names, whose SOA record lets clients remember that a name doesn't exist.
 #[test]
-fn names_of_dcos_are_answered() {
+fn dcos_names_are_resolved() {
     let (responder, directory) = (Responder::new(authority()), directory(1));
     let soa = |zone: &str| format!("{zone} 60 IN SOA ns1.mesos. root.ns1.mesos. 7 60 600 86400 30");
     let missing = |zone: &str| format!("authority {}", soa(zone));
@@ -159,7 +159,7 @@ fn names_of_dcos_are_answered() {
 }
 
 #[test]
-fn the_operator_may_forward_names_of_dcos() {
+fn dcos_names_can_be_forwarded() {
     let (directory, packet) = (directory(1), query("web.marathon.l4lb.thisdcos.directory.", RecordType::A));
     let packet = packet.to_vec().unwrap();
     for (domain, is_forwarded) in [
@@ -183,7 +183,7 @@ fn sorted(packet: &[u8]) -> String {
 }
 
 #[test]
-fn plain_queries_have_the_same_answer_either_way() {
+fn fast_path_answers_match_the_general_path() {
     let (responder, directory) = (Responder::new(authority()), directory(20));
     let names = [
         "leader.mesos.",
@@ -227,7 +227,7 @@ fn plain_queries_have_the_same_answer_either_way() {
 }
 
 #[test]
-fn other_names_are_for_others() {
+fn foreign_names_are_forwarded() {
     let (responder, directory) = (Responder::new(authority()), directory(0));
     let outcome = |packet: &[u8]| responder.respond(&directory, packet, false, &mut SeededRng::new(1));
     for name in ["example.com.", "notmesos.", "com.", ".", "thisdcos.directory.", "a.b.thisdcos.directory."] {
@@ -237,7 +237,7 @@ fn other_names_are_for_others() {
 }
 
 #[test]
-fn until_a_master_was_heard_nothing_is_known() {
+fn no_names_resolve_before_the_first_master_contact() {
     let (responder, state) = (Responder::new(authority()), State::new((*directory(0).rules).clone()));
     let leader = query("leader.mesos.", RecordType::A);
     let (answer, _) = exchange(&responder, state.directory(), &leader, false);
@@ -245,7 +245,7 @@ fn until_a_master_was_heard_nothing_is_known() {
 }
 
 #[test]
-fn long_answers_are_cut_and_say_so() {
+fn long_answers_are_truncated_and_flagged() {
     let directory = directory(5000);
     let everybody = query("slave.mesos.", RecordType::A);
     let mut with_edns = everybody.clone();
@@ -268,7 +268,7 @@ fn long_answers_are_cut_and_say_so() {
 
 /// Leaving out additional records doesn't set the flag TC.
 #[test]
-fn additional_records_are_left_out_first() {
+fn additional_records_are_truncated_first() {
     let (responder, directory) = (Responder::new(authority()), directory(15));
     let services = query("_slave._tcp.mesos.", RecordType::SRV);
     let (answer, length) = exchange(&responder, &directory, &services, true);
@@ -280,7 +280,7 @@ fn additional_records_are_left_out_first() {
 }
 
 #[test]
-fn the_order_differs() {
+fn answer_order_is_shuffled() {
     let (responder, directory) = (Responder::new(authority()), directory(10));
     let packet = query("slave.mesos.", RecordType::A).to_vec().unwrap();
     let mut random = SeededRng::new(1);
@@ -293,7 +293,7 @@ fn the_order_differs() {
 }
 
 #[test]
-fn what_is_no_good_query_is_refused_or_ignored() {
+fn malformed_queries_are_rejected_or_ignored() {
     let (responder, directory) = (Responder::new(authority()), directory(1));
     let outcome = |packet: &[u8]| responder.respond(&directory, packet, false, &mut SeededRng::new(1));
     let code = |packet: &[u8]| match outcome(packet) {

@@ -90,7 +90,7 @@ fn ips(state: &State, name: &str) -> Vec<u8> {
 const WEB: &str = "web.marathon.mesos.";
 
 #[test]
-fn names_follow_tasks() {
+fn dns_records_track_task_changes() {
     let mut state = new();
     assert_eq!((state.directory().is_known(), ips(&state, "ns1.mesos.")), (false, vec![53]));
     state.step(at(9), snapshot(&[1, 2], &[("web.1", 1)], &[]));
@@ -127,7 +127,7 @@ fn published(number: u8, status: EndpointStatus) -> Event {
 }
 
 #[test]
-fn names_lead_to_the_best_endpoints() {
+fn names_resolve_to_the_best_endpoints() {
     use EndpointStatus::{Down, Draining, NotReady, Ready, Silent, Unreachable};
     let mut state = new();
     state.step(at(0), snapshot(&[], &[("web.1", 1)], &[]));
@@ -146,7 +146,7 @@ fn names_lead_to_the_best_endpoints() {
 }
 
 #[test]
-fn a_host_that_fails_with_the_leader_leaves_the_rotation() {
+fn host_that_fails_during_failover_is_removed_from_answers() {
     let mut state = new();
     state.step(at(0), snapshot(&[1, 2], &[("web.1", 1)], &[]));
     state.apply(at(0), [published(1, EndpointStatus::Ready), published(2, EndpointStatus::Ready)]);
@@ -158,7 +158,7 @@ fn a_host_that_fails_with_the_leader_leaves_the_rotation() {
 }
 
 #[test]
-fn tasks_have_names_while_their_agent_and_framework_do() {
+fn task_records_require_their_agent_and_framework() {
     let mut state = new();
     state.step(at(0), snapshot(&[1], &[("web.1", 1)], &[]));
     state.step(at(0), Event::AgentRemoved(agent(1).0));
@@ -195,7 +195,7 @@ fn containers_of_a_pod_share_its_name() {
 }
 
 #[test]
-fn hosts_of_frameworks_may_have_names() {
+fn framework_hosts_can_be_given_by_hostname() {
     let mut state = new();
     state.step(at(0), snapshot(&[], &[], &[]));
     let (name, host) = ("a".to_owned(), "m1.example".to_owned());
@@ -207,7 +207,7 @@ fn hosts_of_frameworks_may_have_names() {
 }
 
 #[test]
-fn masters_may_have_names() {
+fn masters_can_be_given_by_hostname() {
     let mut state = with_masters(&["m1.example", "10.0.0.100"]);
     assert!(state.hosts().into_iter().eq(["m1.example"]));
     state.step(at(0), snapshot(&[], &[], &[]));
@@ -218,7 +218,7 @@ fn masters_may_have_names() {
 
 /// A new leader knows at first only the ids of the agents.
 #[test]
-fn names_stay_while_a_new_leader_waits_for_agents() {
+fn records_are_kept_while_a_new_leader_waits_for_agents() {
     let mut state = new();
     state.step(at(0), snapshot(&[1, 2, 3], &[("web.1", 1), ("web.2", 2), ("web.3", 3)], &[]));
     state.step(at(1), snapshot(&[], &[], &[1, 2]));
@@ -242,7 +242,7 @@ fn names_stay_while_a_new_leader_waits_for_agents() {
 }
 
 #[test]
-fn a_task_that_ended_without_a_leader_loses_its_name() {
+fn task_that_exited_during_failover_loses_its_records() {
     let mut state = new();
     state.step(at(0), snapshot(&[1], &[("web.1", 1)], &[]));
     state.step(at(1), snapshot(&[], &[], &[1]));
@@ -254,7 +254,7 @@ fn a_task_that_ended_without_a_leader_loses_its_name() {
 
 /// A framework may reuse the id of an ended task.
 #[test]
-fn a_task_is_not_forgotten_with_another_agent_that_had_its_id() {
+fn removing_an_agent_keeps_a_task_whose_id_moved_elsewhere() {
     for event in [Event::AgentRemoved(agent(1).0), Event::AgentsRecovered(BTreeSet::new()), added(agent(1))] {
         let mut state = new();
         state.step(at(0), snapshot(&[1, 2], &[("web.1", 1)], &[]));
@@ -270,7 +270,7 @@ fn a_task_is_not_forgotten_with_another_agent_that_had_its_id() {
 }
 
 #[test]
-fn virtual_addresses_have_names() {
+fn vips_get_dns_records() {
     let mut state = new();
     let names = |ip: u8| {
         let named = |name: &str, ip: u8| (name.to_owned(), IpAddr::from([11, 0, 0, ip]));
@@ -319,7 +319,7 @@ fn event() -> impl Strategy<Value = Event> {
 proptest! {
     /// After any sequence of events, the records match the tables.
     #[test]
-    fn records_are_those_of_the_tables(
+    fn records_match_the_state_tables(
         batches in prop::collection::vec(prop::collection::vec(event(), 1..4), 0..40)
     ) {
         let mut state = new();
@@ -336,7 +336,7 @@ proptest! {
 }
 
 #[test]
-fn names_lead_only_to_their_owners() {
+fn names_resolve_only_to_their_owners() {
     let mut state = new();
     state.step(at(9), snapshot(&[1, 2], &[("web.1", 1)], &[]));
     let (key, mut other) = task("web.2", 2);

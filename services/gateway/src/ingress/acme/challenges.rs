@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_last_as_long_as_their_order() {
+    fn challenge_responses_live_as_long_as_their_order() {
         let challenges = Challenges::default();
         let both = [("token.thumbprint", false), ("other.thumbprint", true)].map(|(response, is_alpn)| {
             Challenge { name: "shop.example".to_owned(), response: response.to_owned(), is_alpn }

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn problems_are_told_apart() {
+    fn acme_errors_are_classified() {
         let error = |kind: &str| {
             let json =
                 format!(r#"{{"type": "urn:ietf:params:acme:error:{kind}", "detail": "no such name"}}"#);

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_name_waits_longer_and_longer() {
+    fn rejected_name_is_retried_with_growing_backoff() {
         let mut schedule = Schedule::default();
         let both = || ["a", "b"].into_iter().map(without_certificate);
         assert_eq!(schedule.next(NOW, both()), Step::Order("a".to_owned(), 0));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_server_stops_all_orders() {
+    fn acme_server_failure_pauses_all_orders() {
         let mut schedule = Schedule::default();
         let a = || ["a"].into_iter().map(without_certificate);
         assert_eq!(schedule.server_failed(NOW).as_secs(), 10);
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn orders_are_limited() {
+    fn acme_orders_are_rate_limited() {
         let mut schedule = Schedule::default();
         let names: Vec<String> = (0..MAX_ORDERS + 1).map(|number| format!("{number}.example")).collect();
         for _ in 0..MAX_ORDERS {
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn the_server_says_when_to_renew_and_to_retry() {
+    fn server_hints_set_renewal_and_retry_times() {
         let mut schedule = Schedule::default();
         let validity = Validity { from: NOW, until: NOW + 90 * DAY };
         let a = || [HostName { name: "a", validity: Some(validity), is_own: true }].into_iter();

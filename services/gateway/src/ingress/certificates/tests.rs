@@ -81,7 +81,7 @@ fn a_renewed_certificate_wins() {
 }
 
 #[test]
-fn damaged_files_are_named_and_disturb_no_others() {
+fn corrupt_certificate_files_are_reported_and_skipped() {
     let dir = Dir::new();
     let (good, good_key) = make(&["good.example"], 2090);
     let (other, other_key) = make(&["other.example"], 2090);

@@ -188,7 +188,7 @@ fn old_and_new_instances_share_requests_during_an_update() {
 }
 
 #[test]
-fn the_older_app_keeps_a_host() {
+fn older_app_wins_a_host_name_conflict() {
     let mut cluster = Cluster::new();
     cluster.add("1", task("zoo", 1000, &[SHOP]));
     cluster.add("2", task("app", 2000, &[SHOP, ("HAPROXY_1_VHOST", "app.example")]));
@@ -216,7 +216,7 @@ fn both_ports_of_a_blue_green_deployment_get_requests() {
 }
 
 #[test]
-fn encrypted_routes_redirect_plain_requests() {
+fn https_routes_redirect_http_requests() {
     let mut cluster = Cluster::new();
     let rule = "Host(`shop.example`)";
     let secure = [("traefik.http.routers.a.rule", rule), ("traefik.http.routers.a.tls", "true")];
@@ -264,7 +264,7 @@ fn ports_are_chosen_by_index_number_or_name() {
 }
 
 #[test]
-fn an_unchanged_cluster_needs_no_new_table() {
+fn routing_table_is_not_rebuilt_without_changes() {
     let mut cluster = Cluster::new();
     cluster.add("1", task("web", 1000, &[SHOP]));
     assert!(cluster.builder.build(cluster.state.directory(), cluster.now).is_none());
@@ -275,7 +275,7 @@ fn an_unchanged_cluster_needs_no_new_table() {
 }
 
 #[test]
-fn service_ports_open_if_allowed_and_yield_to_named_ports() {
+fn service_ports_open_if_allowed_and_explicit_ports_take_priority() {
     let mut cluster = Cluster::new();
     cluster.builder.allowed_ports = Ranges::one(10_000, 10_001);
     let owners = |cluster: &Cluster| -> Vec<String> {
@@ -288,7 +288,7 @@ fn service_ports_open_if_allowed_and_yield_to_named_ports() {
 }
 
 #[test]
-fn a_team_beyond_its_limit_of_routes_affects_no_other() {
+fn team_over_its_route_limit_does_not_affect_others() {
     let mut cluster = Cluster::new();
     let paths = (0..999).map(|at| format!("/{at}")).collect::<Vec<_>>().join(" ");
     for at in 0..21 {
@@ -358,7 +358,7 @@ fn instances_of_a_closed_route_get_no_requests_during_an_update() {
 }
 
 #[test]
-fn an_absent_app_blocks_no_path_of_a_hosts_new_owner() {
+fn removed_app_does_not_block_the_next_owner_of_its_host_name() {
     let mut cluster = Cluster::new();
     let shop = ("tepui.claims", r#"{"team": "/shop"}"#);
     cluster.add("1", task("api", 1000, &[SHOP, ("HAPROXY_0_PATH", "/api"), shop]));

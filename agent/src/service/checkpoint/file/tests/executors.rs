@@ -20,7 +20,7 @@ fn launch_in(executor: &str, id: &str, launch: &str) -> Write {
 }
 
 #[test]
-fn tasks_of_an_executor_are_found_with_their_launches() {
+fn executor_tasks_are_recovered_with_their_launches() {
     let mut disk = disk();
     let of = |write: &Write| {
         let Write::Task { run, .. } = write else { panic!("no task") };

@@ -111,7 +111,7 @@ fn only_task(recovered: &Recovered) -> &RecoveredTask {
 }
 
 #[test]
-fn what_is_written_is_found_again() {
+fn checkpoints_round_trip() {
     let mut disk = disk();
     let run = run("web/../1 %\n", "c1");
     disk.start(&run);
@@ -136,7 +136,7 @@ fn what_is_written_is_found_again() {
 }
 
 #[test]
-fn secrets_are_not_written_down() {
+fn secrets_are_not_checkpointed() {
     let mut disk = disk();
     let run = run("t", "c1");
     let command = v1::CommandInfo { environment: Some(canary::environment()), ..Default::default() };
@@ -167,7 +167,7 @@ fn secrets_are_not_written_down() {
 }
 
 #[test]
-fn updates_cut_at_any_byte_are_read_as_far_as_they_are_whole() {
+fn truncated_update_log_yields_its_complete_records() {
     let mut disk = disk();
     let run = run("t", "c1");
     disk.start(&run);
@@ -197,7 +197,7 @@ fn updates_cut_at_any_byte_are_read_as_far_as_they_are_whole() {
 
 /// A task whose health changes each second has many updates.
 #[test]
-fn updates_that_no_restart_needs_go_once_there_are_many() {
+fn update_log_is_compacted_when_it_grows() {
     let mut disk = disk();
     let run = run("t", "c1");
     disk.start(&run);
@@ -224,7 +224,7 @@ fn updates_that_no_restart_needs_go_once_there_are_many() {
 }
 
 #[test]
-fn a_crash_between_two_files_of_a_launch_means_no_launch() {
+fn partially_checkpointed_launch_is_discarded() {
     let mut disk = disk();
     let run = run("t", "c1");
     disk.start(&run);
@@ -239,7 +239,7 @@ fn a_crash_between_two_files_of_a_launch_means_no_launch() {
 
 /// A strict agent also recovers after a cleanup program removed old files.
 #[test]
-fn an_agent_without_its_description_is_still_itself() {
+fn agent_keeps_its_id_without_its_agent_info_file() {
     let mut disk = disk();
     let run = run("t", "c1");
     disk.start(&run);
@@ -301,7 +301,7 @@ fn checkpoints_of_a_mesos_agent_are_neither_read_nor_removed() {
 }
 
 #[test]
-fn damage_stops_a_strict_agent_and_is_skipped_by_a_lax_one() {
+fn corruption_fails_strict_recovery_and_is_skipped_otherwise() {
     let mut disk = disk();
     let (good, bad) = (run("good", "c1"), run("bad", "c2"));
     disk.start(&good);
@@ -321,7 +321,7 @@ fn damage_stops_a_strict_agent_and_is_skipped_by_a_lax_one() {
 }
 
 #[test]
-fn a_new_boot_id_tells_of_a_reboot_until_it_is_settled() {
+fn reboot_is_detected_until_the_new_boot_id_is_saved() {
     let mut disk = disk();
     disk.store.boot_id = "boot-2".to_owned();
     assert!(disk.load().rebooted);
@@ -334,7 +334,7 @@ fn a_new_boot_id_tells_of_a_reboot_until_it_is_settled() {
 }
 
 #[test]
-fn nothing_is_written_before_a_reboot_is_settled_that_should_be() {
+fn pending_boot_id_is_saved_before_other_checkpoints() {
     let mut disk = disk();
     disk.store.boot_id = "boot-2".to_owned();
     assert!(disk.load().rebooted);
@@ -353,7 +353,7 @@ fn nothing_is_written_before_a_reboot_is_settled_that_should_be() {
 }
 
 #[test]
-fn a_forgotten_agent_is_a_new_one() {
+fn agent_starts_as_new_after_its_state_is_cleared() {
     let mut disk = disk();
     disk.start(&run("t", "c1"));
     disk.store.forget_agent().unwrap();
@@ -363,7 +363,7 @@ fn a_forgotten_agent_is_a_new_one() {
 }
 
 #[test]
-fn collected_runs_leave_nothing() {
+fn garbage_collected_runs_leave_no_checkpoints() {
     let mut disk = disk();
     let (first, second) = (run("t", "c1"), run("t", "c2"));
     disk.start(&first);
@@ -384,7 +384,7 @@ fn collected_runs_leave_nothing() {
 }
 
 #[test]
-fn sandboxes_without_checkpoints_are_strays() {
+fn sandboxes_without_checkpoints_are_reported_as_orphans() {
     let mut disk = disk();
     let (known, stray) = (run("t", "c1"), run("u %", "c2"));
     disk.start(&known);
@@ -399,7 +399,7 @@ fn sandboxes_without_checkpoints_are_strays() {
 
 /// behaviour.md section 13: on restart everything old of other agent ids goes.
 #[test]
-fn former_agents_are_forgotten_with_their_last_sandbox() {
+fn former_agent_state_is_removed_with_its_last_sandbox() {
     let mut disk = disk();
     let old = run("t", "c1");
     disk.start(&old);
@@ -422,7 +422,7 @@ fn former_agents_are_forgotten_with_their_last_sandbox() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_full_disk_leaves_nothing_of_a_launch() {
+fn full_disk_leaves_no_partial_launch_checkpoint() {
     testkit::require_root();
     let dir = tempfile::tempdir().unwrap();
     let mounted = std::process::Command::new("mount")
