@@ -55,7 +55,7 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
     let mut wrong = Vec::new();
     for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
         if !seen.insert(name) {
-            wrong.push(format!("'{name}' comes twice"));
+            wrong.push(format!("'{name}' is listed twice"));
         }
         match name {
             "disk/du" | "posix/disk" => all.disk = true,
@@ -225,7 +225,7 @@ mod tests {
     fn invalid_isolator_lists_are_rejected() {
         for (text, why) in [
             ("", "expected a list such as cgroups,namespaces"),
-            ("cgroups,cgroups", "'cgroups' comes twice"),
+            ("cgroups,cgroups", "'cgroups' is listed twice"),
             ("cgroup", "'cgroup' is not a valid isolator; see --help for the names"),
             ("gpu/nvidia,cgroups/cpu", "GPUs need cgroups or cgroups/devices as well"),
             ("disk/xfs", "'disk/xfs' is not supported yet"),

@@ -93,7 +93,7 @@ pub enum AgentError {
     },
     #[error("this host can't run containers")]
     Host(#[from] runtime::ProbeError),
-    #[error("this host lacks what --isolation asks for: {0}")]
+    #[error("this host doesn't support the requested --isolation: {0}")]
     Isolation(String),
     /// The host can't apply a limit that is set for all containers.
     #[error("--{flag}={value} is not available on this host: {why}; {remedy}, or leave the flag out")]

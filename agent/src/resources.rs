@@ -48,8 +48,9 @@ pub(crate) fn complete_as(
         return all;
     }
     tracing::warn!(
-        "--default_role doesn't hold for detected resources, because this agent has offered them to everybody before. \
-         To reserve them, stop the agent with SIGUSR1, which kills its tasks, and start it again"
+        "--default_role doesn't apply to detected resources, because this agent previously offered them \
+         unreserved. To reserve them, stop the agent with SIGUSR1, which kills its tasks, and start it \
+         again"
     );
     unreserved
 }

@@ -134,7 +134,8 @@ fn parse_options(options: &str, ignored: &mut IgnoredOptions) -> Result<u32, Str
         if option == "rotate" {
             let number = words.next().and_then(|number| number.parse::<u32>().ok());
             let number = number.filter(|number| *number <= MAX_KEPT && words.next().is_none());
-            keep = number.ok_or_else(|| format!("'{line}' is not 'rotate' and a number up to {MAX_KEPT}"))?;
+            keep = number
+                .ok_or_else(|| format!("'{line}' must be 'rotate' followed by a number up to {MAX_KEPT}"))?;
         } else if !WITHOUT_EFFECT.contains(&option) {
             ignored.insert(option.chars().take(40).collect());
             if SCRIPTS.contains(&option) {

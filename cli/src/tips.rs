@@ -18,14 +18,20 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("describe", "`tepui app show APP`, `tepui job show JOB`, or `tepui ps -o wide`"),
     ("expose", "`tepui app update APP --expose=HOST` gives an app a host name at the gateway"),
     ("events", "`tepui app explain APP` and `tepui job history JOB` say what happened"),
-    ("get", "`tepui ps`, `tepui app list`, `tepui job list` and `tepui agents list` show what there is"),
+    (
+        "get",
+        "`tepui ps`, `tepui app list`, `tepui job list` and `tepui agents list` list the cluster's objects",
+    ),
     ("history", "`tepui job history JOB`, or `tepui image history IMAGE`"),
     ("info", "`tepui agents list` shows the machines, `tepui ps` the tasks"),
     (
         "inspect",
         "`tepui app show APP`, `tepui job show JOB`, `tepui image show IMAGE`, or `tepui ps -o json`",
     ),
-    ("list", "`tepui ps`, `tepui app list`, `tepui job list` and `tepui agents list` show what there is"),
+    (
+        "list",
+        "`tepui ps`, `tepui app list`, `tepui job list` and `tepui agents list` list the cluster's objects",
+    ),
     ("nodes", "`tepui agents list`"),
     ("pods", "`tepui ps`"),
     ("proxy", "`tepui gateway`"),
@@ -35,7 +41,7 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("scale", "`tepui app scale APP NUMBER`"),
     ("show", "`tepui app show APP`, `tepui job show JOB`, or `tepui ps -o wide`"),
     ("start", "`tepui run -d IMAGE` starts a task, `tepui app create` an app"),
-    ("update", "`tepui app update APP`, or `tepui job create FILE` for a job that is there"),
+    ("update", "`tepui app update APP`, or `tepui job create FILE` for an existing job"),
     ("version", "`tepui --version`"),
     ("zookeeper", "`tepui ensemble status` shows the servers of ZooKeeper"),
     ("wait", "`tepui run` without --detach waits for its task, `tepui job run JOB` for its run"),
@@ -56,14 +62,14 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("app top", "`tepui top`"),
     ("job add", "`tepui job create`"),
     ("job describe", "`tepui job show JOB`"),
-    ("job edit", "`tepui job create FILE` changes a job that is there"),
-    ("job explain", "`tepui job history JOB` says what a job waits for, and what became of its runs"),
+    ("job edit", "`tepui job create FILE` changes an existing job"),
+    ("job explain", "`tepui job history JOB` says what a job waits for, and the results of its runs"),
     ("job kill", "`tepui kill JOB` kills a run"),
     ("job start", "`tepui job run JOB`"),
     ("job status", "`tepui job show JOB`"),
     ("job stop", "`tepui kill JOB` kills a run, `tepui job delete JOB` also removes the job"),
     ("job trigger", "`tepui job run JOB`"),
-    ("job update", "`tepui job create FILE` changes a job that is there"),
+    ("job update", "`tepui job create FILE` changes an existing job"),
     ("task create", "`tepui run`"),
     ("task inspect", "`tepui ps -o json`"),
     ("task rm", "`tepui stop TASK`"),
@@ -95,7 +101,7 @@ pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> c
             if !flag.starts_with('-') {
                 None
             } else if path.is_empty() {
-                Some(format!("flags stand behind the command, as in `tepui ps {flag}`"))
+                Some(format!("flags go after the command, as in `tepui ps {flag}`"))
             } else {
                 let near = nearest(typed, known).filter(|_| flag.starts_with("--"));
                 near.map(|name| format!("a similar flag exists: '--{name}'"))
@@ -158,7 +164,7 @@ mod tests {
             ("run --detahc alpine", "a similar flag exists: '--detach'"),
             ("agent --wrok_dir=/x", "a similar flag exists: '--work_dir'"),
             ("run --nonsense alpine", ""),
-            ("--master=h:1 ps", "flags stand behind the command, as in `tepui ps --master`"),
+            ("--master=h:1 ps", "flags go after the command, as in `tepui ps --master`"),
             ("aps", "`tepui app`"),
             ("app lsit", "`tepui app list`"),
             ("jobs start x", "`tepui job run JOB`"),

@@ -65,14 +65,16 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
 
 fn describe_share(command: Command) -> Command {
     let path = Arg::new("path").required(true).value_name("PATH");
-    let path = path.help("Top-level path that gets it, such as /blog");
-    command.about("Let a top-level path use a name that is taken or reserved").args([name_argument(), path])
+    let path = path.help("Top-level path to share the claim with, such as /blog");
+    command
+        .about("Allow a top-level path to use a name that is taken or reserved")
+        .args([name_argument(), path])
 }
 
 fn describe_release(command: Command) -> Command {
     let path = Arg::new("path").value_name("PATH");
-    let path = path.help("Path that loses it; without one, all that you may edit");
+    let path = path.help("Path to release the claim from. Default: all paths that you may edit");
     command
-        .about("Take a name from a path; its tasks get no more traffic for it")
+        .about("Release a path's claim on a name; its tasks get no more traffic for that name")
         .args([name_argument(), path])
 }

@@ -19,7 +19,7 @@ use super::role::{fetch, fetch_all};
 model::flags! {
     pub struct ExplainFlags {
         master: connection::MasterFlag,
-        /// Take the name as a role, also if a framework has it.
+        /// Treat the name as a role, even if a framework has the same name.
         as_role: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,

@@ -27,7 +27,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 fn describe_list(command: Command) -> Command {
     command.about("List roles with their frameworks and resources").after_help(
-        "A role includes its subroles. SHARE is the largest part of any resource of the cluster that its tasks use.",
+        "A role includes its subroles. SHARE is its dominant share: the largest fraction of any cluster \
+         resource that its tasks use.",
     )
 }
 

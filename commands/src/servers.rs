@@ -14,7 +14,7 @@ const COMMANDS: &[Member] = &[
     Member {
         name: "list",
         flags: FlagSet::of::<ClusterApiFlags>(),
-        describe: |command| command.about("List the servers, with their state and their part in the storage"),
+        describe: |command| command.about("List the servers, with their state and their storage role"),
         run: list,
     },
     Member {

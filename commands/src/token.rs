@@ -84,7 +84,7 @@ fn new_token(flags: &CreateFlags, kind: TokenKind) -> Result<NewToken, CommandEr
         TokenKind::Server => NewToken::server(1),
         TokenKind::Certificate => return Err(usage("use `tepui ca token`")),
         TokenKind::User => {
-            flags.uses.refuse("a user token is for one login")?;
+            flags.uses.refuse("a user token can be used only once")?;
             let role = flags.role.parse(str::parse)?;
             if role.is_none() {
                 flags.path.refuse("needs --role, too")?;

@@ -28,7 +28,7 @@ const MAX_REDIRECTS: usize = 20;
 /// Why a file could not be downloaded. Messages show only host and port of its URL.
 #[derive(Debug, thiserror::Error)]
 pub enum DownloadError {
-    #[error("the URL can't be used: {0}")]
+    #[error("the URL is invalid: {0}")]
     Url(String),
     /// The HTTP client can't be created, for example without a TLS provider.
     #[error("failed to create the HTTP client")]
@@ -36,7 +36,7 @@ pub enum DownloadError {
     /// No connection, or no response.
     #[error("can't reach {host}")]
     Unreachable { host: String, source: reqwest::Error },
-    #[error("{host} answers {status}")]
+    #[error("{host} returned {status}")]
     Status {
         host: String,
         status: StatusCode,
@@ -323,10 +323,10 @@ impl Download<'_> {
 fn follow(first: &Url, from: &Url, next: Option<Url>) -> Result<Url, DownloadError> {
     let mut next = next.ok_or_else(|| refused(from, from, "the response has no valid Location header"))?;
     if !is_http(&next) {
-        return Err(refused(from, &next, "only http: and https: are"));
+        return Err(refused(from, &next, "only http: and https: are allowed"));
     }
     if is_local(&next) && !is_local(first) {
-        return Err(refused(from, &next, "a server on the network must not lead to this machine"));
+        return Err(refused(from, &next, "a remote server must not redirect to this machine"));
     }
     if next.origin() != first.origin() {
         // Neither can fail for a URL with a host.
@@ -377,9 +377,9 @@ mod tests {
             (&network, "https://user:secret@cdn.example.org/g", Ok("https://cdn.example.org/g")),
             (&network, "http://files.example.org/g", Ok("http://files.example.org/g")),
             (&network, "file:///etc/hostname", Err("only http: and https:")),
-            (&network, "http://127.0.0.1/g", Err("must not lead to this machine")),
-            (&network, "http://localhost:5051/g", Err("must not lead to this machine")),
-            (&network, "http://169.254.169.254/g", Err("must not lead to this machine")),
+            (&network, "http://127.0.0.1/g", Err("must not redirect to this machine")),
+            (&network, "http://localhost:5051/g", Err("must not redirect to this machine")),
+            (&network, "http://169.254.169.254/g", Err("must not redirect to this machine")),
             (&own, "http://localhost:8001/g", Ok("http://localhost:8001/g")),
         ] {
             match (follow(first, first, Some(url(next))), expected) {

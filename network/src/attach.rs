@@ -24,7 +24,7 @@ use crate::ports::PortMapping;
 use crate::request::{Mode, Request};
 
 /// For messages.
-const CONNECT: &str = "Can't connect the task with its networks";
+const CONNECT: &str = "Can't connect the task to its networks";
 
 /// The network of a container that can start now.
 #[derive(Debug, Default)]
@@ -132,8 +132,8 @@ impl NetworkManager {
         }
         match request.mode() {
             Mode::Bridge | Mode::Named(_) if has_no_network => Err(Error::Invalid(
-                "The task asks for a network with other containers or ports of the host, but this agent gives its \
-                 tasks no network (namespaces/net in --isolation)"
+                "The task asks for a container network or port mappings, but this agent gives its tasks no \
+                 network (namespaces/net in --isolation)"
                     .to_owned(),
             )),
             Mode::Bridge => self.attach_to_bridge(request).await,
@@ -250,7 +250,8 @@ impl Networks {
         self.connections.all().insert(container.clone(), connection.clone());
         connected?;
         if ports.len() > 1 {
-            let why = "ports of the host can lead to one of its interfaces only; map all of them in the same network";
+            let why =
+                "host ports can be mapped to only one of its interfaces; map all of them in the same network";
             return Err(Error::Invalid(why.to_owned()));
         }
         connection.published =
@@ -349,7 +350,7 @@ impl Networks {
     fn open_namespace(&self, container: &ContainerId, agent_port: Option<u16>) -> io::Result<NamespaceGuard> {
         let namespace = namespace_of(&self.runtime, container)?;
         if let Some(Err(error)) = self.cni.as_ref().map(|cni| cni.resume(container, &namespace.path())) {
-            tracing::warn!(%container, "CNI plugins may leave something of its network: {error}");
+            tracing::warn!(%container, "CNI plugins may leak resources of its network: {error}");
         }
         let listener = agent_port.map(|port| listen(&namespace, port)).transpose()?;
         Ok(self.guard(container, namespace, listener.map(|(listener, _)| listener)))

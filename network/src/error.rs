@@ -23,7 +23,7 @@ pub enum Error {
     #[error("{what}")]
     Context { what: String, source: Source },
     /// The process may not change the host's network.
-    #[error("it takes the capability CAP_NET_ADMIN, which the agent lacks")]
+    #[error("it requires the capability CAP_NET_ADMIN, which the agent lacks")]
     NotPermitted,
     /// The kernel lacks nftables.
     #[error(
@@ -47,8 +47,8 @@ pub enum Error {
     VipRangeInUse(Subnet),
     /// The host has a VXLAN device with the same number and port, in any of its network namespaces.
     #[error(
-        "network number {vni} is in use on UDP port {port} of this host, by another agent or by Docker's swarm; give this \
-         agent a port of its own with --vxlan_port"
+        "VNI {vni} is in use on UDP port {port} of this host, by another agent or by Docker's swarm; give \
+         this agent a port of its own with --vxlan_port"
     )]
     VxlanNumberTaken { vni: u32, port: u16 },
     /// Another program has the port of the VXLAN devices.
@@ -78,7 +78,7 @@ impl Error {
     pub(crate) fn of_nftables(errno: Errno) -> Self {
         match errno {
             errno if lacks_nftables(errno) => Self::NoNftables(errno.into()),
-            _ => Self::of("make an nftables table")(errno),
+            _ => Self::of("create an nftables table")(errno),
         }
     }
 }
@@ -111,6 +111,6 @@ mod tests {
             assert!(lacks_nftables(errno) && why(errno).contains("nf_tables"), "{errno}");
         }
         assert!(!lacks_nftables(Errno::PERM) && why(Errno::PERM).contains("CAP_NET_ADMIN"));
-        assert!(!lacks_nftables(Errno::NOBUFS) && why(Errno::NOBUFS).contains("make an nftables table"));
+        assert!(!lacks_nftables(Errno::NOBUFS) && why(Errno::NOBUFS).contains("create an nftables table"));
     }
 }

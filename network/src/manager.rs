@@ -148,7 +148,7 @@ impl NetworkManager {
     pub fn recover(&self) {
         self.0.overlay.recover();
         if let Err(error) = remove_stale_tables(&self.0.vips.table_name()) {
-            tracing::warn!("ports and VIPs may lead to former containers: {}", error_chain(&error));
+            tracing::warn!("ports and VIPs may still route to removed containers: {}", error_chain(&error));
         }
         self.0.repair();
     }

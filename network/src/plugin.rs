@@ -94,7 +94,7 @@ impl Drop for Hooks {
     fn drop(&mut self) {
         // Before the sockets are closed, so that the next process that binds a port finds it unmapped.
         if let Err(error) = nat::withdraw(&self.setup.published()) {
-            tracing::warn!(%error, "the host's ports still lead into the container; the agent unmaps them");
+            tracing::warn!(%error, "host ports are still mapped to the container; the agent unmaps them");
         }
     }
 }
@@ -104,10 +104,10 @@ fn refused(port: PortMapping, error: &io::Error) -> io::Error {
     let number = port.host_port;
     let message = match error.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "another program of the host listens on its port {number} ({protocol}), which would lead into the container; \
-             `ss -anp` shows which one"
+            "another program of the host listens on its port {number} ({protocol}), which would be mapped \
+             to the container; `ss -anp` shows which one"
         ),
-        _ => format!("can't take port {number} ({protocol}) of the host: {error}"),
+        _ => format!("can't reserve port {number} ({protocol}) of the host: {error}"),
     };
     io::Error::other(message)
 }

@@ -25,7 +25,7 @@ pub fn parse_range(text: &str) -> Result<Subnet, Error> {
         return Err(Error::Invalid(format!("{text} must end with /{SHORTEST_PREFIX} to /{LONGEST_PREFIX}")));
     }
     if address.is_loopback() || address.is_multicast() || address.is_unspecified() || address.is_broadcast() {
-        return Err(Error::Invalid(format!("{text} can't be addresses of containers")));
+        return Err(Error::Invalid(format!("{text} can't be used for container addresses")));
     }
     Ok(Subnet::around(address, prefix))
 }

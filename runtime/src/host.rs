@@ -161,7 +161,7 @@ fn missing_user_namespace(proc: &Path) -> Option<Missing> {
     let (why, remedy) = if !proc.join("self/ns/user").exists() {
         ("the kernel was built without user namespaces", "use a kernel that has CONFIG_USER_NS")
     } else if limit.trim() == "0" {
-        ("the sysctl user.max_user_namespaces is 0", "set it to some thousands")
+        ("the sysctl user.max_user_namespaces is 0", "set it to a few thousand")
     } else {
         return None;
     };

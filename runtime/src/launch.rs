@@ -131,7 +131,7 @@ impl Runtime {
             match self.try_spawn(request, directory) {
                 Ok(handle) => return Ok(handle),
                 Err(ForkError::ZygoteGone(why)) if tries < MAX_ZYGOTES => {
-                    tracing::warn!("{why}; it is started again");
+                    tracing::warn!("{why}; restarting it");
                     fs::remove_file(directory.join(ContainerDir::LOG))?;
                 }
                 Err(

@@ -157,7 +157,7 @@ impl Runtime {
         if cgroups.exists() {
             return Ok(cgroups.inner_root());
         }
-        let message = format!("the container {outer}, whose limits it should share, doesn't run");
+        let message = format!("the container {outer}, whose limits it should share, is not running");
         Err(Failure::refused(Stage::Cgroup, message))
     }
 

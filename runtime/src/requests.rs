@@ -78,7 +78,7 @@ impl Runtime {
             self.first_process(id).map_err(|error| {
                 let why = chain(&error);
                 let message =
-                    format!("the container {id}, whose network or IPC it should use, doesn't run: {why}");
+                    format!("the container {id}, whose network or IPC it should use, is not running: {why}");
                 Failure::refused(Stage::Prepare, message)
             })
         };

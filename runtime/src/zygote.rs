@@ -68,7 +68,7 @@ impl Zygote {
     /// Forks a keeper with these descriptors.
     pub(crate) fn fork(&mut self, fds: KeeperFds<BorrowedFd<'_>>) -> Result<(), ForkError> {
         descriptors::send(&self.socket, b"k", &fds)
-            .map_err(|error| ForkError::ZygoteGone(self.end("can't be asked", &error)))?;
+            .map_err(|error| ForkError::ZygoteGone(self.end("can't be reached", &error)))?;
         let mut response = [0; 4];
         let why = match rustix::io::retry_on_intr(|| recv(&self.socket, &mut response, RecvFlags::empty())) {
             Ok((4, _)) => match i32::from_ne_bytes(response) {

@@ -53,7 +53,7 @@ pub(super) fn admit(
         }
         // Only in a user namespace does a default executor have an empty root filesystem.
         if in_executor.is_some() && !has_own_users {
-            let what = "a session in a default executor sees the host's files";
+            let what = "a session in a default executor would expose the host's files";
             restrictions.require(Rule::NoImage, what).map_err(forbidden)?;
         }
     }
@@ -103,7 +103,7 @@ fn check_parent(
     let mut checked = view.check_running(id, restrictions);
     if !has_own_users {
         checked = checked
-            .and_then(|()| restrictions.require(Rule::HostUsers, "the container has the host's user ids"));
+            .and_then(|()| restrictions.require(Rule::HostUsers, "the container uses the host's user ids"));
     }
     let why = format!("Container {id} is older than its workload policy; restart its task.");
     checked.map(|()| has_own_users).map_err(|violation| forbidden(format!("{why} Until then {violation}")))

@@ -294,10 +294,10 @@ impl Api {
         self.guard.admit(request, None, same)?;
         let refused = |why: &str| Err(ErrorResponse::new(StatusCode::FORBIDDEN, why));
         if found == Some(Route::Executor) {
-            return refused("Executors call the agent on their own host, not through the master");
+            return refused("Executors must call their local agent directly, not through the master");
         }
         if realm == Some(READWRITE) && !client.may_write {
-            return refused("This request may only read");
+            return refused("This request has read-only access");
         }
         if realm.is_some_and(|realm| self.guard.protects(realm)) && !client.authenticated {
             return refused(

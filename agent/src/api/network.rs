@@ -42,7 +42,7 @@ pub(super) async fn handle(
     let server =
         query.get("name").map(Server::parse).transpose().map_err(|error| bad_request(error.to_string()))?;
     if server.is_some() && !takes_name {
-        let why = "A 'name' is tested only by POST /api/network, which needs the right to run commands";
+        let why = "Testing a 'name' requires POST /api/network, which needs permission to run commands";
         return Err(bad_request(why));
     }
     api.check_container(caller, &ContainerId::new(id), network_actions(takes_name), None).await?;
@@ -87,7 +87,7 @@ pub(super) fn find_target(api: &Api, view: &View, id: &str) -> Result<(Container
 }
 
 pub(super) fn not_running(container: &ContainerId) -> ErrorResponse {
-    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &format!("Container {container} does not run now"))
+    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &format!("Container {container} is not running"))
 }
 
 /// The container whose network a container uses: the outermost one around it, or itself.
@@ -123,5 +123,5 @@ async fn read_resolv_conf(
             read.await.map_err(|_| "the agent is shutting down")?.map_err(|error| error.to_string())?;
         Ok::<String, String>(String::from_utf8_lossy(&text).into_owned())
     };
-    timeout(READ_TIMEOUT, reading).await.unwrap_or_else(|_| Err("the container does not answer".to_owned()))
+    timeout(READ_TIMEOUT, reading).await.unwrap_or_else(|_| Err("the container is not responding".to_owned()))
 }

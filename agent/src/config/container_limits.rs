@@ -36,28 +36,29 @@ pub(super) fn limits_by_flag(flags: &Flags, all: &Limits) -> impl Iterator<Item 
         FlagLimits::new(
             &flags.container_cpuset_cpus,
             Limits { cpuset_cpus: all.cpuset_cpus.clone(), ..no_limits() },
-            "name CPUs of this host (lscpu shows them)",
+            "specify CPUs of this host (lscpu shows them)",
         ),
         FlagLimits::new(
             &flags.container_cpuset_mems,
             Limits { cpuset_mems: all.cpuset_mems.clone(), ..no_limits() },
-            "name memory nodes of this host (lscpu shows them)",
+            "specify memory nodes of this host (lscpu shows them)",
         ),
         FlagLimits::new(
             &flags.container_io_weight,
             Limits { io_weight: all.io_weight, ..no_limits() },
-            "give the disks the scheduler bfq (echo bfq >/sys/block/DISK/queue/scheduler), or use a kernel with \
-             CONFIG_BLK_CGROUP_IOCOST and pure cgroup v2",
+            "enable the bfq I/O scheduler (echo bfq >/sys/block/DISK/queue/scheduler), or use a kernel \
+             with CONFIG_BLK_CGROUP_IOCOST and pure cgroup v2",
         ),
         FlagLimits::new(
             &flags.container_io_max,
             Limits { io_max: all.io_max.clone(), ..no_limits() },
-            "name whole disks, not partitions (lsblk shows them), and limits that are not 0",
+            "specify whole disks, not partitions (lsblk shows them), and non-zero limits",
         ),
         FlagLimits::new(
             &flags.container_hugetlb,
             Limits { hugetlb: all.hugetlb.clone(), ..no_limits() },
-            "name sizes of /sys/kernel/mm/hugepages, on a host with pure cgroup v2 or the v1 controller hugetlb",
+            "specify sizes listed in /sys/kernel/mm/hugepages, on a host with pure cgroup v2 or the v1 \
+             controller hugetlb",
         ),
     ];
     parts.into_iter().flatten()
@@ -157,8 +158,7 @@ fn device(text: &str) -> Result<(u32, u32), String> {
     match numbers {
         Some(numbers) => Ok(numbers),
         None if text.starts_with('/') => {
-            let metadata =
-                std::fs::metadata(text).map_err(|error| format!("can't look at {text}: {error}"))?;
+            let metadata = std::fs::metadata(text).map_err(|error| format!("can't stat {text}: {error}"))?;
             let number = metadata.rdev();
             let block = metadata.file_type().is_block_device();
             let numbers = (rustix::fs::major(number), rustix::fs::minor(number));
@@ -208,7 +208,7 @@ mod tests {
             ("", "a disk"),
             ("sda rbps=1", "a disk"),
             ("/dev/null rbps=1", "not a block device"),
-            ("/does/not/exist rbps=1", "can't look at"),
+            ("/does/not/exist rbps=1", "can't stat"),
             ("8:0", "limits after"),
             ("8:0 rbps=0", "above 0"),
             ("8:0 riops=1MB", "'riops=1MB'"),

@@ -47,7 +47,7 @@ pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
     }
     let prefix = flags.environment_variable_prefix.text();
     if prefix.is_empty() || prefix.contains(['=', '\0']) {
-        return Err(flags.environment_variable_prefix.invalid("expected the beginning of a variable's name"));
+        return Err(flags.environment_variable_prefix.invalid("expected an environment variable prefix"));
     }
     Ok(Logger { rotation: default.and(Some(rotation)), prefix: prefix.to_owned() })
 }

@@ -202,7 +202,7 @@ impl Config {
         let isolators = flags.isolation.parse(isolation::parse)?;
         for name in &isolators.without_effect {
             tracing::warn!(
-                "--isolation: {name} is ignored: tasks that need it are refused, others don't need it"
+                "--isolation: {name} is ignored: tasks that need it are refused, and others are unaffected"
             );
         }
         let user_ids = container_limits::user_ids(flags)?;

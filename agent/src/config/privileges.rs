@@ -83,7 +83,7 @@ mod tests {
             ("{}", "expected"),
             (r#"{"capabilities":[1]}"#, "expected"),
             (r#"{"capabilities":["#, "expected"),
-            ("CHOWN,EVERYTHING", "\"EVERYTHING\" is not a capability"),
+            ("CHOWN,EVERYTHING", "\"EVERYTHING\" is not a Linux capability"),
         ] {
             let why = read(text).unwrap_err();
             assert!(why.contains(part), "{text}: {why}");

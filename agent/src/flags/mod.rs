@@ -202,7 +202,7 @@ model::flags! {
         /// Mesos: false.
         disallow_sharing_agent_ipc_namespace: bool = "true",
         /// Capabilities of tasks that request none: {"capabilities":["CHOWN",...]} or names separated by commas.
-        /// Default: those in the documentation, as far as --bounding_capabilities has them.
+        /// Default: those in the documentation, limited to --bounding_capabilities.
         effective_capabilities | allowed_capabilities: Option<Json>,
         /// Capabilities that tasks may request, in the same form. Default: --effective_capabilities.
         bounding_capabilities: Option<Json>,
@@ -221,7 +221,7 @@ model::flags! {
         /// deleted sooner when its disk gets close to --min_free_disk.
         volume_trash_retention: Duration = "1days",
         /// Take no new tasks while a disk with --work_dir, --docker_store_dir or --runtime_dir has less free space: a
-        /// size, a percentage, or both, of which the lower one counts. 0 turns this off.
+        /// size, a percentage, or both (the lower one applies). 0 turns this off.
         min_free_disk: String = "5%,1GB",
         /// Fail an image pull before it takes the disk below --min_free_disk. With --image_gc_config, unused images are
         /// removed first.
@@ -232,7 +232,8 @@ model::flags! {
         max_completed_executors_per_framework: usize = "150",
         /// Size of /dev/shm in containers, such as 64MB.
         default_container_shm_size: Option<String>,
-        /// File with this agent's credentials for the master: {"principal":...,"secret":...} or both words on a line.
+        /// File with this agent's credentials for the master: {"principal":...,"secret":...} or principal and secret on
+        /// one line.
         credential: Option<PathBuf>,
         /// Require credentials or a token for HTTP requests that can change something. Needs --http_credentials or
         /// --jwt_secret_key.

@@ -72,7 +72,8 @@ impl State {
             // Mesos: the scheduler doesn't get it, and the executor no ACKNOWLEDGED.
             self.counts.invalid_updates += 1;
             let id = &run.executor;
-            return self.warn(format!("Ignoring an update of executor '{id}', which names another agent"));
+            return self
+                .warn(format!("Ignoring an update of executor '{id}', which has a different agent id"));
         }
         let uuid = status.uuid.clone().unwrap_or_default();
         let id = TaskId::from(&status.task_id);

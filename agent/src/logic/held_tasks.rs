@@ -60,7 +60,8 @@ impl State {
             let hopeless: Vec<TaskKey> =
                 self.undelivered(&executor).filter(is_hopeless).map(|it| it.0).collect();
             for key in hopeless {
-                let why = "The agent doesn't have the task's reservations or volumes: an operation before it has failed";
+                let why =
+                    "The agent doesn't have the task's reservations or volumes: an earlier operation failed";
                 self.end(&key, StatusDraft::agent(TaskState::Dropped, Reason::ResourcesUnknown, why));
             }
             self.advance(&run);

@@ -51,9 +51,10 @@ impl State {
                 id.value
             ))),
             Err(why) => Err(format!(
-                "This agent is not what it was when it registered as {}: {why}. Start it as it was (or with \
-                 --reconfiguration_policy=additive if it only has more than before), or give up its tasks: stop it \
-                 with SIGUSR1, or remove meta/slaves/latest from its work directory",
+                "This agent's configuration has changed since it registered as {}: {why}. Restore the old \
+                 configuration (or use --reconfiguration_policy=additive if you only added to it), or \
+                 abandon its tasks: stop it with SIGUSR1, or remove meta/slaves/latest from its work \
+                 directory",
                 id.value
             )),
         }

@@ -38,8 +38,8 @@ impl State {
             tracing::info!(
                 count,
                 ?timeout,
-                "containers without a checkpoint have survived the agent; they are destroyed after the timeout, and new \
-                 tasks wait for that"
+                "containers without a checkpoint have survived an agent restart; they will be destroyed \
+                 after the timeout, and new tasks wait until then"
             );
             self.leftovers = Some(Leftovers { due: self.now + timeout, containers });
         }

@@ -24,7 +24,7 @@ pub(super) fn check(task: &v1::TaskInfo, requests: &Resources) -> Result<(), Str
         }
         let request = requests.scalar(name);
         if request == Milli::ZERO {
-            return Err(format!("The task has a limit of '{name}' but asks for none of it"));
+            return Err(format!("The task has a limit on '{name}' but no request for it"));
         }
         let unlimited = limit.is_infinite() && limit > 0.0;
         if !unlimited && Milli::from_f64(limit).is_none_or(|limit| limit < request) {
@@ -112,7 +112,7 @@ mod tests {
             limits: [("mem".to_owned(), v1::value::Scalar { value: 9.0 })].into(),
             ..Default::default()
         };
-        assert!(super::check(&none, &Resources::none()).unwrap_err().contains("asks for none of it"));
+        assert!(super::check(&none, &Resources::none()).unwrap_err().contains("no request for it"));
     }
 
     #[test]

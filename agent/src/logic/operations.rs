@@ -78,10 +78,10 @@ impl State {
         let configured = &self.settings.total;
         let total = configured.with_checkpointed(checkpointed).map_err(|missing| {
             format!(
-                "The resources of this agent ({}) have no room for {}. All its reservations and volumes are: \
-                 {checkpointed}. Start it with its earlier --resources, and release them first (tepui reservation \
-                 release). To give up all of them, remove meta/resources/reservations.info from its work directory; the \
-                 files of volumes stay",
+                "The resources of this agent ({}) can't cover {}. All its reservations and volumes are: \
+                 {checkpointed}. Start it with its earlier --resources, and release them first (tepui \
+                 reservation release). To give up all of them, remove meta/resources/reservations.info \
+                 from its work directory; the files of volumes stay",
                 configured.mesos_text(),
                 missing.mesos_text()
             )

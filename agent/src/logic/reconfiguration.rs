@@ -24,10 +24,10 @@ impl Reconfiguration {
         // An agent that was registered under the name of the loopback address had no real host name yet.
         let unnamed = matches!(&*before.hostname, "localhost" | "::1") || before.hostname.starts_with("127.");
         if before.hostname != now.hostname && !unnamed {
-            return Err(format!("its hostname was {} and is {}", before.hostname, now.hostname));
+            return Err(format!("its hostname changed from {} to {}", before.hostname, now.hostname));
         }
         if before.port() != now.port() {
-            return Err(format!("its port was {} and is {}", before.port(), now.port()));
+            return Err(format!("its port changed from {} to {}", before.port(), now.port()));
         }
         let before =
             &v1::AgentInfo { attributes: before.attributes.iter().map(reparse).collect(), ..before.clone() };
@@ -35,10 +35,10 @@ impl Reconfiguration {
         let is = Resources::from_wire(&now.resources).unwrap_or_default();
         match self {
             Reconfiguration::Equal => {
-                same(before.domain == now.domain, "its domain is not what it was".to_owned())?;
+                same(before.domain == now.domain, "its domain changed".to_owned())?;
                 // Resources are compared in any order.
                 let equal = was.contains(&is) && is.contains(&was);
-                same(equal, format!("its resources were {was} and are {is}"))?;
+                same(equal, format!("its resources changed from {was} to {is}"))?;
                 // Mesos: attributes as well, as many as before and each of them on either side.
                 let was = &before.attributes;
                 let is = &now.attributes;
@@ -47,8 +47,8 @@ impl Reconfiguration {
             }
             Reconfiguration::Additive => {
                 let kept = before.domain.is_none() || before.domain == now.domain;
-                same(kept, "its domain is not what it was".to_owned())?;
-                same(is.contains(&was), format!("its resources were {was} and are only {is}"))?;
+                same(kept, "its domain changed".to_owned())?;
+                same(is.contains(&was), format!("its resources shrank from {was} to {is}"))?;
                 let kept = |was: &v1::Attribute| now.attributes.iter().any(|is| extends(is, was));
                 same(before.attributes.iter().all(kept), attributes(before, now))
             }
@@ -103,7 +103,7 @@ fn attributes(before: &v1::AgentInfo, now: &v1::AgentInfo) -> String {
         let all: Vec<String> = info.attributes.iter().map(format_attribute).collect();
         all.join("; ")
     };
-    format!("its attributes were [{}] and are [{}]", names(before), names(now))
+    format!("its attributes changed from [{}] to [{}]", names(before), names(now))
 }
 
 fn format_attribute(attribute: &v1::Attribute) -> String {
@@ -191,9 +191,9 @@ mod tests {
         let with = |name| v1::AgentInfo { domain: domain(name), ..before.clone() };
         for policy in [Reconfiguration::Equal, Reconfiguration::Additive] {
             let other = v1::AgentInfo { hostname: "b".to_owned(), ..before.clone() };
-            assert_eq!(policy.allow(&before, &other).unwrap_err(), "its hostname was a and is b");
+            assert_eq!(policy.allow(&before, &other).unwrap_err(), "its hostname changed from a to b");
             let other = v1::AgentInfo { port: Some(1), ..before.clone() };
-            assert_eq!(policy.allow(&before, &other).unwrap_err(), "its port was 5051 and is 1");
+            assert_eq!(policy.allow(&before, &other).unwrap_err(), "its port changed from 5051 to 1");
             assert!(policy.allow(&with("r1"), &with("r2")).is_err());
             assert!(policy.allow(&with("r1"), &before).is_err());
         }

@@ -66,8 +66,8 @@ impl State {
         }
         if epoch < self.epoch {
             self.warn(format!(
-                "Ignoring a master of epoch {epoch}, for this agent has obeyed one of epoch {}. If the master's \
-                 registry was wiped, restart the agent",
+                "Ignoring a master of epoch {epoch}, because this agent has already seen epoch {}. If the \
+                 master's registry was wiped, restart the agent",
                 self.epoch
             ));
             self.disconnect();
@@ -125,7 +125,7 @@ impl State {
         match &self.agent {
             // Mesos: an agent that gets another id than it has exits.
             Some(have) if *have != id => {
-                let why = format!("The master registered this agent as {id}, but it is {have}");
+                let why = format!("The master registered this agent as {id}, but its id is {have}");
                 return self.exit(false, why);
             }
             Some(_) => {}

@@ -128,7 +128,7 @@ pub(super) fn record_status(task: &mut Task, status: Arc<v1::TaskStatus>) {
 fn end_reason(task: &Task, state: TaskState, message: Option<&str>) -> String {
     let killed_by = task.kill.as_ref().filter(|_| state == TaskState::Killed);
     let killed_by = killed_by.map(|kill| format!("; killed by {}", kill.by)).unwrap_or_default();
-    format!("{}{killed_by}", message.unwrap_or("no reason known"))
+    format!("{}{killed_by}", message.unwrap_or("unknown reason"))
 }
 
 /// Logs the termination of a task with its reason. An agent starts few enough tasks a second to log each.

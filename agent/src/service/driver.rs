@@ -241,7 +241,7 @@ impl EventLoop {
     fn log_epoch(&mut self) {
         let epoch = self.state.epoch();
         if std::mem::replace(&mut self.last_epoch, epoch) != epoch {
-            tracing::info!(epoch, "obeying another leading master");
+            tracing::info!(epoch, "following a new leading master");
         }
     }
 

@@ -77,7 +77,8 @@ impl AgentPolicy {
         let file = self.file.with_file_name(MASTER_ACLS_FILE);
         if let Err(error) = write(&file, json.as_bytes()) {
             tracing::warn!(
-                "can't write {}: {error}; after a restart the earlier rules hold until the agent has registered",
+                "can't write {}: {error}; after a restart the earlier rules apply until the agent has \
+                 registered",
                 file.display()
             );
         }
@@ -125,7 +126,8 @@ impl AgentPolicy {
                 let path = file.clone();
                 if let Ok(Err(error)) = tokio::task::spawn_blocking(move || write(&path, &json)).await {
                     tracing::warn!(
-                        "can't write {}: {error}; after a restart the earlier grants hold until the agent has registered",
+                        "can't write {}: {error}; after a restart the earlier grants apply until the agent \
+                         has registered",
                         file.display()
                     );
                 }

@@ -40,8 +40,9 @@ pub(super) fn runtime(config: &Config) -> Result<Runtime, AgentError> {
 fn refuse_impossible(config: &Config, host: &Host) -> Result<(), AgentError> {
     // Mesos: an agent with cgroups/blkio doesn't start on a host with cgroup v2 alone.
     if let Some(name) = config.isolation_of_v1.first().filter(|_| !host.layout.is_hybrid()) {
-        let why =
-            format!("{name} is a name of cgroup v1, and this host has v2 alone; name cgroups/io instead");
+        let why = format!(
+            "{name} is a cgroup v1 isolator, but this host has only cgroup v2; use cgroups/io instead"
+        );
         return Err(AgentError::Isolation(why));
     }
     if let Some(missing) = host.missing.iter().find(|missing| missing.name == "cgroups/devices")
@@ -92,7 +93,7 @@ pub(super) fn try_user_namespace(
     };
     let tried = attempt();
     if let Err(why) = clean() {
-        tracing::warn!("can't clean up after a trial of user namespaces: {why}");
+        tracing::warn!("can't clean up after probing for user namespaces: {why}");
     }
     tried.map_err(|why| {
         AgentError::Isolation(format!(

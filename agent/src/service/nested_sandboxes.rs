@@ -77,7 +77,7 @@ pub(crate) fn create(paths: &Paths, run: &RunId, parent: &SandboxName) -> io::Re
     };
     let directory = make().map_err(|errno| match errno {
         Errno::EXIST | Errno::LOOP | Errno::NOTDIR => io::Error::other(format!(
-            "a symlink or another file is in the way of {}; remove it",
+            "a symlink or another file already exists at {}; remove it",
             location.path().display()
         )),
         other => other.into(),
@@ -165,7 +165,7 @@ mod tests {
         fs::create_dir_all(top.join("containers/taken")).unwrap();
         fs::create_dir_all(other.join("a")).unwrap();
         let refusal = |id: &str| create(&paths, &name(id).run, &name("top")).unwrap_err().to_string();
-        assert!(refusal("top.taken").contains("in the way"));
+        assert!(refusal("top.taken").contains("already exists at"));
 
         let sandbox = create(&paths, &name("top.a").run, &name("top")).unwrap();
         fs::rename(top.join("containers"), top.join("moved")).unwrap();
@@ -173,7 +173,7 @@ mod tests {
         fs::write(sandbox.pinned_path().join("file"), "").unwrap();
         assert!(top.join("moved/a/file").exists());
         assert_eq!(locate(&paths, &name("top.a")).open().err(), Some(Errno::LOOP));
-        assert!(refusal("top.b").contains("in the way"));
+        assert!(refusal("top.b").contains("already exists at"));
         remove(&paths, &name("top.a").run).unwrap();
         assert!(other.join("a").exists() && !other.join("b").exists());
     }

@@ -125,7 +125,7 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
     let mut client = AgentTunnelClient::new(channel).max_decoding_message_size(2 * MAX_PIECE);
     let incoming = match client.open(ReceiverStream::new(outgoing)).await {
         Ok(response) => response.into_inner(),
-        Err(status) => return tracing::debug!(%status, "the master doesn't want a tunnel any more"),
+        Err(status) => return tracing::debug!(%status, "the master cancelled the tunnel request"),
     };
     let (near, far) = tokio::io::duplex(MAX_PIECE);
     let (from_api, to_api) = tokio::io::split(far);

@@ -36,7 +36,7 @@ impl VolumeDir {
     /// Finds the place of a volume; it may not exist.
     pub(crate) fn of(paths: &Paths, volume: &Resource) -> Result<VolumeDir, CheckpointError> {
         let root = disk_root(paths, volume);
-        let refuse = |why: String| Err(failed("have a volume in", &root, io::Error::other(why)));
+        let refuse = |why: String| Err(failed("store a volume in", &root, io::Error::other(why)));
         let id = volume.volume_id().unwrap_or_default();
         if let Err(bad) = model::ids::check(id) {
             return refuse(bad.to_string());
@@ -57,7 +57,7 @@ impl VolumeDir {
         let path = fs::canonicalize(&self.path).map_err(|error| failed("find", &self.path, error))?;
         if self.root.is_none() && !is_mount_point(&path) {
             let why =
-                io::Error::other("no filesystem is mounted there, and --resources has it as a MOUNT disk");
+                io::Error::other("no filesystem is mounted there, but --resources lists it as a MOUNT disk");
             return Err(failed("use", &self.path, why));
         }
         Ok(path)

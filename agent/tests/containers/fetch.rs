@@ -115,7 +115,7 @@ async fn failures(world: &mut World) {
     let server = FileServer::start();
     let good = server.put("good", "good");
     for (id, url, why) in [
-        ("missing", server.url("missing"), "answers 404 Not Found"),
+        ("missing", server.url("missing"), "returned 404 Not Found"),
         ("hdfs", "hdfs://store/x.tgz".to_owned(), "hdfs:// is not supported"),
         ("host", "file:///etc/hostname".to_owned(), "--fetcher_local_dirs"),
         ("broken", server.put("broken.zip", "PK\x03\x04 and no more"), "not a valid archive"),
@@ -148,7 +148,7 @@ async fn hostile(world: &mut World) {
     ] {
         let name = if id == "zip" { "x.zip" } else { "x.tar" };
         let last = end(world, fetching(id, "true", vec![uri(&server.put(name, archive))])).await;
-        assert!(last.contains("is refused: its name climbs out"), "{last}");
+        assert!(last.contains("is refused: its name escapes the root"), "{last}");
     }
     for output in ["../up", "/tmp/up"] {
         let out = Uri { output_file: Some(output.to_owned()), ..uri(&server.put("f", "f")) };
@@ -194,7 +194,7 @@ async fn local(world: &mut World) {
     let last = end(world, nobody).await;
     assert!(last.contains("the task's user may not read"), "{last}");
     let last = end(world, fetching("else", "true", vec![uri("/etc/hostname")])).await;
-    assert!(last.contains("outside of what this agent lets tasks fetch"), "{last}");
+    assert!(last.contains("outside the directories that tasks may fetch"), "{last}");
 }
 
 /// Starts a task whose download stalls, and waits for its request.

@@ -57,7 +57,7 @@ async fn failures(world: &mut World) {
         (with_image(task("image", "true"), "oci:/does/not/exist"), "/does/not/exist", &ALL[4..]),
         (host, "--host_path_volume_dirs", &ALL[3..]),
         // The runtime refuses the first one at once; the second one fails in the keeper.
-        (zero, "zero byte", &ALL[..]),
+        (zero, "NUL byte", &ALL[..]),
         (user, "nobody-there", &ALL[..]),
     ] {
         let id = task.task_id.value.clone();

@@ -125,7 +125,7 @@ async fn forbidden(world: &mut World) {
         for info in tasks {
             let last = end(world, info).await;
             assert!(last.starts_with("TASK_ERROR REASON_TASK_INVALID: "), "{last}");
-            assert!(last.ends_with("allow its directory by --host_path_volume_dirs"), "{last}");
+            assert!(last.ends_with("add its directory to --host_path_volume_dirs"), "{last}");
         }
         world.stop().await;
     }
@@ -145,7 +145,7 @@ async fn missing(world: &mut World) {
     assert!(made.join("a/b/x").exists());
     let last = end(world, mounting("none", "true", &image, volume(&allowed.join("none")))).await;
     assert!(last.starts_with("TASK_FAILED REASON_CONTAINER_LAUNCH_FAILED: Can't mount "), "{last}");
-    assert!(last.contains("/allowed/none: it is not there on the agent's host"), "{last}");
+    assert!(last.contains("/allowed/none: it does not exist on the agent's host"), "{last}");
     assert_eq!(fs::read_dir(&allowed).unwrap().count(), 0);
     // `docker run -v` creates missing directories.
     let mut docker = mounting("docker", "touch /data/x", "", volume(&allowed.join("new")));

@@ -54,7 +54,7 @@ pub fn run(_: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 pub fn describe_complete(command: Command) -> Command {
     let words = Arg::new("words").last(true).num_args(0..);
-    TABLE.add_to(command.about("Internal: what the last word may become").hide(true)).arg(words)
+    TABLE.add_to(command.about("Internal: lists completions for the last word").hide(true)).arg(words)
 }
 
 /// Prints the candidates for the last word, one a line.

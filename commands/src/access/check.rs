@@ -17,7 +17,7 @@ use super::{parsed, path_argument, path_of, send, who_argument};
 model::flags! {
     pub struct CheckFlags {
         master: connection::MasterFlag,
-        /// For a list of the master's ACL file: the user, role or principal in question.
+        /// User, role or principal to check against the master's ACL file.
         object: Option<String>,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,

@@ -14,7 +14,7 @@ use super::{ForceFlag, apply, parsed, path_argument, path_of, role_argument, sen
 model::flags! {
     pub struct GrantFlags {
         master: connection::MasterFlag,
-        /// For team:NAME, names to add to the team, with commas.
+        /// For team:NAME, names to add to the team, comma-separated.
         members: Option<String>,
         force: ForceFlag,
         json: connection::JsonFlag,
@@ -26,7 +26,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<GrantFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Give a role at a path, in place of an earlier one there")
+        .about("Grant a role at a path, replacing any existing role there")
         .args([who_argument(), role_argument(), path_argument()])
         .after_help(
             "Examples:\n  tepui access grant anna edit /shop\n  tepui access grant team:bank view /bank --members=ben,carl",

@@ -36,12 +36,13 @@ model::flags! {
 pub fn describe(command: Command) -> Command {
     group::describe(command, "Grant roles to people, teams and tokens, and check permissions", COMMANDS)
         .after_help(
-            "A role holds at a path of apps, jobs and Mesos roles, and below it; / is the whole cluster.\n  \
+            "A role applies at a path of apps, jobs and Mesos roles, and below it; / is the whole \
+         cluster.\n  \
          view   see apps, jobs, tasks, files and logs\n  \
          edit   also change and stop them, and open shells\n  \
          admin  also grant roles; at / also manage agents, quotas and servers\n\n\
-         With `tepui server`, users have only the roles that you grant. `tepui master` and `tepui dev` start with \
-         the grant 'everyone admin /', and other grants have no effect until it is revoked.",
+         With `tepui server`, users have only the roles that you grant. `tepui master` and `tepui dev` \
+         start with the grant 'everyone admin /', and other grants have no effect until it is revoked.",
         )
 }
 
@@ -106,7 +107,7 @@ fn apply(flags: &Flags, change: &Change, done: &str) -> CommandResult {
 fn note_if_open(grants: &AccessRecord) {
     if grants.rows.len() > 1 && grants.is_open() {
         print::note(
-            "everyone is still admin of the whole cluster; end that with: tepui access revoke everyone",
+            "everyone is still admin of the whole cluster; revoke that with: tepui access revoke everyone",
         );
     }
 }

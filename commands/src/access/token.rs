@@ -27,7 +27,10 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<TokenFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    let name = Arg::new("who").required(true).value_name("NAME").help("Name of the token, which no user has");
+    let name = Arg::new("who")
+        .required(true)
+        .value_name("NAME")
+        .help("Name of the token; must differ from all user names");
     command
         .about("Grant a role to a new name, and print a token for it")
         .args([name, role_argument(), path_argument()])

@@ -21,11 +21,11 @@ model::flags! {
         wait: bool,
         /// Stop waiting after this time, with exit code 1. The drain continues.
         timeout: Option<Duration>,
-        /// Kill all tasks at once, also instances of apps that have not moved or can't.
+        /// Kill all tasks at once, including app instances that have not moved or can't.
         force: bool,
         /// Longest time between SIGTERM and SIGKILL of a task.
         max_grace_period: Option<Duration>,
-        /// Remove the agent from the cluster for good when it is drained.
+        /// Remove the agent from the cluster permanently when it is drained.
         mark_gone: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
@@ -37,7 +37,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<DrainFlags>();
 pub(super) fn describe(command: Command) -> Command {
     command
         .about(
-            "Empty an agent: start no new tasks, move the instances of apps away, then kill the other tasks",
+            "Drain an agent: start no new tasks, move the instances of apps away, then kill the other tasks",
         )
         .arg(agent_argument())
 }

@@ -29,9 +29,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 pub(super) fn agent_argument() -> Arg {
-    Arg::new("agent").required(true).value_name("AGENT").help(
-        "Hostname, IP address or ip:port of the agent; or its id, of which the end such as S3 is enough",
-    )
+    Arg::new("agent")
+        .required(true)
+        .value_name("AGENT")
+        .help("Hostname, IP address or ip:port of the agent; or its id, or a suffix of the id such as S3")
 }
 
 pub(super) fn agent_of(matches: &ArgMatches) -> Result<&str, CommandError> {

@@ -76,7 +76,7 @@ impl Progress {
                         None => return Ok(state),
                     }
                 }
-                Err(why) if last_answer.elapsed() > MAX_OUTAGE => bail!("{why:#}. The drain goes on"),
+                Err(why) if last_answer.elapsed() > MAX_OUTAGE => bail!("{why:#}. The drain continues"),
                 Err(why) => {
                     self.print(vec![format!("waiting for the master: {why:#}")]);
                     if let Ok(leader) = self.masters.leader().await {
@@ -87,7 +87,8 @@ impl Progress {
             if let Some(timeout) = timeout.filter(|timeout| began.elapsed() >= *timeout) {
                 let (name, timeout) = (&self.hostname, format_duration(timeout));
                 bail!(
-                    "{name} is not drained after {timeout}. The drain goes on; --force kills the tasks at once"
+                    "{name} is not drained after {timeout}. The drain continues; --force kills the tasks \
+                     at once"
                 );
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -124,11 +125,13 @@ impl Progress {
         let mut moves = Vec::new();
         if agent.state != "active" {
             let problem = visible(agent.problem.as_deref().unwrap_or(&agent.state));
-            lines.push(format!("{name}: {problem}; the drain goes on when the agent is back"));
+            lines.push(format!("{name}: {problem}; the drain continues when the agent is back"));
         } else if phase == "moving" {
             match self.moves().await {
                 Ok(found) => moves = found,
-                Err(why) => lines.push(format!("{name}: instances are to move; no details: {why:#}")),
+                Err(why) => {
+                    lines.push(format!("{name}: instances are being moved; details are unavailable: {why:#}"))
+                }
             }
             lines.extend(moves.iter().map(describe));
         } else if agent.tasks > 0 {
@@ -155,8 +158,8 @@ impl Progress {
             format!("{} of {}", task.name, task.framework.as_deref().unwrap_or(&task.framework_id))
         });
         let line = match left.found {
-            0 => "waiting until frameworks acknowledge the end of their tasks; `tepui frameworks list` shows those \
-                  that are disconnected"
+            0 => "waiting until frameworks acknowledge their tasks' terminal updates; `tepui frameworks \
+                  list` shows those that are disconnected"
                 .to_owned(),
             count => format!("tasks left: {count}, such as {}", named.collect::<Vec<_>>().join(", ")),
         };

@@ -18,7 +18,7 @@ pub(super) use super::list::FLAGS;
 pub(super) fn describe(command: Command) -> Command {
     command
         .about(
-            "Start tasks on a deactivated or drained agent again; cancels a drain that still moves instances",
+            "Resume scheduling on a deactivated or drained agent; cancels a drain that still moves instances",
         )
         .arg(agent_argument())
 }

@@ -33,8 +33,8 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<CreateFlags>();
 const CPUS: f64 = 0.1;
 
 pub(super) fn describe(command: Command) -> Command {
-    let file = "Definition in Marathon's JSON, of an app, a pod or a group of apps; `-` is standard input. Flags are \
-                put over an app's.";
+    let file = "Definition in Marathon's JSON, of an app, a pod or a group of apps; `-` is standard input. \
+                Flags override the fields of an app.";
     definition::describe(command.arg(file_argument(file)))
         .about("Create an app, and wait until its instances run")
         .after_help(

@@ -23,9 +23,9 @@ model::flags! {
         wait: bool = "true",
         /// Stop waiting after this time, with exit code 1. The deployment continues.
         timeout: Option<Duration>,
-        /// Replace a change of the app that is under way, instead of being refused.
+        /// Override a deployment of the app that is in progress.
         force: bool,
-        /// Print the apps as they are afterwards as JSON; with --no-wait, the deployment.
+        /// Print the resulting apps as JSON; with --no-wait, the deployment.
         json: bool,
     }
 }
@@ -108,8 +108,8 @@ impl Change {
         match tokio::time::timeout(limit, end).await {
             Ok(result) => result.map(|()| true),
             Err(_) => bail!(
-                "the change is not finished after {limit:?} and goes on{}; `tepui app explain APP` says what an app waits \
-                 for, and `tepui app rollback APP` undoes the change",
+                "the change is not finished after {limit:?} and continues{}; `tepui app explain APP` says \
+                 what an app waits for, and `tepui app rollback APP` undoes the change",
                 notes.problems()
             ),
         }
@@ -215,7 +215,7 @@ impl Change {
         for action in &ours.current_actions {
             let Some(id) = action.app.as_deref().or(action.pod.as_deref()).map(PathId::new) else { continue };
             let Some(app) = marathon.find_app(&id).await? else {
-                notes.print_new(NoteKind::Progress, &id, "its instances end".to_owned());
+                notes.print_new(NoteKind::Progress, &id, "stopping its instances".to_owned());
                 continue;
             };
             notes.print_new(NoteKind::Progress, &id, status::progress(&app));

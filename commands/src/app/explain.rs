@@ -16,8 +16,8 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Say why instances of an app don't run or don't serve, with what helps")
-        .after_help("--json prints the app's place in Marathon's /v2/queue.")
+        .about("Explain why an app's instances are not running or serving, and suggest a fix")
+        .after_help("--json prints the app's entry in Marathon's /v2/queue.")
         .arg(app_argument())
 }
 

@@ -8,9 +8,10 @@ use model::flags::{BadFlag, invalid_flag};
 
 use super::ports::Ports;
 
-pub const HELP: &str = "Host name under which clients reach the app through the gateway: HOST[/PATH][:INDEX], such \
-                        as shop.example or shop.example/cart. INDEX is that of the app's port, 0 unless given. \
-                        Repeatable; an empty value removes those that there are.";
+pub const HELP: &str = "Host name under which clients reach the app through the gateway: \
+                        HOST[/PATH][:INDEX], such as shop.example or shop.example/cart. INDEX is that of \
+                        the app's port, 0 unless given. Repeatable; an empty value removes the existing \
+                        ones.";
 
 /// Group of load balancers that take the app.
 const GROUP: (&str, &str) = ("HAPROXY_GROUP", "external");

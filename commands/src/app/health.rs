@@ -42,7 +42,9 @@ impl HealthChange {
         let port = flags.health_port.get()?;
         match flags.health_cmd.text().map(str::trim) {
             Some(_) if path.is_some() || port.is_some() => {
-                return Err(flags.health_cmd.invalid("give either this, or --health_path and --health_port"));
+                return Err(flags
+                    .health_cmd
+                    .invalid("use either this flag, or --health_path and --health_port"));
             }
             Some("") => return Err(flags.health_cmd.invalid("expected a command, or none")),
             Some(line) if line.eq_ignore_ascii_case("none") => change.removes_all = true,
@@ -99,8 +101,8 @@ impl HealthChange {
             Some(check) => check.overwrite(&self.check),
             None if self.check == HealthCheck::default() => {}
             None => {
-                let why = "the app has no health check to which the other flags apply; give this, --health_path or \
-                           --health_port";
+                let why = "the app has no health check to modify; create one with this flag, --health_path \
+                           or --health_port";
                 return Err(invalid_flag("health_cmd", "", why));
             }
         }

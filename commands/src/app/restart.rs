@@ -21,7 +21,7 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<RestartFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Replace all instances of an app, as its upgradeStrategy says").arg(app_argument())
+    command.about("Restart all instances of an app, following its upgradeStrategy").arg(app_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

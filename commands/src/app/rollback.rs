@@ -29,7 +29,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<RollbackFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Undo the change of an app that is under way, or else return to the definition before the last change")
+        .about("Roll back an app's current deployment, or else return to its previous definition")
         .arg(app_argument())
         .after_help("Example: tepui app rollback web")
 }

@@ -17,7 +17,7 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .alias("status")
         .about("Show an app with its instances, volumes and versions")
-        .after_help("--json prints its whole definition, which `tepui app update` takes back.")
+        .after_help("--json prints its whole definition, which `tepui app update` accepts.")
         .arg(app_argument())
 }
 
@@ -77,7 +77,7 @@ fn changes(versions: &Versions) -> TextTable {
             fields.push("restarted".to_owned());
         }
         if change.finished == Some(false) {
-            fields.push("(undone before it was finished)".to_owned());
+            fields.push("(rolled back before it finished)".to_owned());
         }
         table.row([version.clone(), fields.join(", ")]);
     }

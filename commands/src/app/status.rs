@@ -81,7 +81,7 @@ pub fn runs_unchecked(app: &App) -> bool {
 
 pub fn progress(app: &App) -> String {
     if app.instances == 0 {
-        return "its instances end".to_owned();
+        return "stopping its instances".to_owned();
     }
     let running = app.new_instances().filter(|task| task.is_running()).count();
     let kind = if app.old_count() == 0 { "" } else { "new " };

@@ -28,9 +28,9 @@ model::shared_flags! {
 model::flags! {
     pub struct UpdateFlags {
         marathon: MarathonFlag,
-        /// Give fields that FILE doesn't have their defaults, instead of keeping them as they are.
+        /// Reset fields that FILE omits to their defaults, instead of keeping their values.
         replace: bool,
-        /// Undo the change that is under way, or else return to the definition before the last change.
+        /// Roll back the current deployment, or else return to the previous definition.
         rollback: bool,
         to_version: ToVersionFlag,
         dry_run: DryRunFlag,
@@ -43,8 +43,8 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<UpdateFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    let file = "Fields to change, in Marathon's JSON, or the definition of a pod or a group; `-` is standard input. Flags are put \
-                over the fields.";
+    let file = "Fields to change, in Marathon's JSON, or the definition of a pod or a group; `-` is \
+                standard input. Flags override the fields.";
     definition::describe(command.arg(app_argument()).arg(file_argument(file)))
         .about("Change an app, and replace its instances in a rolling update, by its upgradeStrategy")
         .after_help("Example: tepui app update web --image=web:2")
@@ -237,7 +237,7 @@ impl Update {
                 let mut app = match &versions.rollback_version {
                     // Other Marathons, and those of older versions, leave the choice to the client.
                     None => definition_before(marathon, id, &current.version, &versions).await?,
-                    Some(_) if version.is_empty() => bail!("{id} has no earlier definition to return to"),
+                    Some(_) if version.is_empty() => bail!("{id} has no earlier definition to roll back to"),
                     Some(_) => definition_of(marathon, id, version).await?,
                 };
                 app.instances = deployed.instances;
@@ -299,7 +299,7 @@ async fn definition_of(
     let from = format!("{}/versions/{}", app_path(id), escape(version));
     let found = marathon.get::<Value>(&from).await;
     let found = found
-        .with_context(|| format!("can't return to '{version}'; `tepui app show {id}` lists versions"))?;
+        .with_context(|| format!("can't roll back to '{version}'; `tepui app show {id}` lists versions"))?;
     ensure!(found.is_object(), "the version '{version}' of {id} is not a valid definition");
     let mut app = Box::new(AppDefinition::from_json(&found));
     // With only an id and a version, Marathon would return to that version itself.
@@ -322,5 +322,5 @@ async fn definition_before(
             return Ok(then);
         }
     }
-    bail!("{id} has no earlier definition to return to")
+    bail!("{id} has no earlier definition to roll back to")
 }

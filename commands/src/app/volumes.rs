@@ -35,7 +35,7 @@ impl Volume {
             place.split_once(':').map_or((place, None), |(name, path)| (name, Some(path.trim())));
         let name = name.trim();
         if name.is_empty() || name.contains('/') {
-            return Err(refuse("it begins with a name, not with a path"));
+            return Err(refuse("it must begin with a name, not a path"));
         }
         if path.is_some_and(|path| !path.starts_with('/') || path.contains(':')) {
             return Err(refuse("its path in the container must begin with / and have no colon"));
@@ -102,7 +102,7 @@ mod tests {
             ("data:/db", "size is missing"),
             ("data:/db,big", "its size must be"),
             ("data:/db,0", "its size must be"),
-            ("/srv/db:/db,1G", "begins with a name"),
+            ("/srv/db:/db,1G", "must begin with a name"),
             ("data:db,1G", "must begin with /"),
             ("data:/db:ro,1G", "no colon"),
         ] {

@@ -59,7 +59,7 @@ impl OutputReader {
             }
             let message_timeout = self.message_timeout.unwrap_or(Duration::MAX);
             let piece = tokio::time::timeout(message_timeout, self.response.next()).await;
-            let piece = piece.with_context(|| format!("agent {} does not answer any more", self.agent))?;
+            let piece = piece.with_context(|| format!("agent {} stopped responding", self.agent))?;
             let Some(piece) = piece.context("the connection to the container is lost")? else {
                 let records = std::mem::replace(&mut self.records, Decoder::new(MAX_RECORD));
                 return records.finish().map(|()| None).with_context(|| format!("agent {}", self.agent));

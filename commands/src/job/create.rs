@@ -37,7 +37,7 @@ model::flags! {
         group: Option<String>,
         /// When it runs: a cron line such as '30 2 * * *', or start and interval as in R/2026-03-01T12:00:00Z/PT24H.
         schedule: Option<String>,
-        /// Time zone of the schedule, such as Europe/Berlin. Default: that of the start, or UTC.
+        /// Time zone of the schedule, such as Europe/Berlin. Default: the zone of the start time, or UTC.
         time_zone: Option<String>,
         /// Comma-separated jobs after which it runs, instead of --schedule.
         parents: Option<String>,
@@ -65,11 +65,11 @@ const VOLUME_HELP: &str =
 
 pub(super) fn describe(command: Command) -> Command {
     let file =
-        "Definition in Chronos' JSON; `-` is standard input. Flags are put over the one of a single job.";
+        "Definition in Chronos' JSON; `-` is standard input. Flags override the fields of a single job.";
     program_arguments(command.arg(file_argument(file)), "Environment variable of its tasks; repeatable.")
         .mut_arg("mem", |mem| mem.short('m'))
         .arg(repeatable("volume", "SOURCE:PATH[:ro]", VOLUME_HELP).short('v'))
-        .about("Create a job, or replace the one of that name and say what changes")
+        .about("Create a job, or replace an existing one and show the changes")
         .after_help(
             "FILE may also hold a list of jobs, as `tepui job list --json` and Chronos print it.\n\nExample: tepui job \
              create --name=nightly --schedule='30 2 * * *' --image=busybox --command='echo done'",
@@ -165,7 +165,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError>
             return Err(usage("--name is missing: the job needs a name, such as --name=nightly"));
         }
         if !job.schedule.is_set() && !job.parents.is_set() {
-            return Err(usage("when is it to run? Give --schedule='30 2 * * *' or --parents=JOB"));
+            return Err(usage("the job needs a trigger: give --schedule='30 2 * * *' or --parents=JOB"));
         }
     }
     container::apply(&mut job, networks, &mounts)?;

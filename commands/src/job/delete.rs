@@ -16,7 +16,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 pub(super) fn describe(command: Command) -> Command {
     command
         .about("Delete a job and kill its tasks")
-        .after_help("Jobs that run after it then run after its parents, or by its schedule.")
+        .after_help("Dependent jobs inherit its parents or its schedule.")
         .arg(job_argument())
 }
 

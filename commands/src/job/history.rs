@@ -13,7 +13,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Show what became of the last runs of a job, the newest first")
+        .about("Show the results of a job's recent runs, newest first")
         .after_help(
             "A run that could not start in time is listed as missed, with the reason. `tepui job logs --task=TASK` prints \
              what a run wrote.",
@@ -39,8 +39,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 /// The reason why a due run of the job waits; none if no run is due.
 pub(super) fn wait_reason(history: &History) -> Option<String> {
     let Waiting { since, why } = history.waiting.as_ref()?;
-    let why = if why.is_empty() { "no agent has offered room yet" } else { why.as_str() };
-    Some(format!("waits since {since}: {why}"))
+    let why = if why.is_empty() { "no agent has offered enough resources yet" } else { why.as_str() };
+    Some(format!("waiting since {since}: {why}"))
 }
 
 fn table(history: &History) -> TextTable {
@@ -92,7 +92,7 @@ mod tests {
         let history = json!({"waiting": {"since": "now", "why": null}});
         assert_eq!(
             wait_reason(&view(&history)).as_deref(),
-            Some("waits since now: no agent has offered room yet")
+            Some("waiting since now: no agent has offered enough resources yet")
         );
         assert_eq!(wait_reason(&view(&json!({"waiting": null}))), None);
     }

@@ -12,7 +12,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 pub(super) fn describe(command: Command) -> Command {
     command
         .about("List jobs")
-        .after_help("--json prints their definitions, which `tepui job create` takes back.")
+        .after_help("--json prints their definitions, which `tepui job create` accepts.")
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {

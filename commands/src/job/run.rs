@@ -22,7 +22,7 @@ model::flags! {
         wait: bool = "true",
         /// Stop waiting after this time, with exit code 1. The run continues.
         timeout: Option<Duration>,
-        /// Print the run as JSON; with --no-wait, the job's history, in which it will be.
+        /// Print the run as JSON; with --no-wait, the job's history.
         json: bool,
         connection: connection::ConnectionFlags,
     }
@@ -33,10 +33,10 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<RunFlags>();
 pub(super) fn describe(command: Command) -> Command {
     let argv = Arg::new("argv").last(true).num_args(0..).value_name("ARGUMENTS");
     command
-        .about("Run a job now, whatever its schedule says")
-        .after_help("Its next run by schedule stays as it is. Ctrl-C stops only the waiting.")
+        .about("Run a job now, regardless of its schedule")
+        .after_help("Its next scheduled run is unaffected. Ctrl-C stops only the waiting.")
         .arg(job_argument())
-        .arg(argv.help("Arguments in place of the job's own"))
+        .arg(argv.help("Arguments that replace those of the job"))
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
@@ -61,7 +61,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let run = match limit {
             None => end.await?,
             Some(limit) => tokio::time::timeout(limit, end).await.map_err(|_| {
-                anyhow!("the run has not ended after {limit:?} and goes on; see `tepui job history {job}`")
+                anyhow!(
+                    "the run has not finished after {limit:?} and continues; see `tepui job history {job}`"
+                )
             })??,
         };
         report(&job, &run, as_json)
@@ -115,7 +117,7 @@ async fn wait_for_end(chronos: &Chronos, job: &JobName, before: &str) -> anyhow:
     };
     let find = |history: &History| {
         let Some(run) = requested(history).rfind(|run| run.due.as_str() > before) else {
-            note_change(wait_reason(history).unwrap_or_else(|| "waits for its turn".to_owned()));
+            note_change(wait_reason(history).unwrap_or_else(|| "is queued".to_owned()));
             return None;
         };
         match run.outcome.as_str() {
@@ -125,7 +127,7 @@ async fn wait_for_end(chronos: &Chronos, job: &JobName, before: &str) -> anyhow:
                 None
             }
             "waiting" => {
-                note_change(format!("is tried again: {}", run.message));
+                note_change(format!("is being retried: {}", run.message));
                 None
             }
             _ => Some(run.clone()),

@@ -16,7 +16,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 pub(super) fn describe(command: Command) -> Command {
     command
         .about("Show a job with its last and next run")
-        .after_help("--json prints its whole definition, which `tepui job create` takes back.")
+        .after_help("--json prints its whole definition, which `tepui job create` accepts.")
         .arg(job_argument())
 }
 

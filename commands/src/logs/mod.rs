@@ -75,7 +75,7 @@ impl LogOptions {
             }
         };
         let since = own.since.text().map(|text| {
-            let expected = "expected a time ago such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
+            let expected = "expected a duration such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
             let now = jiff::Timestamp::now().as_millisecond();
             since::parse(text, now).ok_or_else(|| own.since.invalid_value(text, expected))
         });

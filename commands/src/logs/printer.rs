@@ -58,8 +58,9 @@ impl LogPrinter {
         };
         if needs_times && has_output && times_size.is_none() && sizes.iter().flatten().any(|size| *size > 0) {
             bail!(
-                "agent {} has no times of this output, because it has --container_logger=logrotate or the task was \
-                 started by an older version: leave out --since and --timestamps; --tail=N prints the last lines",
+                "agent {} has no timestamps for this output, because it has --container_logger=logrotate \
+                 or the task was started by an older version: leave out --since and --timestamps; --tail=N \
+                 prints the last lines",
                 sandbox.agent
             );
         }

@@ -18,14 +18,14 @@ use super::network_of;
 model::flags! {
     pub struct CreateFlags {
         master: connection::MasterFlag,
-        /// Addresses of the network, such as 10.0.0.0/24. Several networks may have the same ones.
+        /// Subnet of the network, such as 10.0.0.0/24. Several networks may use the same subnet.
         subnet: Option<String>,
         /// Address of the gateway on all agents. Default: the first one of the subnet.
         gateway: Option<String>,
-        /// Addresses for containers that choose none, such as 10.0.0.100-10.0.0.200 or 10.0.0.128/25. Default: all of
+        /// Pool of automatically assigned addresses, such as 10.0.0.100-10.0.0.200 or 10.0.0.128/25. Default: all of
         /// the subnet.
         range | ip_range: Option<String>,
-        /// Number of the network in VXLAN packets, if other programs use some. Default: a free one.
+        /// VXLAN network identifier (VNI), to avoid conflicts with other programs. Default: a free one.
         vni: Option<u32>,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
@@ -51,7 +51,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// The body of the request. The master checks how its parts fit together.
 fn definition(own: &CreateFlags, name: &str) -> Result<Value, CommandError> {
-    let subnet = "expected the first address and the length of the common part, such as 10.0.0.0/24";
+    let subnet = "expected a subnet in CIDR notation, such as 10.0.0.0/24";
     let subnet = parsed::<Subnet>(&own.subnet, subnet)?;
     let subnet = subnet.ok_or_else(|| {
         usage("--subnet is missing: the network needs addresses, such as --subnet=10.0.0.0/24")

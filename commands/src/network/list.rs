@@ -12,8 +12,9 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>()
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("List networks").after_help(
-        "RANGE has the addresses of containers that choose none, VNI is the number in VXLAN packets, AGENTS counts the \
-         agents with containers in the network. Networks of CNI plugins are in the configuration of the agents.",
+        "RANGE is the pool of automatically assigned addresses, VNI is the VXLAN network identifier, \
+         AGENTS counts the agents with containers in the network. Networks of CNI plugins are in the \
+         configuration of the agents.",
     )
 }
 

@@ -17,8 +17,8 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Show a network with its agents and their addresses")
         .after_help(
-            "BLOCKS are the addresses that an agent gives to its containers, CHOSEN those that tasks asked for. \
-             `tepui network explain TASK` shows the addresses of a task.",
+            "BLOCKS are the addresses that an agent gives to its containers, CHOSEN are the static \
+             addresses that tasks requested. `tepui network explain TASK` shows the addresses of a task.",
         )
         .arg(network_argument())
 }

@@ -26,9 +26,9 @@ pub fn arguments() -> [Arg; 2] {
         repeatable(
             "allow",
             "RULES",
-            "Rules to relax, with commas, such as host-network,capabilities; or all",
+            "Rules to relax, comma-separated, such as host-network,capabilities; or all",
         ),
-        repeatable("deny", "RULES", "Rules to enforce again, with commas; or all"),
+        repeatable("deny", "RULES", "Rules to enforce again, comma-separated; or all"),
     ]
 }
 

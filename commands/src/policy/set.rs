@@ -24,7 +24,7 @@ pub(super) fn describe(command: Command) -> Command {
         .about("Create or change the workload policy of a path")
         .arg(path_argument())
         .args(rules::arguments())
-        .arg(repeatable("networks", "NAMES", "All networks that workloads may join, with commas; the first is the default"))
+        .arg(repeatable("networks", "NAMES", "All networks that workloads may join, comma-separated; the first is the default"))
         .arg(Arg::new("role").long("role").value_name("ROLE").help(role))
         .after_help(format!(
             "Settings that aren't named stay as they are. A new policy starts as a copy of the one above it, if there is \

@@ -25,7 +25,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     with_master(flags, async |master| {
         let (row, _) = fetch_one(&master, &role).await?;
         if !row.has_quota && row.weight == 1.0 {
-            bail!("role {name} has neither quota nor a weight; `tepui quota list` shows the roles that have");
+            bail!("role {name} has neither quota nor a weight; `tepui quota list` shows the roles that do");
         }
         if row.has_quota {
             remove_quota(&master, &role).await?;

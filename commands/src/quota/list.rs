@@ -13,9 +13,9 @@ use crate::role::{cell, fetch_all};
 pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("List the roles that have quota or a weight").after_help(
-        "CONSUMED has what the tasks of a role and its subroles use, and their unused reservations.",
-    )
+    command
+        .about("List the roles that have quota or a weight")
+        .after_help("CONSUMED is the usage of a role and its subroles, including their unused reservations.")
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {

@@ -50,7 +50,7 @@ async fn call(master: &Master, call: &Value) -> anyhow::Result<()> {
             let message = message.trim_start_matches("Invalid QuotaConfig: ");
             bail!(
                 "{}",
-                message.replace("(use 'force' flag to bypass this check)", "(--force sets it all the same)")
+                message.replace("(use 'force' flag to bypass this check)", "(--force sets it anyway)")
             )
         }
         status => bail!("the master at {} refuses: {status} {message}", answer.from),

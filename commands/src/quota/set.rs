@@ -74,7 +74,7 @@ pub(super) fn describe(command: Command) -> Command {
         )
         .arg(role_argument())
         .arg(repeatable("guarantee", "AMOUNTS", "Resources that are kept free for the role, such as cpus:4,mem:8GiB"))
-        .arg(repeatable("limit", "AMOUNTS", "The most that the role may use, such as cpus:16,mem:32GiB,disk:1TiB"))
+        .arg(repeatable("limit", "AMOUNTS", "Maximum resources that the role may use, such as cpus:16,mem:32GiB,disk:1TiB"))
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
@@ -165,7 +165,7 @@ fn check_names<'a>(changes: impl Iterator<Item = &'a Change>, capacity: &NamedAm
         {
             let hint = nearest(name, known()).map(|near| format!("did you mean {}? ", visible(near)));
             let (name, hint) = (visible(name), hint.unwrap_or_default());
-            bail!("no agent has a scalar resource '{name}'; {hint}--force sets it all the same");
+            bail!("no agent has a scalar resource '{name}'; {hint}--force sets it anyway");
         }
     }
     Ok(())
@@ -186,7 +186,7 @@ fn update(row: &RoleRow, force: bool) -> anyhow::Result<Value> {
     for (name, guarantee) in &row.guarantee {
         if let Some(limit) = row.limit.get(name).filter(|limit| *limit < guarantee) {
             let (guarantee, limit) = (amount_text(name, *guarantee), amount_text(name, *limit));
-            bail!("the guarantee of {guarantee} would be more than the limit of {limit}; change both");
+            bail!("the guarantee of {guarantee} would exceed the limit of {limit}; change both");
         }
     }
     let scalars = |amounts: &NamedAmounts| -> Map<String, Value> {

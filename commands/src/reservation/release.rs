@@ -28,7 +28,9 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Release a reservation or destroy a persistent volume that no task uses")
         .arg(Arg::new("id").required(true).value_name("ID").help("Id from `tepui reservation list`"))
-        .after_help("The disk of a destroyed volume stays reserved, and becomes a part of the row of its reservation.")
+        .after_help(
+            "The disk of a destroyed volume stays reserved, and is then listed under its reservation.",
+        )
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

@@ -43,7 +43,7 @@ const REPEATED: &[(&str, Option<char>, &str, &str)] = &[
         "env_file",
         None,
         "FILE",
-        "File with an environment variable a line, as for --env; those of --env win; repeatable.",
+        "File with one environment variable per line; --env takes precedence; repeatable.",
     ),
     ("label", Some('l'), "NAME[=VALUE]", "Label of the task; repeatable."),
     (
@@ -58,7 +58,7 @@ const REPEATED: &[(&str, Option<char>, &str, &str)] = &[
         "DEVICE",
         "Device such as /dev/fuse or vendor.com/fpga=0, if the agent allows it (--task_devices); repeatable.",
     ),
-    ("tmpfs", None, "PATH[:OPTIONS]", "Directory in memory, such as /run:size=64m; repeatable."),
+    ("tmpfs", None, "PATH[:OPTIONS]", "Mount a tmpfs, such as /run:size=64m; repeatable."),
 ];
 
 /// Options without an equivalent, and what to do instead.
@@ -92,8 +92,8 @@ pub fn arguments() -> impl Iterator<Item = Arg> {
 pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription, CommandError> {
     if let Some(text) = flags.restart.text().filter(|text| !["no", ""].contains(text)) {
         return Err(usage(format!(
-            "--restart={text}: a task of `tepui run` is not started again; an app is, also on another machine: `tepui app \
-             create --id=web --image=IMAGE`"
+            "--restart={text}: a task of `tepui run` is never restarted; for restarts and rescheduling, \
+             create an app: `tepui app create --id=web --image=IMAGE`"
         )));
     }
     let mut task = TaskDescription::default();
@@ -143,7 +143,7 @@ pub fn env_files<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<(String
             let name = line.split('=').next().unwrap_or_default();
             if name.is_empty() || name.trim_end().contains(char::is_whitespace) {
                 return Err(wrong(&format!(
-                    "line {number}: expected NAME=value, or NAME for your own value"
+                    "line {number}: expected NAME=value, or NAME to inherit the value"
                 )));
             }
             all.extend(environment(&[line.to_owned()])?);

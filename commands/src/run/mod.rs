@@ -50,7 +50,8 @@ pub fn describe(command: Command) -> Command {
             repeatable(
                 "env",
                 "NAME[=VALUE]",
-                "Environment variable of the task, without a value your own one; repeatable.",
+                "Environment variable of the task; NAME alone inherits the value from your shell; \
+                 repeatable.",
             )
             .short('e'),
         )
@@ -58,16 +59,16 @@ pub fn describe(command: Command) -> Command {
             repeatable(
                 "publish",
                 "[HOST:]CONTAINER[/udp]",
-                "Map a port of the agent's host to a port of the task, which gets its own network; repeatable. Without \
-                 HOST any port of the host; standard error says which.",
+                "Map a port of the agent's host to a port of the task, which gets its own network; \
+                 repeatable. Without HOST, a free port is chosen and printed to standard error.",
             )
             .short('p'),
         )
         .arg(repeatable(
             "uri",
             "URI",
-            "File to fetch into the task's sandbox, an archive also to unpack there: http://..., https://..., or \
-             a path that the agent allows; repeatable.",
+            "File to fetch into the task's sandbox (archives are unpacked): http://..., https://..., or a \
+             path that the agent allows; repeatable.",
         ))
         .arg(repeatable("ulimit", "NAME=SOFT[:HARD]", "Resource limit such as nofile=65536; repeatable."))
         .arg(
@@ -88,8 +89,8 @@ pub fn describe(command: Command) -> Command {
         .args(docker::arguments())
         .args(container::refused_arguments())
         .arg(Arg::new("argv").trailing_var_arg(true).num_args(0..).value_name("IMAGE [ARGUMENTS]").help(
-            "Image to run, and what its entrypoint or the image itself is to run; after a `--` a program without an image, \
-             or in that of --image",
+            "Image to run, followed by its command or arguments; or `--` and a program, which runs on the \
+             host or in --image",
         ))
 }
 

@@ -45,7 +45,7 @@ model::flags! {
         arguments: ArgumentsFlag,
         /// Pass the standard input on to the task. Without it, the task reads nothing.
         interactive: bool,
-        /// Give the task a terminal; with --interactive it is yours, and Ctrl-C goes to the task.
+        /// Allocate a terminal for the task; with --interactive it is attached to yours, and Ctrl-C goes to the task.
         tty: bool,
         /// Resources to request.
         resources: String = "cpus:0.1;mem:32",
@@ -66,8 +66,8 @@ model::flags! {
         principal: Option<String>,
         /// Size of /dev/shm, such as 1GB. Default: 64MB.
         shm_size: Option<String>,
-        /// host, bridge for its own network, none, or names of networks to join, separated by commas; `tepui
-        /// network list` shows them. Default: the team's network, else host, or with --publish bridge.
+        /// host, bridge for its own network, none, or names of networks to join, separated by commas; `tepui network
+        /// list` shows them. Default: the team's network, else host, or bridge with --publish.
         networks | network | net: Option<String>,
         /// Resource limits as Mesos' RLimitInfo; --ulimit is easier to write.
         rlimits: Option<Json>,
@@ -389,7 +389,7 @@ pub fn environment(texts: &[String]) -> Result<Vec<(String, String)>, CommandErr
             }
             _ => {
                 return Err(
-                    invalid_flag("env", text, "expected NAME=value, or NAME for your own value").into()
+                    invalid_flag("env", text, "expected NAME=value, or NAME to inherit the value").into()
                 );
             }
         }

@@ -30,13 +30,13 @@ impl PublishedPort {
         let protocol = match protocol.trim().to_ascii_lowercase().as_str() {
             "tcp" => "tcp",
             "udp" => "udp",
-            _ => return Err(wrong("expected tcp or udp behind the '/'")),
+            _ => return Err(wrong("expected tcp or udp after the '/'")),
         };
         let parts: Vec<&str> = ports.split(':').map(str::trim).collect();
         let (host, container) = match parts[..] {
             [container] => ("", container),
             [host, container] | ["" | "0.0.0.0", host, container] => (host, container),
-            [_, _, _] => return Err(wrong("ports are published at all addresses; leave this one out")),
+            [_, _, _] => return Err(wrong("ports are published on all addresses; omit the address")),
             _ => return Err(expected()),
         };
         let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
@@ -131,7 +131,7 @@ mod tests {
             (":80", Ok((None, 80, "tcp"))),
             ("0:80", Ok((None, 80, "tcp"))),
             ("0.0.0.0:8000:80", Ok((Some(8000), 80, "tcp"))),
-            ("127.0.0.1:8000:80", Err("leave this one out")),
+            ("127.0.0.1:8000:80", Err("omit the address")),
             ("80/sctp", Err("tcp or udp")),
             ("8000-8010:80", Err("HOST:CONTAINER")),
             ("8000:0", Err("HOST:CONTAINER")),

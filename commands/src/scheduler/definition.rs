@@ -23,7 +23,7 @@ pub fn file_argument(help: &'static str) -> Arg {
 
 /// Adds the arguments for a program and its environment variables.
 pub fn program_arguments(command: Command, env_help: &'static str) -> Command {
-    let file_help = "File with a variable a line; those of --env win; repeatable.";
+    let file_help = "File with one environment variable per line; --env takes precedence; repeatable.";
     let argv = Arg::new("argv").last(true).num_args(0..).value_name("PROGRAM AND ARGUMENTS");
     command
         .arg(repeatable("env", "NAME=VALUE", env_help).short('e'))

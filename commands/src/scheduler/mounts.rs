@@ -35,7 +35,8 @@ impl Mount {
         let is_persistent = |name: &&str| all.iter().any(|one| one.persistent_name() == Some(name));
         if let Some(name) = self.0.external_name().filter(is_persistent) {
             // The app would find an empty directory in place of its data.
-            let why = "the app has a persistent volume of this name, whose size is missing, as in data:/var/lib/db,1GiB";
+            let why =
+                "the app has a persistent volume of this name; specify its size, as in data:/var/lib/db,1GiB";
             return Err(invalid_flag("volume", name, why));
         }
         // Leaving a persistent volume out would destroy it; the scheduler refuses the conflict instead.

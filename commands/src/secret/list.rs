@@ -17,7 +17,7 @@ use super::{PATH, send};
 pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("List secrets without their values; exits with 1 if the master lacks the key of one")
+    command.about("List secrets without their values; exits with 1 if the master can't decrypt one")
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {

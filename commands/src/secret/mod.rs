@@ -17,7 +17,7 @@ const COMMANDS: &[Member] = members![set, list, delete];
 const PATH: &str = "/secrets";
 
 pub fn describe(command: Command) -> Command {
-    group::describe(command, "Keep passwords and keys for apps, jobs and tasks, encrypted", COMMANDS)
+    group::describe(command, "Manage encrypted secrets for apps, jobs and tasks", COMMANDS)
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {

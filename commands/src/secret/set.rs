@@ -20,7 +20,7 @@ use super::{PATH, path_argument, path_of, send};
 model::flags! {
     pub struct SetFlags {
         master: connection::MasterFlag,
-        /// File whose bytes are the value, unchanged; `-` is standard input.
+        /// Read the value verbatim from this file; `-` is standard input.
         from_file: Option<PathBuf>,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
@@ -36,8 +36,9 @@ pub(super) fn describe(command: Command) -> Command {
         // Accepted to refuse it without printing it.
         .arg(Arg::new("value").num_args(0..).hide(true))
         .after_help(
-            "The value is read from standard input. Of a single line, the line end is removed. Tasks in the secret's \
-             directory and below it may use it.\n\nExample: openssl rand -hex 16 | tepui secret set /shop/db-password",
+            "The value is read from standard input. The trailing newline of a single-line value is \
+             removed. Tasks in the secret's directory and below it may use it.\n\n\
+             Example: openssl rand -hex 16 | tepui secret set /shop/db-password",
         )
 }
 
@@ -51,7 +52,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (path, as_json) = (path_of(matches)?, flags.json()?);
     let value = read_value(flags, &path)?;
     if value.is_empty() {
-        return Err(usage(format!("the value is empty; {path} stays as it is")));
+        return Err(usage(format!("the value is empty; {path} is unchanged")));
     }
     if value.len() > MAX_SECRET_BYTES {
         return Err(usage(format!("a secret has at most {} kB", MAX_SECRET_BYTES >> 10)));

@@ -37,7 +37,8 @@ enum PlacementError {
     )]
     MissingExternal(String),
     #[error(
-        "the volumes that must be on one agent are not: {0}; move the data, or delete the copies that aren't needed"
+        "volumes that must share an agent are on different agents: {0}; move the data, or delete the \
+         copies that aren't needed"
     )]
     Scattered(String),
     #[error("the volumes are on {0}, which the placement constraints exclude")]

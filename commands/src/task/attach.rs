@@ -17,7 +17,7 @@ use crate::container_io::attach::{Input, Streams, attach};
 model::flags! {
     pub struct AttachFlags {
         master: connection::MasterFlag,
-        /// Pass the standard input on, if the task reads one. --no-stdin only watches.
+        /// Forward standard input, if the task accepts it. --no-stdin only shows output.
         stdin: bool = "true",
         connection: connection::ConnectionFlags,
     }
@@ -27,7 +27,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<AttachFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Connect the terminal with a running task")
+        .about("Attach the terminal to a running task")
         .after_help(
             "Prints the task's output from now on, and passes on what is typed if the task was started with a \
              terminal or an open standard input (`tepui run -i`). Ctrl-P Ctrl-Q leaves the task running. Exit code: \

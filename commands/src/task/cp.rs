@@ -42,14 +42,18 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Copy files and directories to or from a running task")
         .after_help(
-            "One of the two is TASK:PATH. A relative PATH begins in the task's working directory. A directory is copied \
-             with all that is in it; DIRECTORY/. is only what is in it. `-` prints a file, or makes one of the standard \
-             input.\n\nExamples:\n  tepui cp web:/var/log/web.log .\n  tepui cp site web:/srv       makes /srv/site\n  \
-             tepui cp site/. web:/srv     puts the files of site into /srv\n  tepui cp web:/etc/hosts - | less\n  date | \
-             tepui cp - web:stamp",
+            "Either source or destination is TASK:PATH. A relative PATH begins in the task's working \
+             directory. A directory is copied recursively; DIRECTORY/. copies only its contents. `-` is \
+             standard input or output.\n\n\
+             Examples:\n  \
+             tepui cp web:/var/log/web.log .\n  \
+             tepui cp site web:/srv       makes /srv/site\n  \
+             tepui cp site/. web:/srv     puts the files of site into /srv\n  \
+             tepui cp web:/etc/hosts - | less\n  \
+             date | tepui cp - web:stamp",
         )
-        .arg(endpoint("from", "What to copy: a local path, or TASK:PATH"))
-        .arg(endpoint("to", "Where to: a directory that is there, or a new name; local, or TASK:PATH"))
+        .arg(endpoint("from", "Source: a local path, or TASK:PATH"))
+        .arg(endpoint("to", "Destination: an existing directory, or a new name; local, or TASK:PATH"))
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -98,9 +102,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             with_master(flags, async |master| Box::pin(upload(&master, &task, from, path)).await)?;
         }
         (Endpoint::Local(_), Endpoint::Local(_)) => {
-            return Err(usage("one of the two has to be in a task: TASK:PATH"));
+            return Err(usage("either the source or the destination must be TASK:PATH"));
         }
-        _ => return Err(usage("a copy from one task to another needs two steps")),
+        _ => return Err(usage("can't copy between tasks; copy to a local path first")),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -48,7 +48,7 @@ pub(super) fn describe(command: Command) -> Command {
             repeatable(
                 "env",
                 "NAME[=VALUE]",
-                "Further environment variable, without a value your own one; repeatable.",
+                "Additional environment variable; NAME alone inherits the value from your shell; repeatable.",
             )
             .short('e'),
         )

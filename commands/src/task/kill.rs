@@ -45,7 +45,8 @@ fn signal(text: &str) -> Result<u32, BadFlag> {
         "KILL" | "9" => Ok(9),
         other => {
             let why = format!(
-                "a task gets only TERM or KILL; its own process gets others by `tepui exec TASK kill -{other} 1`"
+                "only TERM or KILL can be sent to a task; send other signals with `tepui exec TASK kill \
+                 -{other} 1`"
             );
             Err(invalid_flag("signal", text, &why))
         }

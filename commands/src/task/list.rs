@@ -20,7 +20,7 @@ model::flags! {
         all: bool,
         /// Only tasks of the framework with this id.
         framework: Option<String>,
-        /// Print only ids, one a line.
+        /// Print only ids, one per line.
         quiet: bool,
         /// wide: also ids, agents and resources. json: as --json.
         output: Option<String>,

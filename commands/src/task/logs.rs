@@ -32,8 +32,8 @@ pub(super) fn describe(command: Command) -> Command {
     logs::describe(command)
         .about("Print the output of a task")
         .after_help(
-            "Standard output and standard error go to your own. If several running tasks have the name, such as the \
-             instances of an app, each line begins with the one that wrote it.",
+            "The task's stdout and stderr are printed to stdout and stderr. If several running tasks have \
+             the name, such as the instances of an app, each line begins with the one that wrote it.",
         )
         .arg(task_argument())
 }

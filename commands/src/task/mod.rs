@@ -41,7 +41,7 @@ pub fn task_argument() -> Arg {
     Arg::new("task")
         .required(true)
         .value_name("TASK")
-        .help("Name of the task, or path of its app such as shop/web; or its id, of which the first characters are enough")
+        .help("Name of the task, or path of its app such as shop/web; or its id, or a prefix of the id")
 }
 
 pub fn task_of(matches: &ArgMatches) -> &str {

@@ -67,8 +67,9 @@ async fn stop(master: &Master, wanted: &str) -> anyhow::Result<String> {
     let answer = master.tasks().await?;
     if let Some(app) = app_of(&find_all(&answer, wanted)?) {
         bail!(
-            "'{wanted}' is the app {app} with several instances: `tepui app scale {app} 0` ends all of them, `tepui app delete \
-             {app}` the app as well, and `tepui stop ID` one, which is replaced"
+            "'{wanted}' is the app {app} with several instances: `tepui app scale {app} 0` stops all of \
+             them, `tepui app delete {app}` also deletes the app, and `tepui stop ID` stops one, which is \
+             replaced"
         );
     }
     let task = find(&answer, wanted)?;
@@ -92,7 +93,7 @@ async fn stop(master: &Master, wanted: &str) -> anyhow::Result<String> {
     } else if let Some(instance) = InstanceId::of_task(&id) {
         let app = instance.app;
         print::note(format_args!(
-            "tepui: the app {app} gets another instance; `tepui app delete {app}` ends it"
+            "tepui: the app {app} will start a replacement; `tepui app delete {app}` deletes the app"
         ));
     }
     Ok(id)
@@ -119,7 +120,7 @@ async fn tear_down(master: &Master, framework: &str) -> anyhow::Result<bool> {
     // Mesos: 400 is the response to an unknown id.
     let is_unknown = reply.status.as_u16() == 400;
     if !reply.status.is_success() && !is_unknown {
-        bail!("the master did not end the framework {framework}: {} {}", reply.status, reply.message());
+        bail!("the master did not tear down the framework {framework}: {} {}", reply.status, reply.message());
     }
     Ok(!is_unknown)
 }

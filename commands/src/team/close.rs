@@ -28,9 +28,9 @@ pub(super) async fn close(
     let own: Permissions = master.get("/access/may").await?;
     let Some(caller) = own.name else {
         print::note(
-            "warning: anybody is still admin of this cluster, because this command ran without credentials. The policy \
-             and the quota apply, but anybody can change them. To close the cluster, start the master with \
-             --credentials and run this command again with --credential",
+            "warning: anybody is still admin of this cluster, because this command ran without \
+             credentials. The policy and the quota apply, but anybody can change them. To enforce RBAC, \
+             start the master with --credentials and run this command again with --credential",
         );
         return Ok(());
     };

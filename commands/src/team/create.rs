@@ -26,7 +26,7 @@ model::flags! {
         master: connection::MasterFlag,
         marathon: MarathonFlag,
         chronos: ChronosFlag,
-        /// Also set a quota below the team's use, and close the cluster if clients lose their access.
+        /// Also set a quota below the team's use, and turn on RBAC even if clients lose their access.
         force: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
@@ -40,13 +40,15 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Create a team with its grant, role, quota, overlay network and restricted workload policy")
         .arg(name_argument())
-        .arg(repeatable("members", "NAMES", "Users who may edit the team's path, with commas"))
+        .arg(repeatable("members", "NAMES", "Users who may edit the team's path, comma-separated"))
         .args(settings::arguments())
         .arg(Arg::new("subnet").long("subnet").value_name("SUBNET").help(subnet))
         .after_help(format!(
-            "If everyone is still admin of the cluster, this closes it: you become admin, and the Marathon, Chronos, \
-             name servers and gateways that are connected get the roles they need. The command is safe to run again.\n\n\
-             {}\n\nExample: tepui team create shop --members=anna,ben --quota=cpus:4,mem:8GiB",
+            "If everyone is still admin of the cluster, this turns on RBAC: you become admin, and the \
+             Marathon, Chronos, name servers and gateways that are connected get the roles they need. The \
+             command is safe to run again.\n\n\
+             {}\n\n\
+             Example: tepui team create shop --members=anna,ben --quota=cpus:4,mem:8GiB",
             rules::HELP
         ))
 }

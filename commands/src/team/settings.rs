@@ -15,7 +15,7 @@ use crate::policy::{change, items};
 use crate::quota::LimitChanges;
 
 pub(super) fn arguments() -> impl Iterator<Item = Arg> {
-    let quota = "The most that the team may use and reserve, such as cpus:4,mem:8GiB,disk:100GiB";
+    let quota = "Maximum resources that the team may use and reserve, such as cpus:4,mem:8GiB,disk:100GiB";
     std::iter::once(repeatable("quota", "AMOUNTS", quota)).chain(rules::arguments())
 }
 
@@ -29,7 +29,7 @@ pub(super) fn members(
             Err(usage(format!("--{argument}: separate the names in '{name}' with commas")))
         }
         Who::Name(name) => Ok(name),
-        other => Err(usage(format!("{other} can't be a member: teams consist of names"))),
+        other => Err(usage(format!("{other} can't be a member: members must be user names"))),
     };
     items(matches, argument).map(|names| names.into_iter().map(member).collect()).transpose()
 }

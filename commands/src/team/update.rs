@@ -29,9 +29,9 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Change the members, the quota or the rules of a team")
         .arg(name_argument())
-        .arg(repeatable("members", "NAMES", "All members, with commas").conflicts_with_all(["add", "remove"]))
-        .arg(repeatable("add", "NAMES", "Members to add, with commas"))
-        .arg(repeatable("remove", "NAMES", "Members to remove, with commas"))
+        .arg(repeatable("members", "NAMES", "All members, comma-separated").conflicts_with_all(["add", "remove"]))
+        .arg(repeatable("add", "NAMES", "Members to add, comma-separated"))
+        .arg(repeatable("remove", "NAMES", "Members to remove, comma-separated"))
         .args(settings::arguments())
         .after_help(format!(
             "Resources that --quota doesn't name keep their limits. `mem:none` removes one, and `none` all of \

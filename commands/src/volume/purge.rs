@@ -21,7 +21,7 @@ use crate::reservation::release::release;
 pub(super) use super::list::FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Delete the data of a trashed or orphaned volume for good").arg(volume_argument())
+    command.about("Permanently delete the data of a trashed or orphaned volume").arg(volume_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

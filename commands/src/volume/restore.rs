@@ -38,8 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn describe(command: Command) -> Command {
-    let app = "App that gets the volume, with the other volumes of the same instance. Without it, the next volume that \
-               a framework creates with the same role and id gets the data";
+    let app = "App to restore the volume to, along with the other volumes of the same instance. Without \
+               it, the next volume that a framework creates with the same role and id gets the data";
     command
         .about("Give a trashed, orphaned or replaced volume to an app, or bring a named volume back from the trash")
         .arg(volume_argument())
@@ -60,10 +60,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             _ if volume.kind == Kind::Named => {
                 let name = visible(&volume.volume);
                 ensure!(volume.state == TRASHED, "{name} is not in the trash");
-                ensure!(
-                    app.is_none(),
-                    "{name} is a named volume, which belongs to no app; leave the app out"
-                );
+                ensure!(app.is_none(), "{name} is a named volume, which belongs to no app; omit the app");
                 let agent = master.agent(&volume.agent_id).await?;
                 change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
             }
@@ -73,7 +70,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             None => {
                 ensure!(
                     volume.state == TRASHED && parts(volume).is_none(),
-                    "name the app that is to get the volume"
+                    "specify the app to restore the volume to"
                 );
                 let agent = master.agent(&volume.agent_id).await?;
                 assign(&agent, volume, &volume.role, &volume.volume).await?;
@@ -143,7 +140,7 @@ impl Restore<'_> {
         };
         ensure!(
             entries.values().any(|entry| entry.id == volume.id),
-            "{} has the volumes {}; none has the name of {}",
+            "{} has the volumes {}; none matches {}",
             self.app,
             visible(&names.join(", ")),
             visible(&volume.volume)
@@ -163,7 +160,7 @@ impl Restore<'_> {
         self.marathon.send(Method::POST, "/v2/volumes", Some(&body)).await?;
         let created = tokio::time::timeout(CREATE_TIMEOUT, self.wait_for_data(&agent, &id, &entries)).await;
         created.with_context(|| {
-            format!("{} has not taken the data from its trash; see its log", visible(&volume.host))
+            format!("{} has not restored the data from its trash; see its log", visible(&volume.host))
         })??;
         Ok(id.name())
     }

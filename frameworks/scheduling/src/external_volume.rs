@@ -28,7 +28,10 @@ impl ExternalVolume {
     pub fn read(volume: &Field<'_>) -> Option<ExternalVolume> {
         let field = volume.get("external");
         let field = field.object()?;
-        volume.refuse_given(&["hostPath", "persistent", "secret"], "an external volume has no other source");
+        volume.refuse_given(
+            &["hostPath", "persistent", "secret"],
+            "an external volume can't have another source",
+        );
         let options = field.get("options");
         let pair = |item: &Field<'_>| Some((item.get("key").loose_text()?, item.get("value").loose_text()?));
         let external = ExternalVolume {

@@ -89,7 +89,7 @@ pub(crate) async fn lead<S: Service>(
         context.state.send_replace(LeadershipState::Standby);
         match end {
             TermEnd::Failed(error) => break Err(error),
-            TermEnd::Lost(why) => tracing::warn!(why, "stopped leading; contending again"),
+            TermEnd::Lost(why) => tracing::warn!(why, "lost leadership; rejoining the election"),
         }
         context.contender.withdraw().await;
         tokio::select! {

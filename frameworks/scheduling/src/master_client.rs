@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// Why the master sent no response.
 #[derive(Debug, thiserror::Error)]
 pub enum NoResponse {
-    #[error("no master leads")]
+    #[error("there is no leading master")]
     NoLeader,
     #[error("{0}")]
     Failed(String),

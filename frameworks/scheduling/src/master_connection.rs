@@ -39,7 +39,7 @@ struct ConnectionState {
 impl MasterConnection {
     /// The state before the first session.
     pub(crate) fn new(clock: SchedulerClock) -> MasterConnection {
-        let cause = Some("no master is known to lead".to_owned());
+        let cause = Some("no leading master is known".to_owned());
         let state = ConnectionState { is_subscribed: false, last_answer: clock.now(), cause };
         MasterConnection { state: watch::Sender::new(state), clock }
     }
@@ -126,7 +126,7 @@ mod tests {
         let connection = connection();
         assert_eq!(connection.problem(), None, "it is being made");
         age(&connection, 5);
-        assert!(connection.problem().unwrap().ends_with("no master is known to lead"));
+        assert!(connection.problem().unwrap().ends_with("no leading master is known"));
         connection.on_subscribed();
         age(&connection, 5);
         assert_eq!(connection.problem(), None);

@@ -150,7 +150,10 @@ impl<L: SchedulerLogic> MasterLink<L> {
             }
             // The logic requests everything again in the next session.
             SchedulerEvent::Notice(Notification::NotSent(call)) => {
-                tracing::debug!(call = call.r#type().as_str_name(), "a call was not sent without a session");
+                tracing::debug!(
+                    call = call.r#type().as_str_name(),
+                    "dropped a call because there is no session"
+                );
             }
             SchedulerEvent::Refused { call, error } => {
                 let (call, error) = (call.r#type().as_str_name(), error_chain(&error));

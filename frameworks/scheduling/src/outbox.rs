@@ -67,7 +67,7 @@ impl<L: SchedulerLogic> Outbox<L> {
     fn release(&mut self, all: Vec<Outgoing<L>>) -> Result<(), TermEnd> {
         for outgoing in all {
             if !self.lease.holds() {
-                return Err(TermEnd::Lost("the ensemble did not confirm in time that it leads".to_owned()));
+                return Err(TermEnd::Lost("ZooKeeper did not confirm its leadership in time".to_owned()));
             }
             match outgoing {
                 Outgoing::Answer(reply, answer) => {

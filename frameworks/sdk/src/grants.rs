@@ -53,8 +53,8 @@ pub enum UnknownGrants {
     NoAnswer(String),
     /// The master rejects this server's credentials.
     #[error(
-        "The master doesn't send the permissions to this server: {0}. It needs a login there with a role for the whole \
-         cluster: tepui access grant NAME edit"
+        "The master doesn't send the permissions to this server: {0}. It needs credentials there with a \
+         role for the whole cluster: tepui access grant NAME edit"
     )]
     Refused(String),
 }
@@ -65,7 +65,7 @@ impl CopyState {
             (RequestResult::Refused(why), _) => Err(UnknownGrants::Refused(why.clone())),
             (_, Some(grants)) => Ok(AccessPolicy { acls: None, grants: grants.clone() }),
             (RequestResult::Failed(why), None) => Err(UnknownGrants::NoAnswer(why.clone())),
-            (_, None) => Err(UnknownGrants::NoAnswer("none is known to lead".to_owned())),
+            (_, None) => Err(UnknownGrants::NoAnswer("no leader is known".to_owned())),
         }
     }
 }
@@ -119,7 +119,7 @@ impl GrantsCopy {
     /// Keeps the copy up to date; never returns.
     pub async fn follow(self, client: HttpClient, mut leader: watch::Receiver<Option<Leader>>) -> Infallible {
         if tokio::time::timeout(FIRST_ANSWER_TIMEOUT, leader.wait_for(Option::is_some)).await.is_err() {
-            self.record(RequestResult::Failed("none is known to lead".to_owned()), None);
+            self.record(RequestResult::Failed("no leader is known".to_owned()), None);
         }
         // While ZooKeeper is unreachable, keep using the last known leader.
         let mut master = None;
@@ -177,7 +177,7 @@ impl GrantsCopy {
                 }
                 RequestResult::Unsupported if state.grants.is_none() => {
                     tracing::info!(
-                        "the master has no permissions, so everyone who can log in may do everything"
+                        "the master has no access control, so every authenticated user has full access"
                     );
                     state.grants = Some(Arc::default());
                 }

@@ -142,11 +142,11 @@ pub fn release(row: &model::overview::Reservation) -> Result<HttpRequest, String
         return Err(format!("it is a static reservation; change --resources of the agent on {host}"));
     }
     if !row.used_by.is_empty() {
-        return Err(format!("it is used by {}; end that first", row.used_by.join(", ")));
+        return Err(format!("it is used by {}; stop that first", row.used_by.join(", ")));
     }
     if row.is_pending {
         return Err(format!(
-            "the agent on {host} is away, or still busy with another change; try again later"
+            "the agent on {host} is disconnected, or still busy with another change; try again later"
         ));
     }
     let (path, field) =

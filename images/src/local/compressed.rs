@@ -38,7 +38,7 @@ pub(super) fn decompress(
     let mut into = BufWriter::with_capacity(BUFFER_SIZE, into);
     let size = io::copy(&mut from.take(max_size.saturating_add(1)), &mut into)?;
     if size > max_size {
-        let why = "it becomes larger than an image may be, or far larger than its size explains";
+        let why = "it exceeds the image size limit or the decompression ratio limit";
         return Err(io::Error::other(why));
     }
     into.flush()?;

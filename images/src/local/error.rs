@@ -41,7 +41,7 @@ pub enum LocalError {
     ReadLayout(PathBuf, #[source] io::Error),
     #[error("cannot read the image archive {0}")]
     ReadArchive(PathBuf, #[source] io::Error),
-    #[error("{0} lies outside of the directories that local images may be in (--local_image_dirs)")]
+    #[error("{0} is outside the directories allowed for local images (--local_image_dirs)")]
     Outside(LocalPath),
     #[error("{0} is not a regular file")]
     NotAFile(PathBuf),
@@ -72,7 +72,7 @@ impl LocalError {
         Self::NoImage {
             at: at.clone(),
             wanted: wanted
-                .map_or("without a tag that is the only one".to_owned(), |tag| format!("tagged {tag}")),
+                .map_or("to use by default (no tag was given)".to_owned(), |tag| format!("tagged {tag}")),
             available: if tags.is_empty() {
                 "no tags".to_owned()
             } else {

@@ -85,7 +85,7 @@ impl Members {
 
 /// The target of a link in `parent`, resolved by names alone.
 fn resolve_link(parent: &[u8], target: &[u8]) -> Result<Vec<u8>, UnpackError> {
-    let refuse = || UnpackError::refuse(target, "the link leads out of the archive");
+    let refuse = || UnpackError::refuse(target, "the link points outside the archive");
     let start: &[u8] = if target.starts_with(b"/") { b"" } else { parent };
     let mut parts: Vec<&[u8]> = start.split(|b| *b == b'/').filter(|part| !part.is_empty()).collect();
     for part in target.split(|b| *b == b'/') {

@@ -38,7 +38,7 @@ pub enum ConfigError {
     #[error("the image configuration has a NUL byte in {0}")]
     Nul(&'static str),
     /// The image is for another operating system or processor.
-    #[error("the image is made for {image}, this host is {host}")]
+    #[error("the image is built for {image}, but this host is {host}")]
     Platform { image: String, host: String },
 }
 

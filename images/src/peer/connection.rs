@@ -27,7 +27,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) enum ParentError {
     #[error("it doesn't have the blob")]
     Missing,
-    #[error("it answers {0}")]
+    #[error("it returned {0}")]
     Status(StatusCode),
     #[error("it sent nothing for {0:?}")]
     Silent(Duration),

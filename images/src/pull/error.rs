@@ -62,8 +62,8 @@ pub(super) enum LayerError {
     WrongDigest { actual: Digest },
     /// The tar does not have the digest in the configuration.
     #[error(
-        "its uncompressed content has digest {actual}, the image configuration says {expected}; the image was built wrongly: \
-         build and push it again"
+        "its uncompressed content has digest {actual}, the image configuration says {expected}; the image \
+         was built incorrectly: build and push it again"
     )]
     WrongDiffId {
         /// `rootfs.diff_ids` of the configuration.

@@ -88,7 +88,8 @@ impl Inflater {
         if self.out > limits.ratio_floor && self.out > consumed.saturating_mul(limits.ratio) {
             return Err(LayerError::TooLarge {
                 limit: consumed.saturating_mul(limits.ratio),
-                why: ", far more than its size explains; if that is right, pack it with gzip",
+                why: ", which exceeds the decompression ratio limit; if that is intended, compress it with \
+                     gzip",
             });
         }
         let left = self

@@ -134,7 +134,7 @@ async fn fetch<S: BlobSource>(
             return Err(error);
         }
         is_first = false;
-        tracing::warn!(layer = %digest, %error, "fetching the layer once more, in one piece");
+        tracing::warn!(layer = %digest, %error, "downloading the layer again from the start");
     }
 }
 

@@ -185,7 +185,7 @@ async fn stored_document(
 fn check_media_type(entry: &Descriptor, raw: &mut RawDocument) -> Result<(), PullFailure> {
     let stated = raw.content_type.as_deref().map(essence);
     if let Some(stated) = stated.filter(|stated| !is_generic(stated) && *stated != entry.media_type) {
-        let why = format!("the index calls it {:?}, it is sent as {stated:.200?}", entry.media_type);
+        let why = format!("the index lists it as {:?}, but it is served as {stated:.200?}", entry.media_type);
         return Err(ManifestError::Ambiguous(why).into());
     }
     raw.content_type = Some(entry.media_type.clone());

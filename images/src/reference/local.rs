@@ -26,7 +26,8 @@ pub struct ArchiveRef {
     pub is_layout: bool,
 }
 
-const NAME_RULE: &str = "after the directory comes the image's name: letters, digits and _ . - + : @ /";
+const NAME_RULE: &str =
+    "the image name after the directory may contain only letters, digits and _ . - + : @ /";
 
 impl LayoutRef {
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
@@ -91,7 +92,7 @@ impl ArchiveRef {
         let usable =
             |image: &str| is_tag(image) || canonical(image).is_some() || (is_layout && is_ref_name(image));
         if image.is_some_and(|image| !usable(image)) {
-            return Err("after the archive's path comes a tag, or an image's name with its tag");
+            return Err("the archive path must be followed by a tag or name:tag");
         }
         Ok(Self { file: file.into(), image: image.map(str::to_owned), is_layout })
     }

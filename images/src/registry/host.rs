@@ -67,10 +67,10 @@ impl RegistryHost {
         let host = url.host_str().unwrap_or_default();
         let is_own = self.is_own_host(url);
         if guard::ip_literal(host).is_some_and(guard::is_forbidden) {
-            return Err(refused(self, url, "link-local and metadata addresses are off limits"));
+            return Err(refused(self, url, "link-local and metadata addresses are blocked"));
         }
         if !is_own && !self.loopback && (guard::is_loopback_host(host) || clients::is_proxy(host)) {
-            return Err(refused(self, url, "a registry on the network must not lead to this machine"));
+            return Err(refused(self, url, "a remote registry must not redirect to this machine"));
         }
         match url.scheme() {
             "https" => Ok(()),

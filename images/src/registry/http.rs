@@ -114,7 +114,7 @@ impl Http {
                 Err(error) => return Err(error),
             };
             let Some(pause) = retries.pause(1, retry_after(&response)) else { return Ok(response) };
-            let why = format!("registry {} answers {}", peer.registry, response.status().as_u16());
+            let why = format!("registry {} returned {}", peer.registry, response.status().as_u16());
             drop(response);
             retries::sleep(pause, &why, &request.waiting).await;
         }

@@ -188,7 +188,7 @@ impl TokenCache {
         let has_credentials =
             |config: &Option<DockerConfig>| config.as_ref().is_some_and(|config| config.stored(of).is_some());
         if has_credentials(&self.secret) {
-            return wrong("the secret of this pull");
+            return wrong("the pull secret");
         }
         if has_credentials(&docker_config) || tried.is_some_and(|header| header.starts_with("Basic ")) {
             return wrong("the Docker configuration");
@@ -283,7 +283,7 @@ impl AuthRequest<'_> {
             why,
         };
         if !status.is_success() {
-            return Err(failed(format!("it answers {} {login}", status.as_u16())));
+            return Err(failed(format!("it returned {} {login}", status.as_u16())));
         }
         let bytes = self.http.read(self.peer, &request.what, response, MAX_RESPONSE_BYTES).await?;
         let (token, seconds) = parse_token(&bytes).map_err(|why| failed(why.into()))?;

@@ -221,8 +221,9 @@ impl Union {
                 }
             }
         }
-        let none =
-            io::Error::other("it is a hard link to a file that neither its layer nor those below it have");
+        let none = io::Error::other(
+            "it is a hard link to a file that is missing from this layer and all lower layers",
+        );
         Err(SnapshotError::new("make", as_path(name), none))
     }
 
@@ -249,7 +250,7 @@ impl Union {
         self.enter(split_path(&name).0)?;
         if self.stack.iter().any(|directory| directory.is_blocked) {
             let other =
-                io::Error::other("it is a hard link in a directory that is something else in another layer");
+                io::Error::other("it is a hard link whose parent is not a directory in another layer");
             return Err(SnapshotError::new("make", as_path(&name), other));
         }
         self.add_current();

@@ -18,7 +18,7 @@ pub enum StoreError {
         path: PathBuf,
         source: io::Error,
     },
-    #[error("there is no image {name} in the store; `tepui image list` shows what is there")]
+    #[error("there is no image {name} in the store; `tepui image list` lists the images")]
     NotFound { name: String },
     /// Layers that the removal would delete are in use.
     #[error("image {name} is in use ({by}); stop what uses it first")]

@@ -124,7 +124,10 @@ impl Verifier<'_> {
             self.report.documents += 1;
             let exists = self.store.root.by_digest(kind, &digest).exists();
             if self.store.document(kind, &digest)?.is_none() && exists {
-                self.add_problem(ProblemLocation::Document(kind, digest), "its content has another digest");
+                self.add_problem(
+                    ProblemLocation::Document(kind, digest),
+                    "its content does not match its digest",
+                );
             }
         }
         Ok(())
@@ -146,13 +149,13 @@ impl Verifier<'_> {
             let sealed = sealed.and_then(|text| String::from_utf8(text).ok());
             let why = match sealed.map(|sealed| seal::has_seal(&dir.join("fs"), &sealed)) {
                 Some(Err(error)) => format!("its files can't be read ({})", std::io::Error::from(error)),
-                None => "its seal is missing".to_owned(),
+                None => "its checksum record is missing".to_owned(),
                 Some(Ok((is_same, bytes))) => {
                     self.report.bytes += bytes;
                     if is_same {
                         continue;
                     }
-                    "its files are not what was unpacked".to_owned()
+                    "its files changed after unpacking".to_owned()
                 }
             };
             self.add_problem(ProblemLocation::Layer(diff_id), why);

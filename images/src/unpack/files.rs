@@ -149,7 +149,7 @@ impl Unpacker {
 
     pub(super) fn finish(mut self) -> Result<Unpacked, UnpackError> {
         if let Some((_, name)) = self.link_deferred()?.first() {
-            let why = "it is a hard link to something that the archive does not have";
+            let why = "it is a hard link to a file that is missing from the archive";
             return Err(UnpackError::refuse(name.path(), why));
         }
         self.directory_times.apply(&self.dirs)?;

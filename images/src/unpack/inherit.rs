@@ -78,7 +78,7 @@ impl Unpacker {
         let failed = |e: Errno| UnpackError::write("list", "/", e);
         let root = self.dirs.root().try_clone().map_err(|e| UnpackError::write("open", "/", e))?;
         scan.directory(root).map_err(failed)?;
-        check_limit(scan.bytes, MAX_NAME_BYTES, "bytes of directories without an entry")?;
+        check_limit(scan.bytes, MAX_NAME_BYTES, "bytes of implicit directories")?;
         Ok(scan.found)
     }
 }

@@ -91,7 +91,7 @@ pub fn unpack_tar(tar: impl BufRead, into: &Path, limits: UnpackLimits) -> Resul
             match inherited.links.first() {
                 Some((_, name)) => Err(UnpackError::refuse(
                     name,
-                    "it is a hard link to something that the layer does not have",
+                    "it is a hard link to a file that is missing from the layer",
                 )),
                 None => Ok(unpacked),
             }

@@ -33,13 +33,13 @@ impl EntryPath {
                 b"" | b"." => continue,
                 b".." => {
                     let start = starts.pop();
-                    let start =
-                        start.ok_or_else(|| UnpackError::refuse(raw, "its name climbs out with \"..\""))?;
+                    let start = start
+                        .ok_or_else(|| UnpackError::refuse(raw, "its name escapes the root with \"..\""))?;
                     path.truncate(start.saturating_sub(1));
                     continue;
                 }
                 _ if component.len() > 255 => {
-                    return Err(UnpackError::refuse(raw, "a part of its name is longer than 255 bytes"));
+                    return Err(UnpackError::refuse(raw, "a path component is longer than 255 bytes"));
                 }
                 _ => {}
             }

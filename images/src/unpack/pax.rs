@@ -131,7 +131,7 @@ fn time(value: &[u8]) -> Result<Option<Mtime>, UnpackError> {
 /// Takes the next record by its stated length, so that a value may contain any byte.
 fn take_record<'a>(data: &mut &'a [u8]) -> Result<Record<'a>, UnpackError> {
     let (record, rest) =
-        split_record(data).ok_or_else(|| UnpackError::malformed("an extended header is garbled"))?;
+        split_record(data).ok_or_else(|| UnpackError::malformed("an extended header is malformed"))?;
     *data = rest;
     Ok(record)
 }

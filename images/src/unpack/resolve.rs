@@ -154,12 +154,12 @@ impl Dirs {
                         wanted = other;
                         continue;
                     }
-                    Created::Link(_) => return Err(refuse("the links in its path lead too far")),
+                    Created::Link(_) => return Err(refuse("its path resolves through too many symlinks")),
                     Created::Blocked => return Err(refuse("its parent is not a directory")),
                 },
-                Err(Errno::LOOP) => return Err(refuse("its parent is a loop of links")),
+                Err(Errno::LOOP) => return Err(refuse("its parent is a symlink loop")),
                 Err(Errno::XDEV) if self.resolve == BENEATH => {
-                    return Err(refuse("a link in its path leads out of the directory"));
+                    return Err(refuse("a symlink in its path points outside the directory"));
                 }
                 Err(error) => return Err(failed(error)),
             };

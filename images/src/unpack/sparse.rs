@@ -113,7 +113,7 @@ impl<R: BufRead> TarStream<R> {
 
     /// The parts of a file in the oldest format, and its real size.
     pub(super) fn gnu_sparse(&mut self, header: &Header, stored: u64) -> Result<(Parts, u64), UnpackError> {
-        let gnu = header.as_gnu().ok_or_else(|| invalid_map("is not GNU's"))?;
+        let gnu = header.as_gnu().ok_or_else(|| invalid_map("is not in GNU format"))?;
         let mut parts = Vec::new();
         let mut add = |blocks: &[tar::GnuSparseHeader]| -> Result<(), UnpackError> {
             for block in blocks.iter().filter(|block| !block.is_empty()) {
@@ -144,7 +144,7 @@ fn check(parts: Parts, real: u64, stored: u64) -> Result<Parts, UnpackError> {
         }
         (end, total) = (after, total + length);
     }
-    if total == stored { Ok(parts) } else { Err(invalid_map("does not add up to what is stored")) }
+    if total == stored { Ok(parts) } else { Err(invalid_map("does not match the stored size")) }
 }
 
 fn invalid_map(why: &str) -> UnpackError {

@@ -100,7 +100,7 @@ impl<R: BufRead> TarStream<R> {
                 b'K' => set_once(&mut before.link, self.read_long_name(size)?)?,
                 b'g' if described => {
                     return Err(UnpackError::malformed(
-                        "a global header stands between a header and its member",
+                        "a global header appears between a header and its member",
                     ));
                 }
                 b'g' => {
@@ -195,7 +195,7 @@ impl<R: BufRead> TarStream<R> {
         if header.as_bytes().iter().all(|b| *b == 0) {
             let again = self.try_read_block(header.as_mut_bytes())?;
             if again && header.as_bytes().iter().any(|b| *b != 0) {
-                return Err(UnpackError::malformed("a single block of zeros stands between members"));
+                return Err(UnpackError::malformed("a single block of zeros appears between members"));
             }
             return Ok(None);
         }
@@ -279,7 +279,7 @@ fn read_error(error: std::io::Error) -> UnpackError {
 fn set_once<T>(slot: &mut Option<T>, value: T) -> Result<(), UnpackError> {
     match slot.replace(value) {
         None => Ok(()),
-        Some(_) => Err(UnpackError::malformed("two headers of one sort describe the same member")),
+        Some(_) => Err(UnpackError::malformed("two headers of the same type describe the same member")),
     }
 }
 
@@ -288,7 +288,7 @@ fn set_once<T>(slot: &mut Option<T>, value: T) -> Result<(), UnpackError> {
 fn member_size(header: u64, pax: Option<u64>) -> Result<u64, UnpackError> {
     match pax {
         _ if header.max(pax.unwrap_or(0)) > MAX_FILE_SIZE => {
-            Err(UnpackError::malformed("a member is larger than any disk"))
+            Err(UnpackError::malformed("a member's size is out of range"))
         }
         None => Ok(header),
         Some(pax) if header == 0 || header == pax => Ok(pax),
@@ -299,7 +299,7 @@ fn member_size(header: u64, pax: Option<u64>) -> Result<u64, UnpackError> {
 /// Parses a number field: octal digits between blanks, or a positive binary number. Blank counts as zero, as in other
 /// readers.
 pub(super) fn number(raw: &[u8]) -> Result<u64, UnpackError> {
-    let bad = || UnpackError::malformed("a header has a garbled number");
+    let bad = || UnpackError::malformed("a header has a malformed number");
     if raw[0] & 0x80 != 0 {
         let (high, low) = raw.split_at(raw.len().saturating_sub(8));
         let positive = high.iter().enumerate().all(|(i, b)| *b == if i == 0 { 0x80 } else { 0 });

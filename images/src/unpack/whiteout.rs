@@ -45,7 +45,7 @@ pub(super) fn parse(name: &EntryPath) -> Result<Option<Whiteout<'_>>, UnpackErro
             return Ok(Some(Whiteout::Ignored));
         }
         if parent.starts_with(PREFIX) {
-            return Err(refuse("a whiteout can't hold anything"));
+            return Err(refuse("a whiteout can't contain other entries"));
         }
     }
     if name.last() == OPAQUE_MARKER {

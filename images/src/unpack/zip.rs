@@ -246,7 +246,7 @@ impl Member {
         let mut header = [0; HEADER_SIZE];
         archive.file.read_exact_at(&mut header, at).map_err(read_error)?;
         if !header.starts_with(b"PK\x03\x04") {
-            return Err(UnpackError::malformed("a member is not where its directory says"));
+            return Err(UnpackError::malformed("a member's offset does not match the central directory"));
         }
         let at = at + HEADER_SIZE as u64 + field::<2>(&header, 26) + field::<2>(&header, 28);
         Ok(BufReader::with_capacity(BUFFER_SIZE, FileSection { at, left: compressed, ..*archive }))

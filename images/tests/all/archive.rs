@@ -117,7 +117,7 @@ async fn archives_from_older_versions_and_other_tools_are_read() {
     }
     let unclear = pull_error(&store, &name(&old, "")).await;
     assert!(
-        unclear.contains("without a tag that is the only one") && unclear.contains("app:uno"),
+        unclear.contains("to use by default (no tag was given)") && unclear.contains("app:uno"),
         "{unclear}"
     );
 
@@ -203,7 +203,7 @@ async fn archives_may_be_compressed_as_a_whole() {
     let wary = StoreConfig { limits, ..crate::kit::config(&place.path().join("wary")) };
     fs::write(&packed, gzip(&tar(&[member("zeros", vec![0; 8 << 20])]))).unwrap();
     let error = pull_error(&ImageStore::open(wary).await.unwrap(), &name(&packed, "")).await;
-    assert!(error.contains("larger than an image may be"), "{error}");
+    assert!(error.contains("exceeds the image size limit"), "{error}");
 }
 
 #[tokio::test]
@@ -239,19 +239,23 @@ async fn corrupt_or_escaping_archives_are_rejected() {
             with(vec![symlink("s.tar", secret.to_str().unwrap()), one("c.json", "s.tar")]),
             "layer 0 is missing",
         ),
-        ("a link that climbs", with(vec![symlink("s.tar", "../../x"), one("c.json", "s.tar")]), "leads out"),
+        (
+            "a link that climbs",
+            with(vec![symlink("s.tar", "../../x"), one("c.json", "s.tar")]),
+            "points outside",
+        ),
         (
             "a link to itself",
             with(vec![symlink("s.tar", "s.tar"), one("c.json", "s.tar")]),
             "layer 0 is missing",
         ),
-        ("a climbing name", with(vec![member("../x", ""), one("c.json", "l.tar")]), "climbs"),
+        ("a climbing name", with(vec![member("../x", ""), one("c.json", "l.tar")]), "escapes the root"),
         ("one name twice", with(vec![member("l.tar", "x"), one("c.json", "l.tar")]), "occurs twice"),
         ("a sparse file", with(vec![sparse, one("c.json", "l.tar")]), "sparse"),
         (
             "more layers than the configuration has",
             with(vec![member("manifest.json", listing(&[("c.json", &[], &["l.tar", "l.tar"])]))]),
-            "has 2 layers, the configuration names 1",
+            "has 2 layers, but the configuration lists 1",
         ),
         (
             "another layer than the configuration names",

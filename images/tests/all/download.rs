@@ -104,14 +104,14 @@ async fn failures_are_reported_and_transient_ones_retried() {
     let at = |path: &str| format!("http://{}{path}", server.address);
     assert_eq!(download(&at("/busy"), 100).await.0.unwrap(), b"at last");
     for (url, why, requests) in [
-        (at("/missing"), "answers 404 Not Found", 1),
+        (at("/missing"), "returned 404 Not Found", 1),
         (at("/silent"), "sent nothing more for 1 s after 3 bytes", 2),
         (at("/large"), "larger than the 5 bytes", 1),
         (at("/ftp"), "redirects to ftp://files.example.org, which is not followed", 1),
         (at("/loop"), "more than 20 redirects", 21),
         (at("/nowhere"), "no valid Location header", 1),
         ("ftp://files.example.org/f".to_owned(), "begins with ftp:", 0),
-        ("http://".to_owned(), "can't be used", 0),
+        ("http://".to_owned(), "is invalid", 0),
         (format!("http://{deaf}/f"), "can't reach 127.0.0.1:", 0),
     ] {
         let before = server.requests().len();

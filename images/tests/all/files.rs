@@ -105,15 +105,15 @@ fn extraction_cannot_escape_the_directory() {
         ]
     };
     let mut hostile = vec![
-        (tar(&[file("../../../canary", "dead")]), "climbs out"),
-        (zip(&[zipped("../../../canary", 0o100644, "dead")]), "climbs out"),
-        (tar(&[hardlink("l", "../../../canary")]), "climbs out"),
+        (tar(&[file("../../../canary", "dead")]), "escapes the root"),
+        (zip(&[zipped("../../../canary", 0o100644, "dead")]), "escapes the root"),
+        (tar(&[hardlink("l", "../../../canary")]), "escapes the root"),
         (tar(&[device]), "it is a device"),
         (zip(&[zipped("null", 0o020666, "")]), "it is a device"),
-        (tar(&[hardlink("l", "missing")]), "does not have"),
+        (tar(&[hardlink("l", "missing")]), "missing from the archive"),
     ];
     for target in [away, "../../.."] {
-        hostile.extend(through_link(target).map(|archive| (archive, "leads out")));
+        hostile.extend(through_link(target).map(|archive| (archive, "points outside")));
     }
     for (archive, why) in hostile {
         let error = unpack(&archive, &place).unwrap_err();
@@ -179,7 +179,7 @@ fn zip_bombs_and_corrupt_zips_are_reported() {
         (zip(&[Zipped { flags: 1, ..good() }]), "it is encrypted"),
         (zip(&[Zipped { method: 9, ..good() }]), "not supported"),
         (truncated, "central directory is missing"),
-        (moved, "not where its directory says"),
+        (moved, "not match the central directory"),
         (b"<html>Not found</html>".to_vec(), "ends inside a header"),
         (vec![b'x'; 1024], "checksum is wrong"),
     ] {

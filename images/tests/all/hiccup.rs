@@ -88,7 +88,7 @@ async fn repeated_failures_exhaust_a_shared_retry_budget() {
     let place = tempfile::tempdir().unwrap();
     let store = open(place.path()).await;
     let error = pull_error(&store, &server.image("app")).await;
-    assert!(error.contains("answers 503 for the manifest of app:latest"), "{error}");
+    assert!(error.contains("returned 503 for the manifest of app:latest"), "{error}");
     assert_eq!(server.requests().len() as u32, short_limits().retries + 1);
 }
 

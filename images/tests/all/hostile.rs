@@ -123,7 +123,7 @@ async fn blobs_that_mismatch_the_manifest_are_rejected() {
     // a blob that is not there
     assert_refused(&serve_changed(&image, |_, _| Response::new(404, "")), "push the image again").await;
     let denied = r#"{"errors":[{"code":"WEIRD","message":"a\u0000\u001b[31mb"}]}"#;
-    assert_refused(&serve_changed(&image, move |_, _| Response::new(418, denied)), "answers 418 for sha256")
+    assert_refused(&serve_changed(&image, move |_, _| Response::new(418, denied)), "returned 418 for sha256")
         .await;
 }
 
@@ -143,7 +143,7 @@ async fn digest_and_size_mismatches_in_image_metadata_are_rejected() {
     let image = wrong_diff_id(|image| image.config = image_config(&[sha256(b"something else")]));
     assert_refused(&serve_changed(&image, |_, a| a), "the image configuration says").await;
     let image = wrong_diff_id(|image| image.config = image_config(&[]));
-    assert_refused(&serve_changed(&image, |_, a| a), "1 layers, the configuration names 0").await;
+    assert_refused(&serve_changed(&image, |_, a| a), "1 layers, but the configuration lists 0").await;
     let image = wrong_diff_id(|image| image.config = b"{}".to_vec());
     assert_refused(&serve_changed(&image, |_, a| a), "image configuration is malformed").await;
 
@@ -160,7 +160,7 @@ async fn digest_and_size_mismatches_in_image_metadata_are_rejected() {
             false => response,
         }
     });
-    assert_refused(&server, "but calls it sha256:0000").await;
+    assert_refused(&server, "but declared sha256:0000").await;
     let (other, place) = (tiny_image("other"), tempfile::tempdir().unwrap());
     let server = Server::start(move |_| {
         Response::new(200, other.manifest.clone()).header("Content-Type", OCI_MANIFEST)
@@ -255,7 +255,7 @@ async fn decompression_bombs_use_bounded_disk_space() {
     let wary = ImageStore::open(StoreConfig { limits, ..config(&place.path().join("3")) }).await.unwrap();
     let server = serve_changed(&build(&[(bomb.clone(), Compression::Gzip)]), |_, a| a);
     let error = pull_error(&wary, &server.image("app")).await;
-    assert!(error.contains("far more than its size explains"), "{error}");
+    assert!(error.contains("which exceeds the decompression ratio limit"), "{error}");
     // Layers that are within the limit one by one, but not together.
     let limits = Limits { image_bytes: 3 << 20, ..short_limits() };
     let together = ImageStore::open(StoreConfig { limits, ..config(&place.path().join("2")) }).await.unwrap();

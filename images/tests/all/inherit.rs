@@ -200,7 +200,10 @@ async fn hard_links_reach_files_of_other_layers() {
     );
     let fixture = LayeredImage::new(&[vec![file("x", "")], vec![hardlink("y", "nowhere")]]).await;
     let error = pull_error(&fixture.store, &fixture.name).await;
-    assert!(error.contains("hard link to a file that neither its layer nor those below"), "{error}");
+    assert!(
+        error.contains("hard link to a file that is missing from this layer and all lower layers"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

@@ -115,7 +115,7 @@ async fn pull_credentials_override_the_operators_default() {
     // The operator's login is not used in place of a wrong secret.
     let store = open(&place.path().join("3"), Some(login(&server, A))).await;
     let error = pull_as(&store, &server, Some(login(&server, B))).await.unwrap_err().report();
-    assert!(error.contains("in the secret of this pull are wrong"), "{error}");
+    assert!(error.contains("in the pull secret are wrong"), "{error}");
 }
 
 /// A registry that has only the manifest and configuration of an image for anonymous clients, and all of it in `team/`

@@ -55,8 +55,8 @@ async fn stalled_pulls_time_out_without_blocking_others() {
     let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
     let both = async { tokio::join!(pull_error(&store, &stalled), pull_error(&store, &quiet)) };
     let (slow, mute) = with_timeout("stalled pulls fail", both).await;
-    assert!(slow.contains("stalls") && slow.contains("bytes of sha256"), "{slow}");
-    assert!(mute.contains("stalls"), "{mute}");
+    assert!(slow.contains("stalled") && slow.contains("bytes of sha256"), "{slow}");
+    assert!(mute.contains("stalled"), "{mute}");
 }
 
 #[tokio::test]
@@ -174,10 +174,10 @@ async fn busy_registries_are_retried() {
     assert_eq!(count.load(Ordering::Relaxed), 9, "manifest, configuration and layer, three times each");
 
     let down = Server::start(|_| Response::new(503, ""));
-    assert_refused(&down, "answers 503 for the manifest of app:latest").await;
+    assert_refused(&down, "returned 503 for the manifest of app:latest").await;
     assert_eq!(down.requests().len(), 4);
     let later = Server::start(|_| Response::new(429, "").header("Retry-After", "3600"));
-    assert_refused(&later, "answers 429").await;
+    assert_refused(&later, "returned 429").await;
     assert_eq!(later.requests().len(), 1);
 }
 

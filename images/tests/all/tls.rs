@@ -120,7 +120,7 @@ async fn trusted(place: &Path) {
     };
     let store = ImageStore::open(lists(&listed.address)).await.unwrap();
     let error = pull_error(&store, &listed.image("app")).await;
-    assert!(error.contains("must not lead to this machine"), "{error}");
+    assert!(error.contains("must not redirect to this machine"), "{error}");
     assert!(inside.requests().is_empty());
     // A certificate in the host's trust store is accepted without an authority, but only for its own name.
     let own = |name: &str| {

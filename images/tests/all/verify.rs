@@ -84,10 +84,14 @@ async fn corrupt_content_is_reported_removed_and_pulled_again() {
     let mut store = setup.pulled().await;
     type Damage = Box<dyn Fn(&Setup)>;
     let damages: Vec<(&str, &str, Damage)> = vec![
-        ("one bit of a file", "not what was unpacked", Box::new(|p| corrupt(&p.layer(0).join("fs/dir/big")))),
+        (
+            "one bit of a file",
+            "changed after unpacking",
+            Box::new(|p| corrupt(&p.layer(0).join("fs/dir/big"))),
+        ),
         (
             "a mode",
-            "not what was unpacked",
+            "changed after unpacking",
             Box::new(|p| {
                 use std::os::unix::fs::PermissionsExt;
                 fs::set_permissions(p.layer(0).join("fs/run"), PermissionsExt::from_mode(0o4755)).unwrap();
@@ -95,14 +99,14 @@ async fn corrupt_content_is_reported_removed_and_pulled_again() {
         ),
         (
             "a missing file",
-            "not what was unpacked",
+            "changed after unpacking",
             Box::new(|p| {
                 fs::remove_file(p.layer(0).join("fs/link")).unwrap();
             }),
         ),
         (
             "an additional file",
-            "not what was unpacked",
+            "changed after unpacking",
             Box::new(|p| {
                 fs::write(p.layer(0).join("fs/dir/new"), "").unwrap();
             }),
@@ -111,7 +115,7 @@ async fn corrupt_content_is_reported_removed_and_pulled_again() {
         ("the record", "missing", Box::new(|p| fs::write(p.layer(0).join("layer.json"), "{").unwrap())),
         (
             "the seal",
-            "not what was unpacked",
+            "changed after unpacking",
             Box::new(|p| {
                 fs::write(p.layer(0).join("seal"), format!("sha256:{}", "0".repeat(64))).unwrap();
             }),
@@ -152,7 +156,8 @@ async fn corrupt_manifests_and_name_records_are_detected() {
     corrupt(&config);
     let found = store.verify(true).await.unwrap();
     assert!(
-        found.problems[0].why.contains("another digest") && found.problems[0].path.as_ref() == Some(&config)
+        found.problems[0].why.contains("does not match its digest")
+            && found.problems[0].path.as_ref() == Some(&config)
     );
     assert_eq!(found.problems[1].what, setup.name(), "{found:#?}");
     assert!(found.problems.iter().all(|p| p.repaired == Some(true)) && !config.exists());

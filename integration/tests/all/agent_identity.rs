@@ -68,7 +68,11 @@ fn agent_id_stays_bound_to_its_principal_after_a_master_restart() {
     cluster.kill_master();
     cluster.start_master();
     expect_refusal(&mut cluster, web.clone(), "registered by principal 'agents', this link is 'web'");
-    expect_refusal(&mut cluster, Vec::new(), "registered by principal 'agents', this link has no login");
+    expect_refusal(
+        &mut cluster,
+        Vec::new(),
+        "registered by principal 'agents', this link is unauthenticated",
+    );
     expect_same_id(&mut cluster, agents, &id);
     // An agent without an id may not take another one's address either.
     let meta = cluster.work_dir().join("meta");

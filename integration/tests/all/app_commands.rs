@@ -257,13 +257,13 @@ fn app_problems_are_explained() {
     let why = dev.app(&["explain", "huge"]);
     assert_contains(
         &why,
-        &["/huge: 1 instance waits for an agent that fits", "1000 asked for", "tepui app update"],
+        &["/huge: 1 instance waits for an agent that fits", "1000 requested", "tepui app update"],
     );
     let queue: Value = serde_json::from_str(&dev.app(&["explain", "--json", "huge"])).or_fail("JSON");
     assert_eq!(queue["queue"][0]["app"]["id"], json!("/huge"));
     assert_contains(
         &dev.refused(&["update", "huge", "--cpus=0.1"]),
-        &["another change is under way", "--force"],
+        &["another change is in progress", "--force"],
     );
     assert_contains(&dev.app(&["update", "huge", "--cpus=0.1", "--force"]), &["/huge: 1 instance runs"]);
     let stuck = dev.app(&["update", "huge", "--cpus=1000", "--no-wait"]);

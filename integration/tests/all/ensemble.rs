@@ -273,13 +273,13 @@ fn wrong_arguments_and_files_are_explained() {
     let closed = format!("--servers={}", env.socket(0));
     for (arguments, code, expected) in [
         (vec!["--servers=127.0.0.1,127.0.0.2", &data_dir], 2, "--id=N"),
-        (vec!["--servers=127.0.0.1,127.0.0.1", &data_dir], 2, "is there twice"),
+        (vec!["--servers=127.0.0.1,127.0.0.1", &data_dir], 2, "is listed twice"),
         (vec!["--zookeeper_settings=dataDir=/x", &data_dir], 2, "set by tepui"),
         (vec!["--zookeeper=/nowhere", &data_dir], 1, "there is no ZooKeeper in /nowhere"),
         (vec!["backup", &backup, &data_dir], 1, "has no data of a ZooKeeper server"),
         (vec!["restore", &text, &data_dir], 1, "is not a backup of an ensemble"),
         (vec!["replace", "127.0.0.1", "127.0.0.2", &data_dir], 1, "is not the data directory of a member"),
-        (vec!["status", &closed], 1, "no majority of the servers serves"),
+        (vec!["status", &closed], 1, "the ensemble has no quorum"),
     ] {
         let output = ensemble(&arguments, &env).expect(code);
         assert!(printed(&output).contains(expected), "{arguments:?}: {output:?}");

@@ -49,7 +49,9 @@ fn an_agent_that_loses_the_ensemble_stays_with_the_leader() {
     proxies.iter().for_each(Proxy::stall);
     let log = cluster.path("agent.log");
     let read_log = || fs::read_to_string(&log).unwrap_or_default();
-    eventually("the agent knows no leader any more", || read_log().contains("no master leads").then_some(()));
+    eventually("the agent knows no leader any more", || {
+        read_log().contains("no leading master is known").then_some(())
+    });
     // Running tasks continue, and new ones are accepted.
     let mut scheduler = cluster.scheduler();
     scheduler.start(|offer| integration::task::task("new", offer, integration::task::program(&["true"])));

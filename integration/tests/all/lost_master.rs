@@ -125,7 +125,7 @@ fn run_stops_waiting_for_a_kill_when_the_agent_is_down() {
     cluster.kill_agent();
     run.signal(Signal::TERM);
     let result = run.wait().expect(143);
-    assert!(result.stderr.contains("the task may still run until that is back"), "{}", result.stderr);
+    assert!(result.stderr.contains("the task may still run until the agent reconnects"), "{}", result.stderr);
     // The master has ended the framework, and informs the agent.
     cluster.start_agent();
     eventually("the task has ended", || {

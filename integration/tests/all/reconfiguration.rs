@@ -43,7 +43,7 @@ fn added_resources_of_an_agent_are_offered() {
     // From here on with the default policy.
     cluster.options().agent.retain(|flag| !flag.starts_with("--reconfiguration_policy"));
     let log = restart_refused(&mut cluster, &resources(1, "31000-31009"));
-    assert!(log.contains("its resources were") && log.contains("and are only"), "{log}");
+    assert!(log.contains("its resources shrank from"), "{log}");
 
     cluster.options().resources = Some(resources(6, "31000-31019"));
     cluster.start_agent();

@@ -50,7 +50,7 @@ fn rotated_credentials_replace_the_old_ones() {
     eventually("the agent has read it", || {
         fs::read_to_string(&agent_log)
             .unwrap_or_default()
-            .contains("client credentials were read again")
+            .contains("client credentials were reloaded")
             .then_some(())
     });
     replace(&logins, "ops hush-7\nagents hush-8\n");

@@ -137,7 +137,7 @@ fn a_volume_survives_kills_a_reboot_and_a_new_agent_id() {
     cluster.launch_agent();
     assert!(!cluster.agent_process().wait().success());
     let log = cluster.agent_process().log();
-    assert!(log.contains("have no room for disk(reservations: [(DYNAMIC,db)])[v1:data]:2"), "{log}");
+    assert!(log.contains("can't cover disk(reservations: [(DYNAMIC,db)])[v1:data]:2"), "{log}");
     cluster.options().resources = Some("cpus:4;mem:1024;disk:100".to_owned());
     cluster.start_agent();
     eventually("the agent has a new id", || (cluster.agent_id() != before).then_some(()));

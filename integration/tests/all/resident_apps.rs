@@ -248,7 +248,8 @@ fn database_volume_is_resized_and_restored_from_the_trash() {
     wait_for_log(&directory, 1);
 
     let secret = json!({"env": {"KEY": {"secret": "key"}}, "secrets": {"key": {"source": "/key"}}});
-    for (body, why) in [(json!({"mem": 100_000_000}), "lacks room"), (secret, "there is no secret /key")] {
+    for (body, why) in [(json!({"mem": 100_000_000}), "lacks resources"), (secret, "there is no secret /key")]
+    {
         let refusal = marathon.send("PUT", "/v2/apps/db", &body).expect(422).text();
         assert!(refusal.contains(why), "{refusal}");
     }

@@ -275,7 +275,7 @@ fn commands_find_the_leader_in_the_ensemble_and_follow_the_next_one() {
     // At first the ensemble still names the killed master.
     eventually("no master leads", || {
         let result = cluster.cli(&["agents", "list"]).wait().expect(1);
-        result.stderr.contains("names no leading master").then_some(())
+        result.stderr.contains("has no leading master").then_some(())
     });
 }
 

@@ -131,11 +131,12 @@ fn cause(text: &str, line: &str, column: usize, parser: &str) -> Option<String> 
     }
     if starts("'") {
         let is_last = rest.trim() == "'";
-        let why = if is_last { "maybe left over from the shell" } else { "where JSON has double ones (\")" };
+        let why =
+            if is_last { "maybe left over from the shell" } else { "but JSON requires double quotes (\")" };
         return Some(format!("a single quote, {why}"));
     }
     let causes = [
-        ("expected `,`", "a comma is missing, or something doesn't belong here"),
+        ("expected `,`", "a comma is missing, or there is an unexpected character"),
         ("EOF", "the text ends too early: a bracket or a quote is missing"),
         ("recursion limit", "lists and objects are nested too deeply"),
         ("number out of range", "a number is too large"),
@@ -213,7 +214,7 @@ mod tests {
         check(b"id: web\ncmd: a\n", "YAML");
         check(b"<html>", "begins with neither { nor [");
         check(b"{ \"a\": ", "ends too early");
-        check(b"{ 'a': 1 }", "line 1, column 3: a single quote, where JSON has double ones");
+        check(b"{ 'a': 1 }", "line 1, column 3: a single quote, but JSON requires double quotes");
         check(b"{ a: 1 }", "must be in double quotes");
         check(b"{ \"a\": 1e999 }", "a number is too large");
         check("[".repeat(1000).as_bytes(), "nested too deeply");

@@ -62,13 +62,13 @@ impl Mismatch {
         let [name, general, now, remedy] = match self {
             Mismatch::Role => [
                 "UnfulfilledRole",
-                "nothing for its role",
+                "no resources for its role",
                 "its free resources are for other roles",
                 "Accept these roles in the app's acceptedResourceRoles, or give agents resources for its role.",
             ],
             Mismatch::Taken => [
                 "UnfulfilledConstraint",
-                "an instance already",
+                "already has an instance",
                 "it has an instance already",
                 "Add agents: the app runs once on each.",
             ],
@@ -89,7 +89,7 @@ impl Mismatch {
                 "AgentMaintenance",
                 "failing launches",
                 "launches keep failing there",
-                "Look for the cause on the agent that fails, or add agents. After some minutes it is tried again.",
+                "Check the failing agent's log, or add agents. The agent is retried after a few minutes.",
             ],
             Mismatch::Cpus => ["InsufficientCpus", "too few cpus", "too few cpus are free", LESS],
             Mismatch::Mem => ["InsufficientMemory", "too little memory", "too little memory is free", LESS],
@@ -99,8 +99,9 @@ impl Mismatch {
                 "InsufficientPorts",
                 "needed ports missing",
                 "a port that the app needs isn't free",
-                "An agent offers the ports in its --resources, 31000 to 32000 by default, and each only once. If an old \
-                 instance of the app has the port, let it end first: set upgradeStrategy.minimumHealthCapacity to 0.",
+                "An agent offers the ports in its --resources, 31000 to 32000 by default, each to one task \
+                 at a time. If an old instance of the app has the port, let it end first: set \
+                 upgradeStrategy.minimumHealthCapacity to 0.",
             ],
         };
         Words { name, general, now, remedy }

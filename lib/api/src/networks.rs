@@ -21,7 +21,7 @@ pub enum NetworkError {
     Syntax(#[from] wire::InvalidInput),
     #[error("the subnet is missing; give one such as 10.0.0.0/24")]
     NoSubnet,
-    #[error("the gateway '{gateway}' is none of the addresses {usable}")]
+    #[error("the gateway '{gateway}' is outside the usable range {usable}")]
     Gateway { gateway: String, usable: AddressRange },
     #[error("the range {range} is not within the subnet {subnet}")]
     RangeOutside { range: AddressRange, subnet: Subnet },
@@ -104,10 +104,10 @@ pub fn check_subnet(subnet: Subnet) -> Result<(), NetworkError> {
         return Err(NetworkError::PrefixLength { subnet, largest, smallest });
     }
     for (address, prefix, purpose) in [
-        (Ipv4Addr::new(10, 215, 0, 0), 16, "has the addresses of the bridge network"),
+        (Ipv4Addr::new(10, 215, 0, 0), 16, "is used by the bridge network"),
         (Ipv4Addr::new(127, 0, 0, 0), 8, "is for loopback addresses"),
         (Ipv4Addr::new(224, 0, 0, 0), 3, "is for multicast and reserved addresses"),
-        (Ipv4Addr::new(0, 0, 0, 0), 8, "has no addresses of hosts"),
+        (Ipv4Addr::new(0, 0, 0, 0), 8, "has no host addresses"),
     ] {
         let other = Subnet::around(address, prefix);
         if subnet.overlaps(other) {

@@ -167,7 +167,7 @@ pub async fn renew(dir: &Path) -> Result<HostCertificate, ClusterError> {
     let issued = request_certificate(dir, &servers, request).await?;
     let _lock = files::lock(dir)?;
     if HostKey::read(dir)?.public() != key {
-        return Err(files::invalid(dir, "this host has joined again during the renewal").into());
+        return Err(files::invalid(dir, "this host rejoined during the renewal").into());
     }
     store(dir, &servers.addresses[0], &issued)
 }

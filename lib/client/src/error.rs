@@ -40,10 +40,10 @@ pub enum Error {
     #[error(transparent)]
     NoLeadingMaster(Cause),
     #[error(
-        "{ensemble} names no leading {server}; check that a majority of its servers is running, and a {server} with this --zk"
+        "{ensemble} has no leading {server}; check that ZooKeeper has a quorum, and that a {server} is running with this --zk"
     )]
     NoLeadingScheduler { server: &'static str, ensemble: String },
-    #[error("the scheduler doesn't say where its master is; give --master")]
+    #[error("the scheduler doesn't report its master's address; give --master")]
     UnknownMaster(#[source] Cause),
     #[error("the master at {address} is older than this command and has no {feature}; upgrade it")]
     OldMaster { address: HostPort, feature: String },
@@ -53,7 +53,7 @@ pub enum Error {
     NoApp(PathId),
     #[error("agent {0}, which has the task, is not registered at the moment")]
     AgentNotRegistered(String),
-    #[error("the master knows no address of agent {0}")]
+    #[error("the master has no address for agent {0}")]
     NoAgentAddress(String),
 }
 

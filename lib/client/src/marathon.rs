@@ -149,7 +149,8 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
     let deployments: Vec<&str> = error.deployments.iter().map(|deployment| deployment.id.as_str()).collect();
     if status == StatusCode::CONFLICT && !deployments.is_empty() {
         return format!(
-            "another change is under way (deployment {}); wait for its end, or replace it with --force",
+            "another change is in progress (deployment {}); wait for it to finish, or replace it with \
+             --force",
             visible(&deployments.join(", "))
         );
     }
@@ -201,7 +202,7 @@ mod tests {
         check(
             409,
             json!({"message": "App is locked", "deployments": [{"id": "d1"}]}),
-            "another change is under way (deployment d1); wait for its end, or replace it with --force",
+            "another change is in progress (deployment d1); wait for it to finish, or replace it with --force",
         );
         check(
             409,

@@ -44,7 +44,7 @@ pub fn start(format: &str, level: Level) -> Result<(), String> {
         }
         other => return Err(format!("--log_format={other}: expected text or json")),
     };
-    started.map_err(|error| format!("the log can't be started: {error}"))
+    started.map_err(|error| format!("failed to initialize logging: {error}"))
 }
 
 /// Writes each event as one line. Events contain names and messages from frameworks, tasks and agents, which must not be

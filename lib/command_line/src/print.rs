@@ -18,7 +18,7 @@ const GAP: usize = 2;
 /// The reader of our output has closed it. Broken connections have errors of the same kind, but must not stop the
 /// program quietly.
 #[derive(Debug, thiserror::Error)]
-#[error("nobody reads the output any more")]
+#[error("the output pipe was closed")]
 struct ClosedOutput;
 
 fn mark_closed(error: io::Error) -> io::Error {

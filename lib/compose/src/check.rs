@@ -105,7 +105,7 @@ impl Checker<'_> {
             Shape::Integer => (word.parse().ok().map(Value::Int), "a whole number"),
             Shape::Number => {
                 let number = word.parse().ok().filter(|number: &f64| number.is_finite() && *number >= 0.0);
-                (number.map(Value::Float), "a number that is not negative")
+                (number.map(Value::Float), "a non-negative number")
             }
             Shape::Size => {
                 (node.bytes().map(|bytes| Value::Text(bytes.to_string())), "a size such as 512m or 2g")

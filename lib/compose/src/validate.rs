@@ -48,7 +48,7 @@ fn check_keys(service: &Node, error: &mut dyn FnMut(&Node, String)) {
         error(service, "\"image\" is missing or empty".to_owned());
     }
     if let Some(mode) = service.get("network_mode").filter(|_| service.map("networks").next().is_some()) {
-        error(mode, "network_mode and networks exclude each other".to_owned());
+        error(mode, "network_mode and networks are mutually exclusive".to_owned());
     }
     for (key, path) in COUNTERPARTS {
         if let Some((own, _)) = service.get(key).zip(service.find(path)).filter(|(own, other)| own != other) {

@@ -46,7 +46,8 @@ impl MasterLocatorError {
 /// No leader was found in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0} names no leading master within {1:?}; check that a majority of its servers runs, and masters with the same --zk"
+    "{0} has no leading master after {1:?}; check that ZooKeeper has a quorum, and that masters are \
+     running with the same --zk"
 )]
 pub struct NoLeaderError(ZooKeeperUrl, Duration);
 

@@ -154,7 +154,7 @@ fn node(path: &str) -> Result<String, BadUrl> {
     if has_servers(path) {
         // A password with a slash would end up here.
         let shown = if path.contains('@') { "/…" } else { path };
-        let why = format!("the path comes once, behind the last server, but is '{shown}'");
+        let why = format!("the path must appear once, after the last server, but is '{shown}'");
         return Err(BadUrl(why.into()));
     }
     let fits = |part: &str| {

@@ -164,7 +164,7 @@ impl MasterLink {
         let late = |_| format!("no state within {} seconds", SUBSCRIBE_TIMEOUT.as_secs());
         let found = timeout(SUBSCRIBE_TIMEOUT, work).await.map_err(late)?;
         let (events, first, info) = found.map_err(|error| error_chain(&error))?;
-        let first = first.ok_or("the master did not begin with its state")?;
+        let first = first.ok_or("the master's event stream did not start with its state")?;
         let leader =
             info.as_ref().and_then(messages::leader).ok_or("the master did not report its address")?;
         let state = first.get_state.unwrap_or_default();

@@ -94,7 +94,7 @@ pub fn receive_content(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<()
     match receiver.head()?.kind {
         FILE => receiver.content(to)?,
         DIRECTORY => return Err(io::Error::other("only a file can be printed, and this is a directory")),
-        _ => return Err(damaged("it begins with no file")),
+        _ => return Err(damaged("it does not start with a file")),
     }
     receiver.end()?;
     to.flush()
@@ -147,7 +147,7 @@ impl Receiver<'_> {
         let mut text = vec![0; length];
         self.from.read_exact(&mut text).map_err(|_| damaged("it is truncated"))?;
         if text.is_empty() || text.contains(&0) {
-            return Err(damaged("a name is empty or has a zero byte"));
+            return Err(damaged("a name is empty or has a NUL byte"));
         }
         Ok(text)
     }
@@ -158,11 +158,11 @@ impl Receiver<'_> {
             return Ok(Head { kind, name: Vec::new(), mode: 0, modified: 0 });
         }
         if ![DIRECTORY, FILE, LINK].contains(&kind) {
-            return Err(damaged("it has an entry of no known kind"));
+            return Err(damaged("it has an entry of an unknown type"));
         }
         let name = self.text(MAX_NAME)?;
         if name.contains(&b'/') || name == b"." || name == b".." {
-            return Err(damaged("a name leads elsewhere"));
+            return Err(damaged("a name points outside the destination"));
         }
         let (mode, modified) = (u32::from_be_bytes(self.bytes()?), i64::from_be_bytes(self.bytes()?));
         Ok(Head { kind, name, mode, modified })
@@ -186,7 +186,7 @@ impl Receiver<'_> {
                 let target = self.text(MAX_TARGET)?;
                 replacing(directory, name, || symlinkat(target.as_slice(), directory, name))
             }
-            _ => Err(damaged("it begins with no entry")),
+            _ => Err(damaged("it does not start with an entry")),
         }
     }
 
@@ -197,7 +197,7 @@ impl Receiver<'_> {
             if length == 0 {
                 return Ok(());
             }
-            let part = part.get_mut(..length).ok_or_else(|| damaged("a part is too long"))?;
+            let part = part.get_mut(..length).ok_or_else(|| damaged("a chunk is too long"))?;
             self.from.read_exact(part).map_err(|_| damaged("it is truncated"))?;
             to.write_all(part)?;
         }
@@ -218,7 +218,7 @@ impl Receiver<'_> {
             .and_then(|()| file.set_modified(SystemTime::UNIX_EPOCH + since));
         if let Err(error) = done {
             let name = String::from_utf8_lossy(&head.name).into_owned();
-            (self.note)(&format!("{name} doesn't have the mode and time that it had: {error}"));
+            (self.note)(&format!("failed to preserve the mode and mtime of {name}: {error}"));
         }
     }
 }

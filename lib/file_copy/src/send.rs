@@ -141,7 +141,7 @@ impl Sender<'_> {
                 }
             }
             _ => {
-                (self.note)(&format!("{} is left out: it is a device, pipe or socket", path.display()));
+                (self.note)(&format!("{} was skipped: it is a device, pipe or socket", path.display()));
                 Ok(())
             }
         }

@@ -43,7 +43,7 @@ pub enum ClientError {
         what: &'static str,
     },
     /// The stream is not valid RecordIO.
-    #[error("the event stream of {from} can't be read on")]
+    #[error("the event stream of {from} can no longer be read")]
     Records {
         /// The server that sent the stream.
         from: HostPort,

@@ -52,7 +52,7 @@ impl EventStream {
             return Err(ClientError::refused(response.into_whole(MAX_ERROR_BODY).await?));
         }
         if response.headers.get(CONTENT_TYPE).is_none_or(|value| value != media.content_type()) {
-            return Err(ClientError::NoMaster { from: response.from, what: "the content type asked for" });
+            return Err(ClientError::NoMaster { from: response.from, what: "the requested content type" });
         }
         Ok(EventStream { response, media, records: Decoder::new(max_record) })
     }

@@ -68,7 +68,7 @@ pub enum HttpError {
         limit: usize,
     },
     /// The redirect has no valid target, or there were too many.
-    #[error("{path} at {to}: redirected to '{location}', which leads nowhere")]
+    #[error("{path} at {to}: redirected to '{location}', which can't be followed")]
     Astray {
         /// Host and port.
         to: String,

@@ -60,7 +60,7 @@ crate::shared_flags! {
 
     // Gateway and DNS server.
 
-    /// File in which the last known tasks and agents are saved, so that they are served after a restart while no master
-    /// leads. [default: none]
+    /// File in which the last known tasks and agents are saved, so that they are served after a restart while there is
+    /// no leading master. [default: none]
     pub StateFile: Option<PathBuf>,
 }

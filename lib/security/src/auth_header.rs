@@ -33,7 +33,7 @@ impl AuthHeader {
     pub fn of_secret(flag: &'static str, path: PathBuf, principal: String) -> Result<AuthHeader, BadFile> {
         let hot_reload = HotReload::of_file("client secrets", path, move |path| {
             let bytes = read_secret(flag, path, "a file with a secret")?;
-            let secret = std::str::from_utf8(&bytes).map_err(|_| "expected a text in UTF-8".to_owned());
+            let secret = std::str::from_utf8(&bytes).map_err(|_| "expected UTF-8 text".to_owned());
             let login = secret
                 .and_then(|secret| Ok(Credential::new(&principal, secret.trim_end_matches(['\r', '\n']))?));
             let header = login.and_then(|login| {

@@ -138,7 +138,7 @@ fn read_text<T>(
 ) -> Result<T, SecretError> {
     let content = |why| BadFile::content(flag, path, why);
     let bytes = read_secret(flag, path, "a file of principals and secrets")?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| content("expected a text in UTF-8".to_owned()))?;
+    let text = std::str::from_utf8(&bytes).map_err(|_| content("expected UTF-8 text".to_owned()))?;
     Ok(parse(text).map_err(|why| content(why.into()))?)
 }
 

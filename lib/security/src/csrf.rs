@@ -23,10 +23,7 @@ impl LoopbackHostCheck {
         // A page may run scripts of other sites, and `?jsonp=` turns any response into a script.
         let is_script = text(headers, "sec-fetch-dest") == Some("script");
         if is_script && text(headers, "sec-fetch-site") == Some("cross-site") && !self.has_page(headers) {
-            return Some(
-                "A browser asked for this as a script of another site's page, which may not read it"
-                    .to_owned(),
-            );
+            return Some("Refused: a web page of another origin may not load this as a script".to_owned());
         }
         let host = text(headers, HOST.as_str()).filter(|host| !self.is_known(host))?;
         let name = without_port(host);

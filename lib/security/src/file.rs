@@ -40,7 +40,11 @@ pub(crate) fn read(flag: &'static str, path: &Path, expected: &str) -> Result<(V
     let failed = |source| BadFile::unread(flag, path, source);
     let found = fs::metadata(path).map_err(failed)?;
     if !found.is_file() || found.len() > MAX_SIZE {
-        return Err(BadFile::content(flag, path, format!("expected {expected}, of some kilobytes at most")));
+        return Err(BadFile::content(
+            flag,
+            path,
+            format!("expected {expected}, at most a few kilobytes in size"),
+        ));
     }
     Ok((fs::read(path).map_err(failed)?, found))
 }

@@ -9,7 +9,7 @@ model::flags! {
     /// process' arguments.
     pub struct ConnectionFlags {
         tls: TlsFlags,
-        /// File with your credentials: {"principal":...,"secret":...} or both words on a line.
+        /// File with your credentials: {"principal":...,"secret":...} or principal and secret on one line.
         credential: Option<PathBuf>,
         /// File with a token, instead of --credential.
         token_file: Option<PathBuf>,

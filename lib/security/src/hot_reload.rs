@@ -93,7 +93,7 @@ impl<T: Clone + Send + Sync + 'static> HotReload<T> {
             Ok(new) => {
                 *self.now.write().unwrap_or_else(PoisonError::into_inner) = new;
                 self.reloads.fetch_add(1, Ordering::Release);
-                tracing::info!("{} were read again and are in force from now on", self.what);
+                tracing::info!("{} were reloaded", self.what);
             }
             Err(error) => {
                 tracing::error!(error, "can't load the new {}; the old ones stay in use", self.what);

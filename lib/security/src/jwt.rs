@@ -43,7 +43,8 @@ impl Key {
     pub fn read(flag: &'static str, path: &Path) -> Result<Key, BadFile> {
         let bytes = read_secret(flag, path, "a file with a key")?;
         Key::new(&bytes).ok_or_else(|| {
-            let why = format!("a key has at least {MIN_KEY_LENGTH} bytes, this one {}", bytes.len());
+            let why =
+                format!("a key must have at least {MIN_KEY_LENGTH} bytes, but this one has {}", bytes.len());
             BadFile::content(flag, path, why)
         })
     }
@@ -158,7 +159,7 @@ fn check_header(header: &Map<String, Value>) -> Result<(), BadToken> {
     }
     // RFC 7515: tokens with unknown critical extensions must be refused.
     if header.contains_key("crit") {
-        return Err(BadToken("it has extensions"));
+        return Err(BadToken("it has unsupported extensions"));
     }
     Ok(())
 }
@@ -236,7 +237,7 @@ mod tests {
             (token(rs, claims), "the algorithm is not HS256"),
             (token(r#"{"typ":"JWT"}"#, claims), "the algorithm is not HS256"),
             (token(r#"{"alg":"HS256","typ":"at+jwt"}"#, claims), "the type is not JWT"),
-            (token(r#"{"alg":"HS256","crit":["b64"],"b64":false}"#, claims), "it has extensions"),
+            (token(r#"{"alg":"HS256","crit":["b64"],"b64":false}"#, claims), "it has unsupported extensions"),
             (format!("{signed}."), "the signature is wrong"),
             (format!("{signed}.AAAA"), "the signature is wrong"),
             (format!("{signed}.="), "a part is not valid base64url"),

@@ -66,7 +66,8 @@ impl TokenKey {
         let bytes = read_secret(flag, path, "a file with a key")?;
         let key = bytes.trim_ascii();
         if key.len() < KEY_LENGTH {
-            let why = format!("a key has at least {KEY_LENGTH} characters, this one {}", key.len());
+            let why =
+                format!("a key must have at least {KEY_LENGTH} characters, but this one has {}", key.len());
             return Err(BadFile::content(flag, path, why).into());
         }
         Ok(TokenKey::new(key))
@@ -223,7 +224,7 @@ mod tests {
         let path = dir.path().join("key");
         fs::write(&path, "short\n").unwrap();
         let error = TokenKey::of_file("token_key", &path).unwrap_err().to_string();
-        assert!(error.starts_with("--token_key=") && error.ends_with("this one 5"), "{error}");
+        assert!(error.starts_with("--token_key=") && error.ends_with("this one has 5"), "{error}");
         let error = TokenKey::of_file("token_key", &dir.path().join("a/b")).unwrap_err().to_string();
         assert!(error.ends_with("can't be written"), "{error}");
     }

@@ -172,7 +172,7 @@ impl Buckets {
         let seconds = wait.as_secs() + 1;
         let allowed = format!("{} in {}", rate.0, format_duration(rate.1));
         let message =
-            format!("Too many requests of {name}: --{flag} allows {allowed}. Try again in {seconds} s");
+            format!("Too many requests from {name}: --{flag} allows {allowed}. Try again in {seconds} s");
         Err(LimitExceeded { message, retry_after_seconds: seconds })
     }
 

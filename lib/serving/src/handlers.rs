@@ -44,7 +44,8 @@ impl<S: Sync> FromRequestParts<S> for ConnectionHandle {
     type Rejection = ErrorResponse;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<ConnectionHandle, ErrorResponse> {
-        let unknown = || ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "The connection is unknown");
+        let unknown =
+            || ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "Connection information is missing");
         parts.extensions.get::<ConnectionHandle>().cloned().ok_or_else(unknown)
     }
 }

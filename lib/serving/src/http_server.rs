@@ -46,7 +46,7 @@ const MAX_BUFFERED: u64 = 256 << 20;
 model::flags! {
     /// The address of an HTTP server.
     pub struct HttpAddressFlag {
-        /// IP address to listen on. Beyond 127.0.0.1 it needs --http_credentials or --insecure.
+        /// IP address to listen on. Any address but 127.0.0.1 needs --http_credentials or --insecure.
         http_address: IpAddr = "127.0.0.1",
     }
 
@@ -332,7 +332,7 @@ fn with_json_error(response: Response<Body>, method: &Method, path: &str) -> Res
     };
     let message = match head.status {
         _ if !text.is_empty() => text,
-        StatusCode::NOT_FOUND => format!("'{path}' is not there"),
+        StatusCode::NOT_FOUND => format!("'{path}' does not exist"),
         StatusCode::METHOD_NOT_ALLOWED => {
             let allowed =
                 head.headers.get(ALLOW).and_then(|value| value.to_str().ok()).unwrap_or("another one");

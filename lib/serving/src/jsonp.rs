@@ -14,7 +14,7 @@ const MAX_NAME: usize = 128;
 
 /// Error: the name of the callback function is invalid; 400.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("'jsonp' is not the name of a function")]
+#[error("'jsonp' is not a valid function name")]
 pub struct CallbackError;
 
 /// The callback function that the client requests, if any.

@@ -90,7 +90,7 @@ impl From<Denied> for ErrorResponse {
 impl From<NoRoute> for ErrorResponse {
     fn from(none: NoRoute) -> ErrorResponse {
         match none {
-            NoRoute::Malformed => bad_request("The path is not well encoded"),
+            NoRoute::Malformed => bad_request("The path has invalid percent-encoding"),
             NoRoute::Unknown => empty(StatusCode::NOT_FOUND).into(),
         }
     }

@@ -108,7 +108,7 @@ async fn answers_and_errors_are_json() {
     let large = format!("{{\"id\": \"{}\"}}", "x".repeat(1000));
     let cases = [
         (Method::POST, "/v2/apps", r#"{"id": "web"}"#, 200, json!({ "id": "web" })),
-        (Method::GET, "/v2/nothing", "", 404, json!({ "message": "'/v2/nothing' is not there" })),
+        (Method::GET, "/v2/nothing", "", 404, json!({ "message": "'/v2/nothing' does not exist" })),
         (Method::PUT, "/v2/apps", "{}", 405, json!({ "message": "Expecting GET,HEAD,POST, received 'PUT'" })),
         (
             Method::POST,

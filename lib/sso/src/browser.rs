@@ -43,7 +43,7 @@ impl BrowserSignIn<'_> {
         };
         let (verifier, next) = self.started(state).ok_or(SignInError::UnknownAttempt)?;
         let Some(code) = query.get("code") else {
-            let why = query.get("error_description").or(query.get("error")).unwrap_or("it names no reason");
+            let why = query.get("error_description").or(query.get("error")).unwrap_or("no reason given");
             return Err(SignInError::RefusedByProvider(why.to_owned()));
         };
         let proof = Proof::Code { code: code.to_owned(), verifier, redirect_uri: self.redirect_uri() };

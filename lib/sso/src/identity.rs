@@ -55,7 +55,7 @@ impl ExpectedClaims<'_> {
         if !text("iss")
             .is_some_and(|issuer| issuer == self.issuer || is_google(issuer) && is_google(self.issuer))
         {
-            return Err("it is of another issuer");
+            return Err("it is from another issuer");
         }
         let is_for_cluster = texts(claims.get("aud")).iter().any(|audience| audience == self.client_id);
         if !is_for_cluster || text("azp").is_some_and(|party| party != self.client_id) {

@@ -125,7 +125,7 @@ impl Provider {
         let url = endpoint(&format!("{}{DISCOVERY_PATH}", self.settings.issuer))?;
         let description: Arc<Description> = Arc::new(send(self.client.get(url)).await?);
         if description.issuer.trim_end_matches('/') != self.settings.issuer {
-            let why = format!("it calls itself {}; give that as --oidc_issuer", description.issuer);
+            let why = format!("its issuer is {}; give that as --oidc_issuer", description.issuer);
             return Err(ProviderError::Failed(why));
         }
         *self.description.lock().await = Some((Instant::now(), description.clone()));
@@ -317,7 +317,7 @@ async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, Provide
     }
     if status == StatusCode::OK {
         // The error would quote parts of tokens.
-        let unknown = |_| ProviderError::Failed(format!("{url}: the answer is not that of OpenID Connect"));
+        let unknown = |_| ProviderError::Failed(format!("{url}: the response is not valid OpenID Connect"));
         return serde_json::from_slice(&body).map_err(unknown);
     }
     match serde_json::from_slice(&body) {

@@ -225,7 +225,7 @@ impl SignOn {
 }
 
 fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ErrorResponse> {
-    serde_json::from_slice(body).map_err(|_| bad_request("The body is not that of a sign-in"))
+    serde_json::from_slice(body).map_err(|_| bad_request("The body is not a valid sign-in request"))
 }
 
 fn forbidden(why: &str) -> ErrorResponse {

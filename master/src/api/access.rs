@@ -219,7 +219,7 @@ async fn make_token(
     let authenticator = api.guard.authenticator();
     policy.require(&author, Action::ChangeGrants, &Object::at(path.clone()))?;
     let Who::Name(name) = &who else {
-        return Err(bad_request("A token is for a name, not for a team or everyone"));
+        return Err(bad_request("A token must belong to a single name, not to a team or everyone"));
     };
     if !(1..=MAX_VALID_SECS).contains(&valid_seconds) {
         return Err(bad_request("A token is valid for one second to 3650 days"));

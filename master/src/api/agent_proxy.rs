@@ -67,7 +67,7 @@ pub async fn handle(
         return Err(ErrorResponse::new(StatusCode::NOT_FOUND, "Expecting /agent/ID/PATH"));
     };
     let id = id.to_owned();
-    let bad = |_| ErrorResponse::new(StatusCode::BAD_REQUEST, "The path is not well encoded");
+    let bad = |_| ErrorResponse::new(StatusCode::BAD_REQUEST, "The path has invalid percent-encoding");
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     let uri: Uri = format!("{path}{query}").parse().map_err(bad)?;
     let agent = AgentId::new(id.as_str());

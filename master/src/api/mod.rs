@@ -301,7 +301,7 @@ impl Api {
             return unavailable("No leader elected");
         };
         if self.about.is(&leader.address) && !to.is_empty() {
-            return unavailable("This master leads and has not yet recovered");
+            return unavailable("This master is the leader but has not yet recovered");
         }
         let Ok(location) = HeaderValue::try_from(format!("//{}{to}", leader.shown())) else {
             return text(StatusCode::INTERNAL_SERVER_ERROR, "The leader's address is not valid in a URL");
@@ -376,7 +376,7 @@ fn json_response(json: &serde_json::Value) -> Response<Body> {
 
 /// 405 with the allowed methods.
 fn not_allowed(method: &Method, allowed: &'static str) -> ErrorResponse {
-    let why = format!("{method} isn't possible here; use {allowed}");
+    let why = format!("{method} is not allowed here; use {allowed}");
     let mut response = text(StatusCode::METHOD_NOT_ALLOWED, &why);
     response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
     response.into()
@@ -391,7 +391,7 @@ fn query_of(uri: &Uri) -> Query {
 }
 
 fn stopped(_: Stopped) -> ErrorResponse {
-    unavailable("This master is shutting down, or no longer leads").into()
+    unavailable("This master is shutting down, or is no longer the leader").into()
 }
 
 /// 503 for a temporary failure. Unlike Mesos it has a `Retry-After` header, so that clients can distinguish it from a

@@ -47,7 +47,7 @@ async fn create(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     operator::operate(api, action, caller.clone()).await?;
     api.encode(&api.small_encoders, caller, move |_, view| match view.networks.get(&name) {
         Some(network) => json_response(&json!(describe(&name, network, view))),
-        None => text(StatusCode::NOT_FOUND, "The network was removed again"),
+        None => text(StatusCode::NOT_FOUND, "The network was removed concurrently"),
     })
     .await
 }

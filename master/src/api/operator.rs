@@ -153,7 +153,7 @@ async fn change(api: &Api, kind: Type, call: Call, caller: Caller) -> HttpResult
         (Type::MarkAgentGone, _, Some(gone)) => {
             OperatorAction::MarkAgentGone { agent: (&gone.agent_id).into() }
         }
-        _ => return Err(bad_request("Expecting what to change")),
+        _ => return Err(bad_request("The call specifies no change")),
     };
     operate(api, action, caller).await
 }

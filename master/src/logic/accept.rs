@@ -65,7 +65,7 @@ fn common_agent_and_role(
             return Err(format!("Offer {shown} is no longer valid"));
         };
         if offer.framework != *framework {
-            return Err(format!("Offer {shown} is not one of framework {framework}"));
+            return Err(format!("Offer {shown} does not belong to framework {framework}"));
         }
         let (agent, role) = found.get_or_insert_with(|| (offer.agent.clone(), offer.role.clone()));
         if offer.role != *role {

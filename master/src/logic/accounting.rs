@@ -32,7 +32,7 @@ impl State {
         } else if let Some(problem) = &agent.reported_problem {
             return Err(format!("the agent can't run new tasks: {}", problem.text).into());
         } else if self.writes.is_changing(id) {
-            return Err("a change of the agent is being written to the registry".into());
+            return Err("an update of the agent is being written to the registry".into());
         }
         let is_exclusive = |resource: &model::Resource| !resource.kind.shared;
         let mut free = agent.total.filter(is_exclusive);

@@ -5,8 +5,8 @@ use security::access::{AccessPolicy, Action, Object, Subject, Who};
 
 use super::identity::{Identity, PeerAuthentication};
 
-const REMEDY: &str = "In a closed cluster an agent needs a certificate for its address (tepui ca join), or credentials \
-                      from the master's --agent_credentials";
+const REMEDY: &str = "With RBAC enabled, an agent needs a certificate for its address (tepui ca join), or \
+                      credentials from the master's --agent_credentials";
 
 impl PeerAuthentication {
     /// Requires that this peer may be an agent. `is_registered` tells whether an agent in the registry has its identity.

@@ -24,7 +24,7 @@ pub(super) const GONE_HINT: &str = "it kills its tasks and exits. To register it
 pub(super) const MACHINE_DOWN: &str = "The machine of this agent is down for maintenance: the agent kills its tasks and \
                                        exits. It can register again after POST /machine/up at the master";
 /// Refusal of a second agent on one link.
-const LINK_TAKEN: &str = "this link is another agent's";
+const LINK_TAKEN: &str = "this connection belongs to another agent";
 
 /// Handles the registration of an agent without an id.
 pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegistration) {
@@ -49,7 +49,7 @@ pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegis
     }
     let same = state.agents.get(&known).is_some_and(|agent| agent.incarnation == registration.incarnation);
     if state.writes.is_changing(&known) {
-        refuse(state, link, format!("agent '{known}' at this address is being changed; try again"));
+        refuse(state, link, format!("agent '{known}' at this address is being updated; try again"));
     } else if same {
         // This process is registered already, but the response was lost.
         reregistration::reconnect_agent(state, &known, link, AgentReport::new(registration));
@@ -85,8 +85,9 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     }
     if let Some(why) = identity_conflict(state, &agent, &report.registration) {
         let why = format!(
-            "agent id '{agent}' belongs to another login or certificate: {why}. Its tasks keep running. Use \
-             the old credentials, or a certificate that also has one of the old names or addresses"
+            "agent id '{agent}' belongs to another principal or certificate: {why}. Its tasks keep \
+             running. Use the old credentials, or a certificate that also has one of the old names or \
+             addresses"
         );
         return refuse(state, link, why);
     }
@@ -159,8 +160,8 @@ fn address_conflict(
     let other = state.agents.at_address(&registration.address).filter(|other| agent != Some(*other))?;
     let why = identity_conflict(state, other, registration)?;
     Some(format!(
-        "this address belongs to agent '{other}': {why}. Use the old login or certificate of this host, or another \
-         address. Mark that agent gone only if its tasks and volumes are lost for good"
+        "this address belongs to agent '{other}': {why}. Use the old credentials or certificate of this \
+         host, or another address. Mark that agent gone only if its tasks and volumes are lost for good"
     ))
 }
 
@@ -206,7 +207,7 @@ fn join_reregistration(state: &mut State, agent: &AgentId, link: LinkId, new: Ag
             **report = new;
             replace_link(state, agent, link);
         }
-        _ => refuse(state, link, "another change of this agent is being written; try again"),
+        _ => refuse(state, link, "another update of this agent is being written; try again"),
     }
 }
 
@@ -297,7 +298,10 @@ fn check(state: &State, agent: Option<&AgentId>, registration: &AgentRegistratio
     let settings = &state.settings;
     agent.map_or(Ok(()), AgentId::check).map_err(|bad| bad.to_string())?;
     if !is_semver(&registration.version) {
-        return Err(format!("'{}' is no version such as 1.2.3", registration.version.escape_default()));
+        return Err(format!(
+            "'{}' is not a valid version, such as 1.2.3",
+            registration.version.escape_default()
+        ));
     }
     // Mesos: agents older than 1.0.0 are refused.
     if registration.version.starts_with("0.") {

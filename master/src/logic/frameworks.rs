@@ -177,7 +177,7 @@ pub(super) fn deactivate(state: &mut State, id: &FrameworkId) {
 /// Removes a framework that is still disconnected when its failover timeout is over.
 pub(super) fn on_failover_timeout(state: &mut State, id: &FrameworkId) {
     if state.frameworks.get(id).is_some_and(|row| row.stream.is_none()) {
-        remove(state, id, "its scheduler did not come back within its failover timeout");
+        remove(state, id, "its scheduler did not reconnect within its failover timeout");
     }
 }
 

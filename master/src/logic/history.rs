@@ -133,8 +133,8 @@ impl<'a> ReportedEnds<'a> {
         };
         let ended = self.0.get(key)?.iter().find(same)?;
         let message = ended.statuses.last().and_then(|status| status.message.clone());
-        let message =
-            message.unwrap_or_else(|| "The task ended while its agent followed another master".to_owned());
+        let message = message
+            .unwrap_or_else(|| "The task ended while its agent was connected to another master".to_owned());
         Some(StatusUpdate::new(ended.latest_state, Reason::Reconciliation, message))
     }
 }

@@ -47,7 +47,8 @@ impl PeerAuthentication {
         if let Some(principal) = known.principal.as_ref().filter(|_| self.by_credentials)
             && own.principal.as_ref() != Some(principal)
         {
-            let other = own.principal.as_ref().map_or("has no login".to_owned(), |own| format!("is '{own}'"));
+            let other =
+                own.principal.as_ref().map_or("is unauthenticated".to_owned(), |own| format!("is '{own}'"));
             return Some(format!("it was registered by principal '{principal}', this link {other}"));
         }
         let shared =

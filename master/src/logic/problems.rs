@@ -46,7 +46,7 @@ pub(super) fn set_silent_since(state: &mut State, agent: &AgentId, since: Option
     let address = &row.facts.address;
     match since {
         Some(since) => tracing::warn!(agent_id = %agent, %address, "{}", AgentProblem::silent(since).text),
-        None => tracing::info!(agent_id = %agent, %address, "agent answers again"),
+        None => tracing::info!(agent_id = %agent, %address, "agent is responding again"),
     }
     state.agents.update(agent, |row| row.silent_since = since);
 }

@@ -53,7 +53,8 @@ pub(super) fn on_recovery_timeout(state: &mut State) {
     if share(lost, all) > limit {
         let percent = limit * 100.0;
         let why = format!(
-            "{lost} of {all} agents did not come back, more than the {percent}% of --recovery_agent_removal_limit"
+            "{lost} of {all} agents did not reregister, more than the {percent}% of \
+             --recovery_agent_removal_limit"
         );
         state.phase = Phase::SteppedDown;
         return state.effects.push(Effect::StepDown { why });

@@ -73,7 +73,7 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
 
 /// Registers an agent again that was recovered, unreachable or unknown.
 fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, report: AgentReport) {
-    tracing::info!(agent_id = %agent, tasks = report.tasks.len(), "agent came back");
+    tracing::info!(agent_id = %agent, tasks = report.tasks.len(), "agent reregistered");
     state.counters.increment(CounterName::Reregistrations);
     unreachable_queue::cancel(state, agent);
     let met = !state.agents.recovered().contains(agent);
@@ -93,7 +93,11 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
         let Some(task) = state.drop_unreachable_task(&key) else { continue };
         let end = ends.of_launch(&key, &task).unwrap_or_else(|| {
             // The agent has lost the task without a terminal update.
-            StatusUpdate::new(TaskState::Gone, Reason::Reconciliation, "The agent came back without the task")
+            StatusUpdate::new(
+                TaskState::Gone,
+                Reason::Reconciliation,
+                "The agent reregistered without the task",
+            )
         });
         complete_task(state, task, end);
     }
@@ -266,7 +270,7 @@ fn publish(state: &mut State, key: &TaskKey, before: TaskState) {
 fn returned_status(state: &State, key: &TaskKey, shown: TaskState) -> Option<v1::TaskStatus> {
     let task = state.tasks.get(key)?;
     let framework = state.frameworks.get(&key.framework)?;
-    let update = StatusUpdate::new(shown, Reason::AgentReregistered, "The agent of the task came back");
+    let update = StatusUpdate::new(shown, Reason::AgentReregistered, "The task's agent reregistered");
     Some(task_status(state.now, framework, task, update))
 }
 
@@ -319,7 +323,7 @@ fn kill_stale_task(state: &mut State, agent: &AgentId, report: ReportedTask) {
     let ReportedTask { key, resources, latest_state, .. } = report;
     let live = !latest_state.is_terminal();
     let resources = if live { resources } else { Resources::none() };
-    tracing::warn!(agent_id = %agent, framework_id = %key.framework, task_id = %key.id, live, "agent reports a task that the master has already given up; it is killed if it still runs");
+    tracing::warn!(agent_id = %agent, framework_id = %key.framework, task_id = %key.id, live, "agent reports a task that the master already considers lost; it is killed if it still runs");
     state.add_stale_task(agent, launch.clone(), resources);
     if live {
         tasks::send_kill(state, agent, &launch, None);
@@ -343,7 +347,7 @@ fn complete_missing_tasks(
             continue;
         }
         let end = ends.of_launch(&key, task).or_else(|| {
-            let message = "The agent forgot the task after its end";
+            let message = "The task has terminated, and its agent no longer has a record of it";
             task.latest_state
                 .is_terminal()
                 .then(|| StatusUpdate::new(task.latest_state, Reason::Reconciliation, message))

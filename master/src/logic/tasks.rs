@@ -63,7 +63,7 @@ pub(super) fn on_status_update(state: &mut State, link: LinkId, mut update: Agen
             return acknowledge_for_framework(state, &agent, &update);
         }
         None => {
-            tracing::debug!(framework_id = %key.framework, task_id = %key.id, "update of an unknown task passed on");
+            tracing::debug!(framework_id = %key.framework, task_id = %key.id, "forwarded an update for an unknown task");
         }
     }
     let Some(framework) = state.frameworks.get(&key.framework) else { return };
@@ -172,7 +172,7 @@ pub(super) fn kill(state: &mut State, key: TaskKey, agent: Option<AgentId>, grac
         return reconcile::explicit(state, &key.framework, &[(key.id, agent)]);
     };
     if agent.is_some_and(|agent| agent != row.agent) {
-        tracing::warn!(framework_id = %key.framework, task_id = %key.id, "KILL names another agent than the task's; ignored");
+        tracing::warn!(framework_id = %key.framework, task_id = %key.id, "ignored a KILL whose agent id does not match the task's");
         return;
     }
     if !row.latest_state.is_terminal() {

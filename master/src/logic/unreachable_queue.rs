@@ -74,7 +74,7 @@ fn mark_next(state: &mut State, interval: Duration) {
 /// Removes an agent from the queue that responds again. Mesos: it is not marked unreachable then.
 pub(super) fn cancel(state: &mut State, agent: &AgentId) {
     if state.liveness.unreachable_queue.remove(agent) {
-        tracing::info!(agent_id = %agent, "agent answers again; it is not marked unreachable");
+        tracing::info!(agent_id = %agent, "agent is responding again; it is not marked unreachable");
         state.counters.increment(CounterName::UnreachableCanceled);
     }
 }

@@ -51,6 +51,6 @@ pub(super) fn from_json(all: &Value) -> Result<MaintenanceRecords, String> {
 fn drain_in(drain: &Value) -> Result<Drain, String> {
     let phase =
         drain["phase"].as_str().and_then(DrainPhase::from_name).ok_or("a drain has no known phase")?;
-    let since = Timestamp::from_micros(drain["micros"].as_i64().ok_or("a drain has no time")?);
+    let since = Timestamp::from_micros(drain["micros"].as_i64().ok_or("a drain has no timestamp")?);
     Ok(Drain { phase, config: message_in(&drain["config"])?, since })
 }

@@ -46,21 +46,17 @@ pub enum RegistryTransferError {
     Store(#[from] RegistryError),
     #[error(transparent)]
     Session(#[from] coordination::NoSession),
-    #[error("no registry at {0}: no master has led there yet. Check the path")]
+    #[error("no registry at {0}: no master has been elected there yet. Check the path")]
     None(String),
     #[error("this is not the output of `tepui registry export`: {0}")]
     Text(String),
     #[error("{1} masters are running with --zk={0}; stop them first")]
     Masters(ZooKeeperUrl, usize),
     /// The import would overwrite a registry.
-    #[error(
-        "the registry there holds {0} agents already; give --force to put the imported ones in their place"
-    )]
+    #[error("the registry there holds {0} agents already; give --force to replace them")]
     NotEmpty(usize),
     /// The import would delete secrets.
-    #[error(
-        "the registry there holds {0} secrets already; give --force to put the imported ones in their place"
-    )]
+    #[error("the registry there holds {0} secrets already; give --force to replace them")]
     HasSecrets(usize),
     #[error("the registry operation stopped unexpectedly")]
     Ended,
@@ -189,7 +185,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     let list = |name: &str| all[name].as_array().cloned().ok_or_else(|| format!("it has no list {name}"));
     let epoch = all["epoch"].as_u64().ok_or("it has no epoch")?;
     if epoch > MAX_EPOCH {
-        return Err(format!("its epoch {epoch} leaves none for later leaders; at most {MAX_EPOCH}"));
+        return Err(format!("its epoch {epoch} is too large; the maximum is {MAX_EPOCH}"));
     }
     let mut contents = RegistryState { epoch, ..RegistryState::default() };
     for agent in list("admitted")? {
@@ -198,13 +194,13 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         let id = info.id.as_ref().ok_or("an agent has no id")?;
         let id = checked(&id.value)?;
         if contents.admitted.insert(id.clone(), Arc::new(info)).is_some() {
-            return Err(format!("the agent {id} is in it twice"));
+            return Err(format!("the agent {id} is listed twice"));
         }
     }
     for name in ["unreachable", "gone"] {
         for entry in list(name)? {
             let id = entry["id"].as_str().ok_or("an entry has no id")?;
-            let micros = entry["micros"].as_i64().ok_or_else(|| format!("{id} has no time"))?;
+            let micros = entry["micros"].as_i64().ok_or_else(|| format!("{id} has no timestamp"))?;
             let id = checked(id)?;
             let since = Timestamp::from_micros(micros);
             let is_known = if name == "gone" {
@@ -216,7 +212,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
                 contents.unreachable.insert(id.clone(), Arc::new(lost)).is_some()
             };
             if contents.admitted.contains_key(&id) || is_known {
-                return Err(format!("the agent {id} is in it twice"));
+                return Err(format!("the agent {id} is listed twice"));
             }
         }
     }
@@ -389,10 +385,10 @@ mod tests {
         let mut all: Value = serde_json::from_str(&to_text(&some())).unwrap();
         let first = all["admitted"][0].clone();
         all["admitted"].as_array_mut().unwrap().push(first);
-        assert_eq!(from_text(&all.to_string()).unwrap_err(), "the agent a is in it twice");
+        assert_eq!(from_text(&all.to_string()).unwrap_err(), "the agent a is listed twice");
         let mut all: Value = serde_json::from_str(&to_text(&some())).unwrap();
         all["gone"][0]["id"] = "b".into();
-        assert_eq!(from_text(&all.to_string()).unwrap_err(), "the agent b is in it twice");
+        assert_eq!(from_text(&all.to_string()).unwrap_err(), "the agent b is listed twice");
     }
 
     #[tokio::test]

@@ -47,7 +47,7 @@ pub(super) fn from_json(list: &Value) -> Result<NetworkTable, String> {
         let network = network(entry).map_err(|why| format!("network '{name}': {why}"))?;
         network.check().map_err(|why| format!("network '{name}': {why}"))?;
         if networks.insert(name.to_owned(), Arc::new(network)).is_some() {
-            return Err(format!("the network '{name}' is in it twice"));
+            return Err(format!("the network '{name}' is listed twice"));
         }
     }
     Ok(networks)

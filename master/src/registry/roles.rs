@@ -24,7 +24,7 @@ pub(super) fn from_json(list: &Value) -> Result<RoleTable, String> {
         let config = config.and_then(|config| check_stored(&config).map(|()| config));
         let config = config.map_err(|why| format!("role '{role}': {why}"))?;
         if table.insert(role.clone(), Arc::new(config)).is_some() {
-            return Err(format!("the role '{role}' is in it twice"));
+            return Err(format!("the role '{role}' is listed twice"));
         }
     }
     Ok(table)

@@ -39,7 +39,7 @@ pub(super) fn from_json(list: &Value) -> Result<SecretTable, String> {
             changed_by: entry["changed_by"].as_str().unwrap_or_default().to_owned(),
         };
         if table.insert(path.clone(), Arc::new(secret)).is_some() {
-            return Err(format!("the secret {path} is in it twice"));
+            return Err(format!("the secret {path} is listed twice"));
         }
     }
     Ok(table)

@@ -39,7 +39,7 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidI
             Event::AgentHistory { link, agent, completed }
         }
         Some(Body::NetworkNeeds(needs)) => {
-            check_needs(&needs).map_err(|why| format!("the agent's needs in networks: {why}"))?;
+            check_needs(&needs).map_err(|why| format!("the agent's network requests: {why}"))?;
             Event::NetworkNeeds { link, needs: needs.into() }
         }
         Some(Body::OperationDone(done)) => {
@@ -61,7 +61,7 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidI
         Some(Body::HeldImages(held)) => Event::ImagesHeld { link, images: HeldImages::new(&held.names) },
         Some(Body::ToTracker(message)) => {
             let message =
-                check_tracker_message(message).ok_or("an incomplete or oversized message about images")?;
+                check_tracker_message(message).ok_or("an incomplete or oversized image sharing message")?;
             Event::ToTracker { link, message: message.into() }
         }
         Some(Body::Register(_) | Body::Reregister(_) | Body::Heartbeat(_)) => return Ok(None),
@@ -73,7 +73,7 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidI
 fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
     let names = needs.networks.iter().map(|need| &need.network);
     if names.clone().collect::<BTreeSet<_>>().len() < needs.networks.len() {
-        return Err("a network is in them twice".to_owned());
+        return Err("a network is listed twice".to_owned());
     }
     if needs.networks.len() > MAX_NETWORKS || needs.cni_networks.len() > MAX_NETWORKS {
         return Err(format!("more than {MAX_NETWORKS} networks"));
@@ -82,14 +82,14 @@ fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
         return Err("a network without a name, or with one that is too long".to_owned());
     }
     if needs.networks.iter().any(|need| need.chosen.len() > MAX_CHOSEN) {
-        return Err(format!("more than {MAX_CHOSEN} chosen addresses in a network"));
+        return Err(format!("more than {MAX_CHOSEN} static addresses in a network"));
     }
     if let Some(isolation) = &needs.isolation {
         if isolation.addresses.len() > MAX_HOST_ADDRESSES || isolation.teams.len() > MAX_TEAMS {
             return Err(format!("more than {MAX_HOST_ADDRESSES} addresses or {MAX_TEAMS} teams"));
         }
         if !isolation.teams.iter().all(|team| team.starts_with('/')) {
-            return Err("a team that is not a path".to_owned());
+            return Err("a team with an invalid path".to_owned());
         }
     }
     if !needs.networks.is_empty() && needs.endpoint.parse::<SocketAddr>().is_err() {
@@ -102,7 +102,7 @@ fn executor(framework: &str, executor: &str) -> Result<(FrameworkId, ExecutorId)
     let framework = FrameworkId::from(framework);
     let executor = ExecutorId::from(executor);
     let checked = framework.check().and_then(|()| executor.check());
-    checked.map_err(|bad| format!("a message about an executor with a bad id: {bad}"))?;
+    checked.map_err(|bad| format!("an executor message with an invalid id: {bad}"))?;
     Ok((framework, executor))
 }
 
@@ -150,7 +150,7 @@ mod tests {
             (needs(vec![need("a"), need("a")], "10.0.0.1:4789"), Some("twice")),
             (needs(vec![need("")], "10.0.0.1:4789"), Some("without a name")),
             (needs(many, "10.0.0.1:4789"), Some("more than 1000 networks")),
-            (needs(vec![chosen], "10.0.0.1:4789"), Some("chosen addresses")),
+            (needs(vec![chosen], "10.0.0.1:4789"), Some("static addresses")),
         ] {
             let event = event(LinkId(1), Some(Body::NetworkNeeds(needs)));
             match problem {

@@ -361,7 +361,7 @@ impl EventLoop {
         if self.term.lease.holds() {
             return true;
         }
-        self.term_end = Some(TermEnd::Lost("its lease ran out".to_owned()));
+        self.term_end = Some(TermEnd::Lost("its lease expired".to_owned()));
         false
     }
 
@@ -471,7 +471,7 @@ impl EventLoop {
                 self.audit.begin(&caller, action, names).refuse();
             }
             Effect::StepDown { why } => {
-                tracing::error!(why, "this master can't lead any longer and exits");
+                tracing::error!(why, "this master lost leadership and is exiting");
                 self.term_end = Some(TermEnd::Failed(MasterError::SteppedDown(why)));
             }
         }

@@ -199,7 +199,7 @@ impl AgentLink for AgentLinkService {
         request: Request<Streaming<FromAgent>>,
     ) -> Result<Response<MessagesToAgent>, Status> {
         let Some(connection) = request.extensions().get::<ConnectionHandle>().cloned() else {
-            return Err(Status::internal("the connection is unknown"));
+            return Err(Status::internal("connection information is missing"));
         };
         let peer = connection.peer();
         let mut proof = match self.authenticator.admit(connection.tls_peer(), request.metadata()) {
@@ -258,7 +258,7 @@ impl AgentLink for AgentLinkService {
                 "refused an agent that has followed a newer leader (epoch {seen}, this master has {epoch}). If the registry was \
                  wiped or restored, restart the agent"
             );
-            let why = format!("the agent has obeyed epoch {seen}, this master has {epoch}");
+            let why = format!("the agent has seen epoch {seen}, but this master has {epoch}");
             return Err(Status::failed_precondition(why));
         }
         let registration = &mut message.report.registration;
@@ -408,7 +408,7 @@ impl AgentMessages {
             let body = match ready!(Pin::new(&mut *self.incoming).poll_next(context)) {
                 Some(Ok(message)) => message.body,
                 Some(Err(status)) => {
-                    tracing::debug!(link = link.0, %status, "a link failed");
+                    tracing::debug!(link = link.0, %status, "an agent connection failed");
                     return Poll::Ready(Received::End);
                 }
                 None => return Poll::Ready(Received::End),

@@ -171,7 +171,7 @@ async fn on_own_thread(
             || getpriority_process(None).and_then(|nice| setpriority_process(None, nice - NICE_DIFFERENCE));
         let raised = raise_priority.is_some_and(|raise| raise().is_ok());
         if !raised && let Err(error) = lower_nice() {
-            tracing::debug!(%error, "the loop has no higher priority than other threads");
+            tracing::debug!(%error, "failed to raise the priority of the event loop");
         }
         // There is no receiver if the master was dropped.
         let _ = done.send(runtime.block_on(work));

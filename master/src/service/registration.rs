@@ -36,7 +36,7 @@ pub struct RegistrationMessage {
 
 #[derive(Debug, thiserror::Error)]
 pub enum RegistrationError {
-    #[error("a link begins with a registration")]
+    #[error("the first message must be a registration")]
     NoRegistration,
     /// The agent's protocol version is not supported.
     #[error(transparent)]
@@ -70,7 +70,7 @@ pub fn certificate_names(
 ) -> Result<Vec<String>, RegistrationError> {
     let address = address.parse::<SocketAddr>().map_err(|why| invalid("address", why))?.ip();
     if from.to_canonical() != address.to_canonical() && !certificate.is_for(address) {
-        let why = format!("the agent comes from {from}, and its certificate is not valid for {address}");
+        let why = format!("the agent connects from {from}, and its certificate is not valid for {address}");
         return Err(invalid("address", why));
     }
     Ok(certificate.names(address))
@@ -197,12 +197,12 @@ fn new_registration(message: Register) -> Result<AgentRegistration, Registration
     }
     let length = prost::Message::encoded_len(&info);
     if length > MAX_INFO {
-        let why = format!("{length} bytes are more than the {MAX_INFO} that the registry keeps");
+        let why = format!("{length} bytes exceed the registry's limit of {MAX_INFO}");
         return Err(invalid("description", why));
     }
     let total = Resources::from_wire(&info.resources).map_err(|why| invalid("resources", why))?;
     if total.iter().any(|resource| resource.kind.allocated_to.is_some()) {
-        return Err(invalid("resources", "a total can't be allocated to a role"));
+        return Err(invalid("resources", "total resources must not be allocated to a role"));
     }
     Ok(AgentRegistration {
         version,

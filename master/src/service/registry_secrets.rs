@@ -79,7 +79,7 @@ pub(super) fn check_keys(config: &Config) -> Result<(), SecretError> {
     let is_required = config.registry == RegistryBackend::Ensemble && config.names_secrets_key;
     if is_required || !is_missing(path) {
         let key_id = SecretsKeys::read(path)?.ids();
-        tracing::info!(key_id, "read the key of secrets");
+        tracing::info!(key_id, "read the secrets key");
     }
     Ok(())
 }

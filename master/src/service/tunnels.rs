@@ -67,7 +67,7 @@ pub enum TunnelError {
     Unchecked,
     #[error("the agent didn't answer within {} s", OPEN_TIMEOUT.as_secs())]
     Late,
-    #[error("this master is shutting down, or no longer leads")]
+    #[error("this master is shutting down, or is no longer the leader")]
     Stopped,
     /// The tunnel was closed during the request.
     #[error("The connection to the agent broke")]
@@ -169,14 +169,15 @@ impl AgentTunnel for Tunnels {
         let mut pieces = request.into_inner();
         let first = tokio::time::timeout(TOKEN_TIMEOUT, pieces.message())
             .await
-            .map_err(|_| Status::deadline_exceeded("the tunnel did not name its token in time"))??;
+            .map_err(|_| Status::deadline_exceeded("the tunnel did not send its token in time"))??;
         let token = first.and_then(|piece| Token::try_from(&*piece.data).ok());
         let client = token.and_then(|token| lock(&self.requested).remove(&token));
-        let client =
-            client.ok_or_else(|| Status::not_found("no client requested this tunnel, or it has left"))?;
+        let client = client.ok_or_else(|| {
+            Status::not_found("no client requested this tunnel, or the client disconnected")
+        })?;
         let (near, far) = tokio::io::duplex(MAX_PIECE);
         let (from_client, to_client) = tokio::io::split(far);
-        client.send(near).map_err(|_| Status::cancelled("the client has left"))?;
+        client.send(near).map_err(|_| Status::cancelled("the client disconnected"))?;
         tokio::spawn(forward(pieces, to_client));
         Ok(Response::new(Box::pin(unfold(from_client, next_piece))))
     }

@@ -68,14 +68,14 @@ impl HostNetwork {
     /// No part is free, or the process lacks the privilege.
     pub(crate) fn claim(ranges: &[Subnet], mtu: Option<u32>) -> Result<Self, Error> {
         let socket = route_socket()?;
-        let routes = routes::all(&socket).map_err(Error::of("look at the routes of the host"))?;
+        let routes = routes::all(&socket).map_err(Error::of("read the host's routes"))?;
         let parts = ranges.iter().flat_map(|range| range::parts(*range).map(|part| (*range, part)));
         for (_, range) in parts.filter(|(range, part)| !routes::is_used(*range, *part, &routes)) {
             match routes::reserve(&socket, range, false) {
                 Ok(()) => return Ok(Self::new(range, mtu_of(mtu, &socket, &routes))),
                 // Another agent has reserved it meanwhile.
                 Err(Errno::EXIST) => {}
-                Err(errno) => return Err(Error::of("make a route")(errno)),
+                Err(errno) => return Err(Error::of("add a route")(errno)),
             }
         }
         let all: Vec<String> = ranges.iter().map(ToString::to_string).collect();
@@ -112,7 +112,7 @@ impl HostNetwork {
         let socket = route_socket()?;
         for family in [false, true].into_iter().filter(|family| ipv6 || !family) {
             ignore(Errno::EXIST, routes::reserve(&socket, self.range, family))
-                .map_err(Error::of("make a route"))?;
+                .map_err(Error::of("add a route"))?;
         }
         let filter = filter_socket()?;
         let name = self.table();
@@ -141,7 +141,7 @@ impl HostNetwork {
         let vxlan_port =
             self.access.as_ref().filter(|access| !access.agents.is_empty()).map(|access| access.port);
         let advice = firewall::let_through(&filter, vxlan_port)
-            .unwrap_or_else(|errno| vec![format!("can't look at other firewalls of this host: {errno}")]);
+            .unwrap_or_else(|errno| vec![format!("can't inspect other firewalls of this host: {errno}")]);
         Ok(HostState { ipv6, advice })
     }
 

@@ -242,8 +242,8 @@ impl Bridge {
             DnsForwarder::start(&self.runtime, &self.config.runtime_dir, gateway, host.range(), servers);
         if started.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
             return Err(Error::Unavailable(format!(
-                "another program listens on port 53 of {gateway}, probably since it takes all addresses of this host, so \
-                 that it answers containers instead of those in --dns; `ss -anp` shows which one"
+                "another program listens on port 53 of {gateway}, probably because it binds all addresses, \
+                 so containers query it instead of the servers in --dns; `ss -anp` shows which one"
             )));
         }
         let what =
@@ -315,7 +315,7 @@ impl Bridge {
             return;
         }
         if let Err(error) = self.prepare(&mut state) {
-            warn_once(&format!("the ports of containers may not be reached: {}", error_chain(&error)));
+            warn_once(&format!("container ports may be unreachable: {}", error_chain(&error)));
         }
         state.repair_interfaces(&self.runtime);
     }

@@ -149,7 +149,7 @@ impl CniNetworks {
         // A retry for an earlier container with this id would disconnect the new one.
         if self.has_failed(container) {
             self.disconnect(container)
-                .map_err(|why| format!("an earlier container had its id, and {why}"))?;
+                .map_err(|why| format!("an earlier container had the same id, and {why}"))?;
         }
         let _shared = self.commands.read().unwrap_or_else(PoisonError::into_inner);
         let deadline = Instant::now() + TIMEOUT;
@@ -283,11 +283,11 @@ impl CniNetworks {
         let mut found = self.load()?;
         found.networks.remove(name).ok_or_else(|| {
             let names: Vec<String> = found.networks.into_keys().collect();
-            let names = if names.is_empty() { "no networks".to_owned() } else { names.join(", ") };
+            let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
             let ignored = found.warnings.iter().take(MAX_WARNINGS).map(|warning| format!("; {warning}"));
             let ignored: String = ignored.collect();
             let directory = self.config_dir.display();
-            format!("no file in {directory} has its CNI configuration; there are {names}{ignored}")
+            format!("no file in {directory} has its CNI configuration; available networks: {names}{ignored}")
         })
     }
 

@@ -62,7 +62,7 @@ fn read(child: &mut Child, deadline: Instant) -> io::Result<(Vec<u8>, Vec<u8>)> 
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "it took too long and was killed"));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "it timed out and was killed"));
         }
         let sources = [Some(end.as_fd()), output.descriptor(), errors.descriptor()];
         count_ready(&sources.into_iter().flatten().collect::<Vec<_>>(), left)?;

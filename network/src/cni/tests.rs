@@ -259,7 +259,7 @@ fn failed_cni_del_is_retried() {
     networks.clean_up();
     assert_eq!(host.call_names(), ["DEL portmap c1 eth0 open"]);
     let why = host.connect(&networks, "eth0").unwrap_err();
-    assert!(why.contains("an earlier container had its id"), "{why}");
+    assert!(why.contains("an earlier container had the same id"), "{why}");
     host.calls();
     host.plugin("portmap", "");
     for expected in [&["DEL portmap c1 eth0 open", "DEL bridge c1 eth0 open"][..], &[]] {
@@ -345,13 +345,13 @@ fn cni_config_files_are_reloaded() {
     let networks = host.networks();
     assert!(networks.names().is_empty());
     let why = host.connect(&networks, "eth0").unwrap_err();
-    assert!(why.contains("there are no networks"), "{why}");
+    assert!(why.contains("available networks: none"), "{why}");
     host.config(r#"{"name": "db", "type": "bridge"}"#);
     fs::write(host.path("config/broken"), "// none yet").unwrap();
     assert_eq!(networks.names(), ["db"]);
     let why = host.connect(&networks, "eth0").unwrap_err();
     assert!(
-        why.contains("there are db; the CNI configuration ") && why.contains("remove the comment"),
+        why.contains("available networks: db; the CNI configuration ") && why.contains("remove the comment"),
         "{why}"
     );
     fs::remove_dir_all(host.path("config")).unwrap();

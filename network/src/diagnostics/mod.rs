@@ -176,7 +176,7 @@ fn test(
 }
 
 fn not_running() -> io::Error {
-    io::Error::other("the container does not run now")
+    io::Error::other("the container is not running")
 }
 
 /// Whether a container's process is in the network namespace of this agent.
@@ -228,7 +228,7 @@ mod tests {
         assert!(network.headline.contains("the network of its host"), "{}", network.headline);
         // No process has this id.
         let why = test(u32::MAX, None, &[], vec![probe()], 4789).unwrap_err();
-        assert_eq!(why.to_string(), "the container does not run now");
+        assert_eq!(why.to_string(), "the container is not running");
     }
 
     #[test]

@@ -88,8 +88,8 @@ impl Finding {
                     _ => "",
                 };
                 let remedy = format!(
-                    "No firewall on the agent's host is known to be in the way: check {}, and the firewalls before \
-                     it{network}",
+                    "No firewall on the agent's host is known to block this: check {}, and the firewalls \
+                     in front of it{network}",
                     self.target
                 );
                 ("failed", symptom, remedy)
@@ -148,7 +148,9 @@ pub(super) fn reach_host(server: SocketAddr) -> Outcome {
 pub(super) fn reach_server(server: SocketAddr) -> Outcome {
     match connect(server) {
         Ok(true) => Outcome::Works(String::new()),
-        Ok(false) => Outcome::Lost("the connection is refused, though that of the agent is not".to_owned()),
+        Ok(false) => {
+            Outcome::Lost("the connection is refused, although the agent itself can connect".to_owned())
+        }
         Err(why) => why,
     }
 }

@@ -78,12 +78,12 @@ impl Server {
                     .unwrap_or(failure),
             },
             Err(ResolveError::UnknownName) => Outcome::failed(
-                format!("the name servers of the container know no address of {}", self.name),
+                format!("the container's name servers can't resolve {}", self.name),
                 "Check that the app runs and has a name such as web.marathon.mesos, and that --dns of the agents names \
                  `tepui dns`, which knows the apps",
             ),
             Err(ResolveError::MissingServer) => Outcome::failed(
-                "/etc/resolv.conf in the container names no name server",
+                "/etc/resolv.conf in the container lists no name server",
                 "Set --dns of the agents, and start the task again",
             ),
             Err(ResolveError::Unanswered(why)) => {
@@ -118,7 +118,7 @@ impl Server {
         let allowed = addresses.iter().filter(|address| !is_link_local(**address)).take(MAX_ADDRESSES);
         let servers: Vec<SocketAddr> = allowed.map(|address| SocketAddr::new(*address, port)).collect();
         if servers.is_empty() {
-            return Outcome::Untested(format!("{found} is a link-local address, to which no test connects"));
+            return Outcome::Untested(format!("{found} is a link-local address, which is never probed"));
         }
         let replies = in_parallel(servers, connect);
         if replies.contains(&Ok(true)) {
@@ -217,7 +217,7 @@ mod tests {
         let test =
             |resolv_conf| failure(Server::parse("web").unwrap().test(resolv_conf, &[], None))[0].clone();
         assert!(test(Err("it has ended".to_owned())).ends_with("can't be read: it has ended"));
-        assert!(test(Ok("search example\n".to_owned())).ends_with("names no name server"));
+        assert!(test(Ok("search example\n".to_owned())).ends_with("lists no name server"));
     }
 
     #[test]

@@ -16,8 +16,9 @@ pub(super) fn advice(filter: &Netlink, port: u16) -> Result<Vec<String>, Errno> 
             continue;
         }
         advice.push(format!(
-            "a firewall on this host drops packets of other agents, so that overlay networks end at this host: its chain '{}' \
-             accepts only what its rules name, and none names UDP port {port}. To let them pass, run: {}",
+            "a firewall on this host drops packets of other agents, so overlay traffic can't reach this \
+             host: its chain '{}' drops by default, and no rule accepts UDP port {port}. To let them pass, \
+             run: {}",
             chain.place(),
             remedy(filter, &chain, port)?
         ));

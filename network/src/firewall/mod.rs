@@ -46,7 +46,7 @@ impl Chain {
 pub(crate) fn advice(vxlan_port: u16) -> Vec<String> {
     let found = filter_socket().and_then(|filter| {
         all_advice(&filter, Some(vxlan_port), |_| true)
-            .map_err(Error::of("look at other firewalls of this host"))
+            .map_err(Error::of("inspect other firewalls of this host"))
     });
     // Reading them takes privileges that an agent needs only for containers with networks.
     found
@@ -76,17 +76,17 @@ fn all_advice(
         }
         let place = chain.place();
         advice.push(format!(
-            "a firewall on this host drops the packets of containers: its chain '{place}' accepts only what its rules name. \
-             To let them pass, run: nft insert rule {place} iifname '{DEVICES}*' accept; nft insert rule {place} oifname \
-             '{DEVICES}*' accept"
+            "a firewall on this host drops the packets of containers: its chain '{place}' drops by \
+             default. To let them pass, run: nft insert rule {place} iifname '{DEVICES}*' accept; nft \
+             insert rule {place} oifname '{DEVICES}*' accept"
         ));
     }
     if nftables::has_table(filter, INET, "firewalld")?
         && !mentions_containers(filter, INET, "firewalld", None)?
     {
         advice.push(format!(
-            "firewalld on this host rejects what containers send to others. To let it pass, run: \
-             firewall-cmd --permanent --zone=trusted --add-interface={DEVICES}+; firewall-cmd --reload"
+            "firewalld on this host rejects outgoing container traffic. To let it pass, run: firewall-cmd \
+             --permanent --zone=trusted --add-interface={DEVICES}+; firewall-cmd --reload"
         ));
     }
     if let Some(port) = vxlan_port {

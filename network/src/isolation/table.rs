@@ -53,7 +53,7 @@ impl IsolationRules {
     /// Blocks the addresses of the calling thread's host, its broadcast addresses and the bridge networks of its agents.
     pub(crate) fn block_own_host(&mut self) -> Result<(), Error> {
         let routes = Netlink::route().and_then(|socket| routes::all(&socket));
-        let routes = routes.map_err(Error::of("look at the routes of the host"))?;
+        let routes = routes.map_err(Error::of("read the host's routes"))?;
         let always = ALWAYS_BLOCKED.map(|(address, prefix)| Subnet::around(address, prefix));
         for range in routes.iter().filter_map(routes::Route::ends_on_host).chain(always) {
             match range.prefix() {

@@ -138,8 +138,8 @@ impl Overlay {
             // A container that is starting or has exited has no namespace.
             let Ok(namespace) = namespace_of(&self.runtime, container) else { continue };
             match open.switch.connect(network, open.mtu, interface, &namespace, container.as_str()) {
-                Ok(()) => tracing::info!(%container, "connected again with network {}", network.name),
-                Err(error) => tracing::debug!(%container, "not connected again: {}", error_chain(&error)),
+                Ok(()) => tracing::info!(%container, "reconnected to network {}", network.name),
+                Err(error) => tracing::debug!(%container, "failed to reconnect: {}", error_chain(&error)),
             }
         }
         Ok(())

@@ -188,8 +188,7 @@ impl Overlay {
             return Ok(BTreeMap::new());
         }
         if self.config.address.is_none() {
-            let why =
-                "networks across agents need IPv4; start the agent with --advertise_ip and an IPv4 address";
+            let why = "overlay networks need IPv4; start the agent with --advertise_ip and an IPv4 address";
             return Err(Error::Unavailable(why.to_owned()));
         }
         let mut changes = self.changes.subscribe();

@@ -39,7 +39,7 @@ const OF_DEVICE: u8 = 2;
 const UNKNOWN: [u8; 6] = [0; 6];
 
 /// For messages.
-const CREATE_DEVICE: &str = "make a VXLAN device";
+const CREATE_DEVICE: &str = "create a VXLAN device";
 
 /// How long a former device with the same number is waited for: the kernel removes the devices of a namespace after its
 /// end.

@@ -83,8 +83,8 @@ impl Request<'_> {
         }
         mode.check().map_err(Error::Invalid)?;
         if mode != Mode::Host && self.parent.is_some() {
-            let why = "A task in a group or a nested container can't have a network or ports of its own: it uses those \
-                of the container around it";
+            let why = "A task in a group or a nested container can't have a network or ports of its own: \
+                it uses those of its parent container";
             return Err(Error::Invalid(why.to_owned()));
         }
         if mode.has_addresses() { self.ports().map(drop) } else { Ok(()) }
@@ -134,7 +134,7 @@ impl Mode {
         let names = wanted.iter().map(|one| &one.network);
         let cni = names.filter(|name| !name.is_empty() && *name != BUILT_IN_NETWORK).cloned().collect();
         let checked = model::networks::check(wanted, &Networks { cni, ..Networks::default() });
-        checked.map_err(|why| format!("The task asks for networks that it can't have: {why}"))
+        checked.map_err(|why| format!("The task's network request is invalid: {why}"))
     }
 }
 

@@ -77,7 +77,9 @@ fn read(host: u32, inside: u32, protocol: Option<&str>) -> Result<PortMapping, S
         "" | "tcp" => Protocol::Tcp,
         "udp" => Protocol::Udp,
         other => {
-            return Err(format!("The task maps a port of the protocol '{other}'; there are tcp and udp"));
+            return Err(format!(
+                "The task maps a port with the protocol '{other}'; only tcp and udp are supported"
+            ));
         }
     };
     Ok(PortMapping { protocol, host_port: port(host)?, container_port: port(inside)? })

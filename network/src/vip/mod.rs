@@ -135,7 +135,7 @@ fn read_service(one: &link::VirtualAddress) -> Result<(Service, Option<Instances
 fn instances(all: &[String]) -> BTreeSet<SocketAddrV4> {
     let read = |instance: &String| {
         let address = instance.parse::<SocketAddrV4>();
-        address.map_err(|_| warn_once(&format!("VIPs don't lead to {instance}: it isn't IPv4"))).ok()
+        address.map_err(|_| warn_once(&format!("VIPs can't route to {instance}: it isn't IPv4"))).ok()
     };
     all.iter().filter_map(read).collect()
 }

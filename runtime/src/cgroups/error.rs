@@ -47,7 +47,7 @@ pub enum Error {
         source: io::Error,
     },
     /// An invalid container id or cgroups root.
-    #[error("{name:?} can't be the name of a cgroup here")]
+    #[error("{name:?} is not a valid cgroup name")]
     Name { name: String },
     /// The cgroup of an earlier container is still there.
     #[error("the cgroup {} exists already; a container of that name runs or was not cleaned up", path.display())]

@@ -118,7 +118,7 @@ impl Outcome {
             Finding::ExitCode(0) | Finding::HttpStatus(200..=399) | Finding::Connected(true) => None,
             Finding::ExitCode(code) => Some(format!("the command exited with status {code}")),
             Finding::HttpStatus(status) => Some(format!("the answer was HTTP {status}")),
-            Finding::Connected(false) => Some("there is no connection".to_owned()),
+            Finding::Connected(false) => Some("the connection failed".to_owned()),
         };
         Self { finding: Some(finding), failure }
     }
@@ -143,7 +143,7 @@ mod tests {
             (Finding::HttpStatus(399), None),
             (Finding::HttpStatus(400), Some("the answer was HTTP 400")),
             (Finding::Connected(true), None),
-            (Finding::Connected(false), Some("there is no connection")),
+            (Finding::Connected(false), Some("the connection failed")),
         ] {
             assert_eq!(Outcome::found(finding).failure.as_deref(), failure);
         }

@@ -211,7 +211,7 @@ pub(super) fn read_commands(stream: &UnixStream, decoder: &mut Decoder, closed: 
             Ok(Some(command)) => commands.push(command),
             Ok(None) => return commands,
             Err(error) => {
-                tracing::warn!(%error, "a caller is cut off");
+                tracing::warn!(%error, "disconnected a caller");
                 *closed = true;
                 return commands;
             }

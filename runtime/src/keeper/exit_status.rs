@@ -18,8 +18,8 @@ pub(super) fn exec_failed(errno: i32, program_found: bool) -> Failure {
     let (kind, message) = match errno {
         libc::ENOENT if program_found => (
             FailureKind::ProgramNotExecutable,
-            "the program is in the container, but the interpreter or loader that it names is not; \
-             add it to the image, or link the program statically"
+            "the program is in the container, but its interpreter or dynamic loader is not; add it to the \
+             image, or link the program statically"
                 .to_owned(),
         ),
         libc::ENOENT => (FailureKind::ProgramNotFound, "the program is not in the container".to_owned()),

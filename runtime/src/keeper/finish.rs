@@ -29,7 +29,7 @@ pub(crate) fn reserve(directory: &ContainerDir) -> Result<(), Failure> {
             Err(errno) => Err(errno.into()),
         }
     });
-    let what = format_args!("can't make room for the exit record in {}", directory.path().display());
+    let what = format_args!("can't reserve space for the exit record in {}", directory.path().display());
     made.or_failure(Stage::Prepare, what)
 }
 

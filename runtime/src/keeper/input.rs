@@ -44,7 +44,7 @@ impl Input {
             Self::Terminal(terminal) => (Report::Attached { terminal: true }, Some(terminal.as_fd())),
         };
         if let Err(error) = send_report(caller, &report, fd.as_slice()) {
-            tracing::debug!(%error, "a caller left before it had the standard input");
+            tracing::debug!(%error, "a caller disconnected before receiving stdin");
         }
     }
 

@@ -74,7 +74,7 @@ pub(crate) fn command_in(
         .or_failure(Stage::Prepare, "failed to create a socket")?;
     let cgroup = cgroups
         .make_nested(&format!("joined-{}", NEXT.fetch_add(1, Ordering::Relaxed)))
-        .or_failure(Stage::Prepare, "can't make a cgroup in the container's")?;
+        .or_failure(Stage::Prepare, "can't create a child cgroup in the container")?;
     let keeper = rustix::process::getpid().as_raw_nonzero().get();
     let forked = cgroup
         .open_for_clone()
@@ -154,7 +154,7 @@ impl JoinedCommand {
     /// Sends SIGKILL to the command and all of its descendants.
     pub(crate) fn kill(&self) {
         if let Err(error) = self.cgroup.kill() {
-            tracing::warn!(error = chain(&error), "a command that joined can't be killed");
+            tracing::warn!(error = chain(&error), "failed to kill an exec process");
         }
     }
 
@@ -163,7 +163,7 @@ impl JoinedCommand {
     pub(crate) fn clean_up(&mut self) -> bool {
         self.cleanups = self.cleanups.saturating_add(1);
         self.cgroup.kill().and_then(|()| self.cgroup.remove()).unwrap_or_else(|error| {
-            tracing::warn!(error = chain(&error), "a command that joined left its cgroup behind");
+            tracing::warn!(error = chain(&error), "failed to remove the cgroup of an exec process");
             true
         })
     }

@@ -93,7 +93,7 @@ fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>, plugin: Option<Network
     let locked = liveness::mark_alive(&log);
     log::start(log);
     if let Err(error) = locked {
-        tracing::error!(%error, "a later caller will take this keeper for dead");
+        tracing::error!(%error, "later callers will consider this keeper dead");
     }
     daemonize();
     let directory = request.config.directory(&request.spec.id);
@@ -112,7 +112,7 @@ fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>, plugin: Option<Network
 fn daemonize() {
     linux::set_process_name(c"tepui-keeper");
     if let Err(error) = rustix::process::setsid() {
-        tracing::warn!(%error, "the keeper stays in the session of its caller");
+        tracing::warn!(%error, "the keeper failed to leave its caller's session");
     }
     // Private files set their own mode; mount points in the image must be accessible to its users.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
@@ -178,7 +178,7 @@ fn supervise(
 /// Steps that are delayed until the container has started, so that a short command never waits for them.
 fn finish_setup(layout: &Layout, cgroups_root: &str) {
     if let Err(error) = layout.join_keepers_cgroup(cgroups_root) {
-        tracing::warn!(error = chain(&error), "the keeper stays in the cgroup of its caller");
+        tracing::warn!(error = chain(&error), "the keeper failed to leave its caller's cgroup");
     }
     // If memory runs out, the kernel should kill the container rather than its keeper. Failure is ignored where
     // lowering the score is not allowed.

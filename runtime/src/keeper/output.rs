@@ -155,7 +155,7 @@ impl OutputFile {
     fn new(path: &Path, inode: Option<Inode>, by: RotateBy, pipe: Option<OwnedFd>) -> io::Result<OutputFile> {
         let name = path.file_name().and_then(|name| name.to_str());
         let (Some(directory), Some(name)) = (path.parent(), name) else {
-            return Err(io::Error::other("the output names no file"));
+            return Err(io::Error::other("the output path has no file name"));
         };
         let directory = sandbox::open(directory, inode)?;
         pipe.as_ref().map_or(Ok(()), |pipe| rustix::io::ioctl_fionbio(pipe, true))?;

@@ -44,10 +44,10 @@ impl Sessions {
         cgroups: &Cgroups,
     ) {
         let started = match container {
-            None => Err(Failure::refused(Stage::Prepare, "the container's command doesn't run")),
+            None => Err(Failure::refused(Stage::Prepare, "the container's command is not running")),
             Some(_) if self.0.len() >= MAX_SESSIONS => {
                 let message =
-                    format!("{MAX_SESSIONS} commands run in the container beside its own; stop some of them");
+                    format!("the container already has {MAX_SESSIONS} exec sessions; stop some of them");
                 Err(Failure::refused(Stage::Prepare, message))
             }
             Some(container) => start(request, container, cgroups),

@@ -27,7 +27,7 @@ pub(crate) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
     spec.sysctls.keys().try_for_each(|name| sysctl(spec, name))?;
     if !spec.names.is_empty() && spec.isolation.network.parent().is_some() {
         return Err(refused(
-            "a container in the network of another one has its DNS settings and hosts".to_owned(),
+            "a container that joins another's network can't have its own DNS settings and hosts".to_owned(),
         ));
     }
     filesystem::check_sandbox(spec)?;
@@ -48,7 +48,7 @@ fn command(spec: &ContainerSpec) -> Result<(), Failure> {
     }
     let strings = spec.argv.iter().chain(spec.env.iter().flat_map(|(name, value)| [name, value]));
     if program.contains('\0') || strings.clone().any(|text| text.contains('\0')) {
-        return Err(refused("an argument or environment variable contains a zero byte".to_owned()));
+        return Err(refused("an argument or environment variable contains a NUL byte".to_owned()));
     }
     if strings.map(|text| text.len() + 1).sum::<usize>() > MAX_STRINGS {
         return Err(refused(format!(
@@ -56,7 +56,7 @@ fn command(spec: &ContainerSpec) -> Result<(), Failure> {
         )));
     }
     match spec.env.iter().find(|(name, _)| name.is_empty() || name.contains('=')) {
-        Some((name, _)) => Err(refused(format!("{name:?} can't be the name of an environment variable"))),
+        Some((name, _)) => Err(refused(format!("{name:?} is not a valid environment variable name"))),
         None => Ok(()),
     }
 }
@@ -114,9 +114,9 @@ fn user_namespace(spec: &ContainerSpec) -> Result<(), Failure> {
             u32::MAX
         )
     } else if !spec.rootfs.is_image() {
-        "it needs an image: the host's files would belong to nobody in it".to_owned()
+        "it needs an image: the owners of host files would be unmapped".to_owned()
     } else if spec.exposes_host {
-        "its root could not use the host's devices and settings, which it asks for as well".to_owned()
+        "it also requests the host's devices and settings, which a remapped root can't use".to_owned()
     } else if !(spec.isolation.pid && has_ipc && spec.isolation.cgroup && spec.isolation.uts) {
         "it needs pid, ipc, uts and cgroup namespaces of its own as well; don't share them".to_owned()
     } else {

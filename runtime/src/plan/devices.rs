@@ -15,7 +15,7 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
     let mut all = nodes.chain(files.map(|path| (path, misplaced_file(path))));
     match all.find_map(|(path, why)| Some((path, why?))) {
         Some((path, why)) => {
-            let message = format!("the device can't have a file at {}: {why}", path.display());
+            let message = format!("the device node can't be created at {}: {why}", path.display());
             Err(Failure::refused(Stage::Prepare, message))
         }
         None => Ok(()),

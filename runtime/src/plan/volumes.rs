@@ -39,8 +39,8 @@ fn misplaced(spec: &ContainerSpec, volume: &Volume, path: &Path) -> Option<&'sta
         Some("the container has a link of its own there")
     } else if volume.target.is_absolute() && may_mislead(spec) {
         Some(
-            "without an image it could lie over a file that set-uid programs of the host believe; give the \
-             task an image, or mount it in the sandbox",
+            "without an image it could shadow a file that the host's set-uid programs trust; give the task \
+             an image, or mount it in the sandbox",
         )
     } else {
         None

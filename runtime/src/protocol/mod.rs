@@ -187,7 +187,7 @@ pub enum ProtocolError {
     #[error("a frame of {0} bytes is longer than {MAX_FRAME}")]
     TooLong(usize),
     /// The content is not a message.
-    #[error("a frame does not hold a message")]
+    #[error("a frame does not contain a valid message")]
     Malformed(#[source] serde_json::Error),
 }
 

@@ -205,7 +205,7 @@ fn leave_host(root: OwnedFd, users: Option<UserNamespace>) -> Result<(), Failure
     // The copied mount namespace belongs to the container's user namespace: its users can add mounts, but not remove
     // existing ones.
     linux::create_namespaces(CloneFlags::CLONE_NEWNS)
-        .or_failure(Stage::Build, "failed to create a mount namespace for the container's users")
+        .or_failure(Stage::Build, "failed to create a mount namespace in the container's user namespace")
 }
 
 fn identity(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<ExecUser, Failure> {

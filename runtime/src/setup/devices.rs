@@ -55,7 +55,9 @@ impl DeviceNode {
             dev
         } else {
             let found = directories::make(Top::directory(dev), above, None);
-            made = found.map_err(|_| io::Error::other("a volume has something else in its way"))?.directory;
+            made = found
+                .map_err(|_| io::Error::other("a volume has a conflicting file at that path"))?
+                .directory;
             made.as_fd()
         };
         let (kind, permissions) = (FileType::from_raw_mode(self.mode), Mode::from_raw_mode(self.mode));
@@ -102,7 +104,7 @@ pub(super) fn make(root: BorrowedFd<'_>, mut nodes: Vec<DeviceNode>, root_user: 
         }
     }
     let failed = |path: &Path, error: &io::Error| {
-        Failure::host(Stage::Rootfs, format_args!("can't make the container's {}", path.display()), error)
+        Failure::host(Stage::Rootfs, format_args!("can't create the container's {}", path.display()), error)
     };
     let dev = openat2(root, "dev", O_DIRECTORY, Mode::empty(), INSIDE);
     let dev = dev.map_err(|errno| failed(Path::new("/dev"), &errno.into()))?;
@@ -137,7 +139,7 @@ pub(super) fn find_null(root: BorrowedFd<'_>) -> Result<OwnedFd, Failure> {
     if (kind, major(stat.st_rdev), minor(stat.st_rdev)) == (FileType::CharacterDevice, NULL.0, NULL.1) {
         return Ok(null);
     }
-    let message = "no other device can take the place of /dev/null; mount the volume elsewhere";
+    let message = "no other device can replace /dev/null; mount the volume elsewhere";
     Err(Failure::refused(Stage::Rootfs, message))
 }
 

@@ -135,7 +135,7 @@ pub(crate) fn mount_point(
     let found = make(top, path, owner).map_err(|obstacle| obstacle.failure(what, path))?;
     // `what` would replace the whole root filesystem, which was checked before.
     if found.path.as_os_str().is_empty() {
-        return Err(refused(what, path, "the image has a link to its root in its way"));
+        return Err(refused(what, path, "the path contains a symlink to the image's root"));
     }
     top.check(&found.path).map_err(|obstacle| obstacle.failure(what, path))?;
     Ok(found.directory)
@@ -145,13 +145,13 @@ impl Obstacle {
     /// The failure to mount `what` at a path.
     pub(crate) fn failure(&self, what: &str, path: &Path) -> Failure {
         match self {
-            Self::File => refused(what, path, "the image has a file in its way"),
-            Self::Loop => refused(what, path, "the image has links in its way that lead in a circle"),
+            Self::File => refused(what, path, "a path component is a file in the image"),
+            Self::Loop => refused(what, path, "the path contains a symlink loop in the image"),
             Self::Covered(directory) => {
-                refused(what, path, &format!("the image has a link to /{directory} in its way"))
+                refused(what, path, &format!("the path contains a symlink to /{directory} in the image"))
             }
             Self::Host(errno) => {
-                let what = format_args!("can't make the directory {} in the container", path.display());
+                let what = format_args!("can't create the directory {} in the container", path.display());
                 Failure::host(Stage::Rootfs, what, &io::Error::from(*errno))
             }
         }
@@ -251,7 +251,7 @@ mod tests {
             symlink(target, dir.path().join(link)).unwrap();
             let failure = at(link).err().map(|failure| failure.message);
             assert_eq!(failure.is_some(), covered.is_some(), "{link}");
-            let expected = covered.map(|covered| format!("link to {covered} in its way"));
+            let expected = covered.map(|covered| format!("link to {covered} in the image"));
             assert!(
                 expected.is_none_or(|why| failure.is_some_and(|failure| failure.contains(&why))),
                 "{link}"

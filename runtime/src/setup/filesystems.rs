@@ -75,7 +75,7 @@ pub(super) fn mount(
     // The two are independent: one may fail without the other.
     if let Err(error) = mount_limits(mounts, spec, root, limits).and(shown) {
         // The container can run without them.
-        tracing::warn!(%error, "/{OUTPUT} or /{CGROUPS} is not complete in the container");
+        tracing::warn!(%error, "/{OUTPUT} or /{CGROUPS} could not be fully set up in the container");
     }
     Ok(())
 }

@@ -136,8 +136,8 @@ impl Joiner<'_> {
         userns::check(spec.user_namespace, &identity)?;
         if own.uid != 0 && (identity.uid, identity.gid) != (own.uid, own.gid) {
             let message = format!(
-                "the container's own command runs as user {}, so others can't run as {wanted:?}: a user can only be \
-                 chosen where that runs as root",
+                "the container's own command runs as user {}, so exec can't run as {wanted:?}: choosing a \
+                 user requires a container that runs as root",
                 own.uid
             );
             return Err(Failure::new(Stage::Prepare, FailureKind::User, message));

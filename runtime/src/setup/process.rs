@@ -98,7 +98,7 @@ pub(super) fn leave_keeper(keeper: i32, cgroups: &Cgroups, spec: &ContainerSpec)
         .map_err(io::Error::from)
         .and_then(|()| linux::die_with_parent(keeper))
         .and_then(|()| linux::unwatch_signals())
-        .or_failure(Stage::Build, "can't leave the keeper")?;
+        .or_failure(Stage::Build, "can't detach from the keeper")?;
     // The keeper may be protected from the OOM killer; its container must not be. Raising the score is always allowed.
     let _ = std::fs::write("/proc/self/oom_score_adj", spec.oom_score_adj.to_string());
     cgroups.join().or_failure(Stage::Cgroup, CGROUP_JOIN_FAILED)

@@ -20,7 +20,7 @@ pub(super) fn enter(cwd: &Path) -> Result<(), Failure> {
     // A directory of the host that leaked in as a descriptor has no path in here (CVE-2024-21626).
     match rustix::process::getcwd(Vec::new()) {
         Ok(path) if path.as_bytes().first() == Some(&b'/') => Ok(()),
-        _ => refused("it lies outside of the container".to_owned()),
+        _ => refused("it is outside the container".to_owned()),
     }
 }
 

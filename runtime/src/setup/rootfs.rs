@@ -105,7 +105,7 @@ impl RootfsMounter<'_> {
 
     fn directory(&self, path: &Path) -> Result<OwnedFd, Failure> {
         let tree = copy(self.mounts, path)?;
-        let what = format_args!("can't forbid devices in {}", path.display());
+        let what = format_args!("can't set nodev on {}", path.display());
         self.mounts.restrict(tree.as_fd(), NODEV).or_failure(Stage::Rootfs, what)?;
         if let Some(users) = self.users {
             (self.create_mount_points)(tree.as_fd())?;
@@ -186,7 +186,7 @@ fn check_dirs(rootfs: &Rootfs) -> Result<(), Failure> {
 fn overlay_failed(upper: &Path, error: &io::Error) -> Failure {
     let hint = match error.raw_os_error() {
         Some(libc::EINVAL) => {
-            " (upper and work must lie on one filesystem that overlayfs can write to; is it itself an overlay?)"
+            " (upper and work must be on one filesystem that overlayfs can write to; is it itself an overlay?)"
         }
         Some(libc::ENODEV) => " (this kernel has no overlayfs; load the module `overlay`)",
         Some(libc::ENOSPC) => " (the disk is full)",

@@ -160,9 +160,9 @@ mod tests {
             .1
         };
         for (target, at, word) in [
-            (Path::new("/"), "mnt/mesos/sandbox", "its root"),
-            (Path::new("../.."), "mnt/mesos/sandbox", "its root"),
-            (Path::new("mnt"), "mnt", "circle"),
+            (Path::new("/"), "mnt/mesos/sandbox", "the image's root"),
+            (Path::new("../.."), "mnt/mesos/sandbox", "the image's root"),
+            (Path::new("mnt"), "mnt", "symlink loop"),
             (Path::new("/proc/self/root"), "mnt", "/proc"),
         ] {
             let failure = link(target, at).unwrap_err();

@@ -33,7 +33,7 @@ pub(super) fn open(
     let owner = &ownership::on_disk(spec, identity);
     if let Some(sandbox) = &spec.sandbox {
         own_dir(&sandbox.source, spec, owner)
-            .map_err(|error| failed("give the sandbox to its user", &sandbox.source, &error))?;
+            .map_err(|error| failed("chown the sandbox", &sandbox.source, &error))?;
     }
     for path in [&spec.stdout, &spec.stderr].into_iter().flatten() {
         open_file(path, spec.sandbox_inode, owner)
@@ -82,7 +82,7 @@ fn own_dir(path: &Path, spec: &ContainerSpec, identity: &ExecUser) -> io::Result
 
 fn open_file(path: &Path, inode: Option<Inode>, identity: &ExecUser) -> io::Result<OwnedFd> {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
-        return Err(io::Error::other("it names no file"));
+        return Err(io::Error::other("it has no file name"));
     };
     let directory = sandbox::open(directory, inode)?;
     // NONBLOCK: opening a FIFO of that name must not wait for a reader.
@@ -95,7 +95,7 @@ fn open_file(path: &Path, inode: Option<Inode>, identity: &ExecUser) -> io::Resu
         | OFlags::CLOEXEC;
     let file = openat(&directory, name, flags, Mode::from_raw_mode(0o644))?;
     if file_type(&file)? != FileType::RegularFile {
-        return Err(io::Error::other("it is not a regular file; remove what lies there"));
+        return Err(io::Error::other("it is not a regular file; remove it"));
     }
     let plain = rustix::fs::fcntl_getfl(&file)? - OFlags::NONBLOCK;
     rustix::fs::fcntl_setfl(&file, plain)?;

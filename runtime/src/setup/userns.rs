@@ -68,7 +68,7 @@ impl UserNamespace {
             // Leaving the fsuid 0 clears the capabilities for files.
             caps::read(None, CapSet::Permitted)
                 .and_then(|all| caps::set(None, CapSet::Effective, &all))
-                .or_failure(Stage::Rootfs, "can't act as the container's root")
+                .or_failure(Stage::Rootfs, "can't switch to the container's root")
         };
         switch(self.ids.base)?;
         let result = act();
@@ -83,7 +83,7 @@ impl UserNamespace {
             // A directory that was given away before keeps its owner.
             chown(CWD, upper, (shifted(metadata.uid()), shifted(metadata.gid())))
         });
-        let what = format_args!("can't give {} to the container's root", upper.display());
+        let what = format_args!("can't chown {} to the container's root", upper.display());
         owned.or_failure(Stage::Rootfs, what)
     }
 }
@@ -108,7 +108,7 @@ pub(crate) fn check(ids: Option<IdRange>, identity: &ExecUser) -> Result<(), Fai
         None => Ok(()),
         Some(id) => {
             let message = format!(
-                "the command's user or group {id} lies outside of the container's user namespace, which has the \
+                "the command's user or group {id} is outside the container's user namespace, which has the \
                  ids 0 to {}",
                 ids.length.saturating_sub(1)
             );

@@ -40,7 +40,7 @@ struct ReadyVolume {
 
 fn failed(target: &Path, error: &io::Error) -> Failure {
     let hint = match error.raw_os_error() {
-        Some(libc::ENOTDIR) => " (but not both is a file and the other a directory)",
+        Some(libc::ENOTDIR) => " (source and target must both be files or both be directories)",
         _ => "",
     };
     Failure::host(Stage::Rootfs, format_args!("can't mount {VOLUME} at {}{hint}", target.display()), error)
@@ -100,7 +100,7 @@ impl VolumeMounter<'_> {
             // After `prepare`, which creates the missing sources of volumes there.
             super::sandbox::open(&sandbox.source, self.spec.sandbox_inode)
                 .and_then(|sandbox| ownership::remap_root(&sandbox, self.spec))
-                .or_failure(Stage::Rootfs, "can't give the sandbox to the container's root")?;
+                .or_failure(Stage::Rootfs, "can't chown the sandbox to the container's root")?;
         }
         all.sort_by_key(|volume| volume.target.components().count());
         let is_device = |volume: &ReadyVolume| is_in_dev(&volume.target, DEVICES.map(|(name, ..)| name));
@@ -293,7 +293,7 @@ fn as_device(volume: ReadyVolume) -> Result<DeviceNode, Failure> {
     let found = File::from(mount).metadata().map_err(|error| failed(&target, &error))?;
     DeviceNode::found(&found, target.clone()).ok_or_else(|| {
         let message = format!(
-            "{VOLUME} can't be mounted at {}: every container has a device there, so only another device can take its place",
+            "{VOLUME} can't be mounted at {}: every container has a device there, so only another device can replace it",
             target.display()
         );
         Failure::refused(Stage::Rootfs, message)

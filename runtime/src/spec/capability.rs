@@ -63,7 +63,7 @@ impl Ord for Capability {
 
 /// A name that no capability has.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a capability of Linux")]
+#[error("{0:?} is not a Linux capability")]
 pub struct UnknownCapability(String);
 
 impl FromStr for Capability {

@@ -109,7 +109,7 @@ fn a_check_that_times_out_is_killed_and_fails() {
         matches!(results.health, Some(Health::Unhealthy { failures: 3, .. }))
     });
     let Some(Health::Unhealthy { why, .. }) = latest.health else { panic!("{:?}", latest.health) };
-    assert_eq!(why, "there was no result after 100ms");
+    assert_eq!(why, "timed out after 100ms");
     eventually("those of before have ended", || world.processes().len() <= of_command + 4);
     world.kill(keeper, Some(0));
 }

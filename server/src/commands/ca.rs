@@ -165,7 +165,9 @@ fn config(flags: &ServerFlags, ip: IpAddr) -> Result<Config, BadFlag> {
     let port = Some(flags.port.get()?).filter(|port| *port != 0);
     Ok(Config {
         ip,
-        port: port.ok_or_else(|| flags.port.invalid_value("0", "members need a port that stays the same"))?,
+        port: port.ok_or_else(|| {
+            flags.port.invalid_value("0", "the port must be fixed, because members connect to it")
+        })?,
         names: names.map_err(|why| flags.hostname.invalid(why))?,
         work_dir: path(&flags.work_dir)?,
         ssl_dir: path(&flags.ssl_dir)?,

@@ -91,7 +91,7 @@ fn text_of<'a>(matches: &'a ArgMatches, name: &str) -> &'a str {
 }
 
 pub fn describe(command: Command) -> Command {
-    let about = "Start this host's server of a ZooKeeper ensemble, and watch it";
+    let about = "Start and supervise this host's ZooKeeper server";
     TABLE
         .add_to(command.about(about))
         .after_help(
@@ -157,7 +157,7 @@ fn replace(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         })
     })?;
     let text = format!(
-        "{} takes the place of {}; start it there with: tepui ensemble --servers={}",
+        "{} replaces {}; start it there with: tepui ensemble --servers={}",
         replaced.new, replaced.old, replaced.servers
     );
     print::result(flags.json()?, &json!(replaced), &text).map_err(failed)?;

@@ -104,7 +104,7 @@ fn read(file: Option<PathBuf>) -> anyhow::Result<String> {
     let length = source.take(MAX_TEXT + 1).read_to_string(&mut text);
     let length = length.with_context(|| format!("can't read {name}"))?;
     if length as u64 > MAX_TEXT {
-        return Err(anyhow!("{name} is longer than the {MAX_TEXT} bytes that a registry has at most"));
+        return Err(anyhow!("{name} exceeds the registry size limit of {MAX_TEXT} bytes"));
     }
     Ok(clean(&text).to_owned())
 }

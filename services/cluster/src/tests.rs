@@ -177,7 +177,7 @@ async fn an_agent_cannot_pose_as_a_server() {
     let impostor = serving::HttpServer::start(settings, axum::Router::new()).unwrap();
     let to = host_port(agent.address, impostor.address().port());
     let error = server.handle().client().send_request(&to, &HttpRequest::get("/")).await.unwrap_err();
-    assert!(model::error_chain(&error).contains("not that of a server"), "{error:?}");
+    assert!(model::error_chain(&error).contains("not belong to a server"), "{error:?}");
 
     let key = security::jwt::Key::read("key", &server.handle().layout().key(KeyFile::Jwt)).unwrap();
     let proof = security::AuthHeader::of_server(&key).header();

@@ -68,7 +68,7 @@ impl FromRequestParts<Arc<Console>> for PageRequest {
             }
             sign_in(&request, NavItem::Other)
         } else {
-            let why = "This console needs credentials of the server that it belongs to.".to_owned();
+            let why = "This console requires the credentials of the server that hosts it.".to_owned();
             plain_error(&RequestError::Refused(StatusCode::UNAUTHORIZED, why))
         })
     }
@@ -82,7 +82,12 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
         console: &Arc<Console>,
     ) -> Result<UncheckedRequest, ErrorResponse> {
         let connection = ConnectionHandle::from_request_parts(parts, console).await?;
-        let unguarded = || ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "The guard is unknown");
+        let unguarded = || {
+            ErrorResponse::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "Internal error: the request guard is missing",
+            )
+        };
         let guard = parts.extensions.get::<Arc<RequestGuard>>().cloned().ok_or_else(unguarded)?;
         let headers = parts.headers.clone();
         let uri = parts.uri.clone();
@@ -121,13 +126,13 @@ impl PageRequest {
     }
 
     pub fn marathon(&self) -> Result<Server, RequestError> {
-        let why = "This master knows no Marathon; start it with --marathon=host:port.";
+        let why = "This master has no Marathon configured; start it with --marathon=host:port.";
         let marathon = self.console.settings.marathon.as_ref().ok_or_else(|| missing(why))?;
         Ok(self.as_user(marathon, self.logins.marathon.as_deref()))
     }
 
     pub fn chronos(&self) -> Result<Server, RequestError> {
-        let why = "This server knows no Chronos; start the master with --chronos=host:port.";
+        let why = "This server has no Chronos configured; start the master with --chronos=host:port.";
         let chronos = self.console.settings.chronos.as_ref().ok_or_else(|| missing(why))?;
         Ok(self.as_user(chronos, self.logins.chronos.as_deref()))
     }

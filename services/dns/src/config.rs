@@ -66,7 +66,7 @@ impl Config {
         let dns = flags.dns_on.get()?;
         let http = flags.http_on.get()?;
         if !dns && !http {
-            let why = "then nothing is left to do, since --dns_on is false, too";
+            let why = "nothing is left to serve, because --dns_on is also false";
             return Err(flags.http_on.invalid_value("false", why));
         }
         let domain = domain(flags)?;
@@ -139,7 +139,7 @@ fn master(flags: &Flags, masters: &[HostPort]) -> Result<Option<MasterLocator>, 
 
 fn ip_sources(flags: &Flags) -> Result<Vec<IpSource>, BadFlag> {
     let text = flags.ip_sources.text();
-    let why = "expected some of netinfo, host, mesos and docker, each once, separated by commas";
+    let why = "expected one or more of netinfo, host, mesos and docker, each once, separated by commas";
     let sources: Option<Vec<IpSource>> = parts(text, ',').map(IpSource::named).collect();
     let is_good = |sources: &Vec<IpSource>| {
         !sources.is_empty() && (1..sources.len()).all(|at| !sources[..at].contains(&sources[at]))

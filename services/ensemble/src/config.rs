@@ -94,9 +94,7 @@ impl Config {
 /// Reads the default for one of the servers' ports, which must not be 0.
 pub(crate) fn port(flag: &Setting<u16>) -> Result<u16, BadFlag> {
     match flag.get()? {
-        0 => {
-            Err(flag.invalid_value("0", "the other servers must know the port, so it can't be any free one"))
-        }
+        0 => Err(flag.invalid_value("0", "the port must be fixed, because the other servers connect to it")),
         port => Ok(port),
     }
 }
@@ -134,13 +132,15 @@ fn listen_addresses(flags: &Flags, members: &Membership, own: &Server) -> Result
     // Debian gives a host's own name the address 127.0.1.1.
     if let Some(ip) = listed.filter(|ip| ip.is_loopback() && !is_local && members.servers.len() > 1) {
         if own.client_host.is_some() {
-            let why = format!("it is {ip} on this host, where the others can't reach it; correct /etc/hosts");
+            let why = format!(
+                "it resolves to {ip} on this host, where the others can't reach it; correct /etc/hosts"
+            );
             return Err(flags.servers.invalid_value(&own.host, why));
         }
         if !listens_everywhere {
             tracing::warn!(
-                "{} is {ip} on this host, where the other servers can't reach it, so ZooKeeper listens on all addresses; \
-                 correct /etc/hosts, or list the servers by address",
+                "{} resolves to {ip} on this host, where the other servers can't reach it, so ZooKeeper \
+                 listens on all addresses; correct /etc/hosts, or list the servers by address",
                 own.host
             );
         }
@@ -265,7 +265,7 @@ mod tests {
             ("servers", "127.0.0.1,127.0.0.2", "--id=N"),
             ("servers", "a b/c", "not a valid server"),
             ("id", "4", "no server with this number"),
-            ("client_port", "0", "must know the port"),
+            ("client_port", "0", "must be fixed"),
             ("client_address", "eth0", "IP address"),
             ("heap_size", "1MB", "at least 32MB"),
             ("tick_time", "1ms", "100ms"),

@@ -29,8 +29,8 @@ pub enum NotInstalled {
     #[error("there is no ZooKeeper in {}; --zookeeper is the directory of an unpacked release", .0.display())]
     Directory(PathBuf),
     #[error(
-        "{} is too old: from version 3.6 on, a server that has lost its data can't harm the others; unpack a newer release \
-         and give its directory as --zookeeper",
+        "{} is too old: version 3.6 or newer is needed to recover safely from data loss on one server; \
+         unpack a newer release and give its directory as --zookeeper",
         .0.display()
     )]
     Version(PathBuf),

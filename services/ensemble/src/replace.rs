@@ -44,25 +44,26 @@ pub enum ReplaceError {
     #[error("{} is not the data directory of a member; run this on the host of a healthy server", .0.display())]
     NoMember(PathBuf),
     #[error(
-        "an ensemble of one server has none to replace; to make it larger, restore its backup on three new servers"
+        "the only server of an ensemble can't be replaced; to grow the ensemble, restore its backup on \
+         three new servers"
     )]
     Single,
     #[error("{name} is not a member; the members are {members}")]
     Unknown { name: String, members: String },
     #[error("{0} is a member already")]
     Member(String),
-    #[error("all numbers up to 255 are used up; restore a backup into new servers")]
+    #[error("all server ids up to 255 are used up; restore a backup into new servers")]
     NoNumber,
     #[error(
         "the server on this host can't be reached at {address}; run this on the host of a healthy server"
     )]
     Connect { address: String, source: Error },
-    #[error("without {old}, no majority of the servers would serve; start the other ones first")]
+    #[error("without {old}, the ensemble would have no quorum; start the other ones first")]
     NoQuorum { old: String },
     #[error("the leader doesn't allow this; run all servers with `tepui ensemble`")]
     Disabled,
     #[error(
-        "the members didn't agree on the change; check that a majority serves (tepui ensemble status), and try again"
+        "the members didn't agree on the change; check that there is a quorum (tepui ensemble status), and try again"
     )]
     Refused { source: Error },
     #[error("failed to open a loopback port for the connection to ZooKeeper")]

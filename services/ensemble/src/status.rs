@@ -96,7 +96,7 @@ pub async fn status(flags: &StatusFlags) -> Result<EnsembleStatus, BadFlag> {
         && let Some(disk) = disk_problem(free_bytes(&data_dir))
         && flags.servers.non_empty().is_none()
     {
-        *problem = format!("no majority of the servers serves; {}: {disk}", data_dir.display());
+        *problem = format!("the ensemble has no quorum; {}: {disk}", data_dir.display());
     }
     Ok(status)
 }
@@ -160,8 +160,8 @@ fn describe_problem(members: &Membership, servers: &[ServerStatus]) -> String {
         problems.min_by_key(|(server, _)| server.state == "waits")
     {
         return match *state {
-            "waits" => format!("no majority of the servers serves; {address} waits: {why}"),
-            "down" => format!("no majority of the servers serves; {address} is down: {why}"),
+            "waits" => format!("the ensemble has no quorum; {address} waits: {why}"),
+            "down" => format!("the ensemble has no quorum; {address} is down: {why}"),
             _ => format!("the state of {address} is unknown: {why}"),
         };
     }
@@ -171,11 +171,11 @@ fn describe_problem(members: &Membership, servers: &[ServerStatus]) -> String {
         .map(|server| server.address.as_str())
         .collect();
     if down.is_empty() {
-        return "no majority of the servers serves; check that they reach each other, and read their logs"
+        return "the ensemble has no quorum; check that they reach each other, and read their logs"
             .to_owned();
     }
     format!(
-        "no majority of the servers serves: {} of {} must run; start {}",
+        "the ensemble has no quorum: {} of {} must run; start {}",
         members.majority(),
         members.servers.len(),
         down.join(", ")

@@ -86,7 +86,7 @@ impl RegistryWriter {
         self.step = Step::ReadHead;
         self.takeovers += 1;
         if self.takeovers > MAX_TAKEOVERS {
-            Outcome::Failed("others write all the time")
+            Outcome::Failed("too many concurrent writes")
         } else {
             Outcome::Send(Operation::Head)
         }

@@ -123,7 +123,7 @@ async fn handle(
         return Err(refuse(StatusCode::NOT_FOUND, "This agent was started with --no-libmesos"));
     }
     if envelope.receiver != PROCESS {
-        return Err(refuse(StatusCode::NOT_FOUND, "A message is for another process than the agent"));
+        return Err(refuse(StatusCode::NOT_FOUND, "The message is not addressed to the agent"));
     }
     // A firewall rule against executors is one against drivers, too.
     api.admit(&request, Some(Route::Executor), None, &connection)?;

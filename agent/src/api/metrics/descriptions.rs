@@ -4,17 +4,14 @@ use serving::metrics::Descriptions;
 
 /// By key or family; the first match counts.
 pub(crate) const DESCRIPTIONS: &Descriptions = &[
-    (
-        "tepui/agent/has_problem",
-        "1 if the agent can't do its work, such as with a full disk; its log says why.",
-    ),
+    ("tepui/agent/has_problem", "1 if the agent has a problem, such as a full disk; its log says why."),
     ("tepui/images/bytes_from_registries", "Bytes of layers received from registries and their mirrors."),
     ("tepui/images/bytes_from_agents", "Bytes of layers received from other agents."),
     ("tepui/images/bytes_to_agents", "Bytes of layers sent to other agents."),
     ("tepui/images/blob_cache_bytes", "Size of the compressed layers that are kept for other agents."),
     ("slave/uptime_secs", "Seconds since the start of this agent."),
-    ("slave/recovery_time_secs", "How long this agent took to find the containers of its earlier runs."),
-    ("slave/recovery_errors", "Containers of earlier runs that could not be taken over."),
+    ("slave/recovery_time_secs", "How long this agent took to recover its containers."),
+    ("slave/recovery_errors", "Containers that could not be recovered."),
     ("slave/registered", "1 if this agent is registered with a master, else 0."),
     ("slave/frameworks_active", "Frameworks with tasks on this agent."),
     (
@@ -50,7 +47,7 @@ pub(crate) const DESCRIPTIONS: &Descriptions = &[
     ("containerizer/mesos/provisioner/docker_store/image_pull_ms*", "Duration of image pulls."),
     ("container/pressure_seconds_total", "How long tasks of the container waited for a resource."),
     ("container/cpu_seconds_total", "CPU time of the container."),
-    ("container/cpu_throttled_seconds_total", "How long the container was held up by its CPU limit."),
+    ("container/cpu_throttled_seconds_total", "How long the container was throttled by its CPU limit."),
     ("container/memory_bytes", "Memory of the container, with its page cache."),
     ("container/memory_anon_bytes", "Memory of the container that can't be freed by dropping caches."),
     ("container/memory_limit_bytes", "Memory limit of the container."),

@@ -93,7 +93,7 @@ fn the_agent_adds_its_id_and_the_container_to_updates() {
         Some(v1::ContainerStatus { network_infos: vec![network.clone()], ..Default::default() });
     status.agent_id = agent("another");
     world.send_update("x", status.clone());
-    assert!(world.log().contains("warn Ignoring an update of executor 'x', which names another agent"));
+    assert!(world.log().contains("warn Ignoring an update of executor 'x', which has a different agent id"));
     status.agent_id = None;
     world.send_update("x", status);
     world.acknowledge();

@@ -215,10 +215,12 @@ fn agent_with_an_incompatible_configuration_does_not_start() {
     let mut world = World::recovered(found);
     let log = world.take_log();
     assert!(
-        log.starts_with("exit clean=false This agent is not what it was when it registered as A-S0"),
+        log.starts_with(
+            "exit clean=false This agent's configuration has changed since it registered as A-S0"
+        ),
         "{log}"
     );
-    assert!(log.contains("its hostname was other and is a1"), "{log}");
+    assert!(log.contains("its hostname changed from other to a1"), "{log}");
 }
 
 /// Mesos: `reconfiguration_policy`, and the effect of a reboot on it.
@@ -230,7 +232,7 @@ fn added_resources_are_accepted_if_the_policy_allows() {
     before.resources = model::resources::parse("cpus:2;mem:1024", &model::Role::star()).unwrap().to_wire();
     let refused = World::recovered(found.clone()).take_log();
     assert!(
-        refused.starts_with("exit clean=false") && refused.contains("resources were cpus:2"),
+        refused.starts_with("exit clean=false") && refused.contains("resources changed from cpus:2"),
         "{refused}"
     );
     let mut allowing = settings();
@@ -279,7 +281,7 @@ fn reconfigured_agent_gets_a_new_id_after_a_reboot() {
     world.pass(2000.0);
     world.join();
     expect![[r#"
-        warn This agent was A-S0 before the host was rebooted and registers as a new one, because its hostname was other and is a1
+        warn This agent was A-S0 before the host was rebooted and registers as a new one, because its hostname changed from other to a1
         ForgetAgent
         Connect
         collect t

@@ -132,7 +132,7 @@ fn agent_exits_when_assigned_a_different_id() {
     let mut world = World::registered();
     world.receive(link::Registered { agent_id: "A-S9".to_owned(), ..Default::default() });
     expect![[r#"
-        exit clean=false The master registered this agent as A-S9, but it is A-S0
+        exit clean=false The master registered this agent as A-S9, but its id is A-S0
     "#]]
     .assert_eq(&world.take_log());
     world.receive(link::Ping { sequence: 1, connected: true });

@@ -101,7 +101,7 @@ pub(super) fn read_one<M: Message + Default>(bytes: &[u8]) -> Result<M, String> 
     let mut read = read::<M>(bytes)?;
     match (read.messages.pop(), read.messages.is_empty() && read.complete_length == bytes.len()) {
         (Some(message), true) => Ok(message),
-        _ => Err("it holds no whole record".to_owned()),
+        _ => Err("it contains no complete record".to_owned()),
     }
 }
 

@@ -53,12 +53,12 @@ impl RetryQueue {
         self.next = Some(Instant::now() + RETRY_INTERVAL);
         for run in self.waiting.keys().cloned().collect::<Vec<_>>() {
             if let Err(error) = self.catch_up(store, &run) {
-                tracing::debug!(task = %run.task, "still not written: {}", error.chain());
+                tracing::debug!(task = %run.task, "checkpoint write still failing: {}", error.chain());
             }
         }
         if self.waiting.is_empty() {
             self.next = None;
-            tracing::info!("all checkpoints that could not be written before are on disk");
+            tracing::info!("all pending checkpoints have been written");
         }
     }
 
@@ -82,8 +82,9 @@ impl RetryQueue {
     fn keep(&mut self, run: &Arc<RunId>, write: &Write) {
         if self.count == MAX_WRITES {
             tracing::error!(
-                "{MAX_WRITES} checkpoints wait for the disk of --work_dir, and later ones are lost: after a restart \
-                 the agent may report wrong task states. Free space or repair the disk"
+                "{MAX_WRITES} checkpoints are waiting to be written to --work_dir, and later ones are \
+                 lost: after a restart the agent may report wrong task states. Free space or repair the \
+                 disk"
             );
             return;
         }

@@ -184,7 +184,7 @@ mod tests {
             empty: set its type to COMMAND, HTTP or TCP, and the field of that name (command, http or tcp)
             command: ["/bin/sh", "-c", "true"] None
             program: ["test", "-e", "a b"] None
-            empty command: The command is empty: a shell command needs a 'value' (or set 'shell' to false to run what the image names)
+            empty command: The command is empty: a shell command needs a 'value' (or set 'shell' to false to run the image's default command)
             command of another type: set its type to COMMAND, HTTP or TCP, and the field of that name (command, http or tcp)
             http: 127.0.0.1:80 tls=false ""
             https: 127.0.0.1:443 tls=true "/health"

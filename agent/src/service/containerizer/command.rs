@@ -30,7 +30,10 @@ pub(crate) fn merge(
 ) -> Result<Command, String> {
     let value = command.value.as_deref().filter(|value| !value.is_empty());
     if command.shell() {
-        let value = value.ok_or("The command is empty: a shell command needs a 'value' (or set 'shell' to false to run what the image names)")?;
+        let value = value.ok_or(
+            "The command is empty: a shell command needs a 'value' (or set 'shell' to false to run the \
+             image's default command)",
+        )?;
         let argv = ["/bin/sh", "-c", value].map(str::to_owned).to_vec();
         return Ok(Command { program: None, argv });
     }

@@ -54,7 +54,8 @@ pub(super) fn check(config: &Devices, start: &Start) -> Result<(), String> {
     let has_gpus = gpu_count(&start.launch.resources) > 0;
     let why = match start.launch.program {
         Program::Client { .. } if has_gpus => {
-            "A container of an API call can't request gpus: no offer would account for them"
+            "A container launched through the agent API can't request gpus: they are allocated only \
+             through offers"
         }
         _ if has_gpus && !config.offers_gpus => {
             "The task asks for gpus, but this agent's --isolation lacks gpu/cdi"

@@ -42,7 +42,7 @@ pub(super) async fn of(
 fn check(restrictions: Restrictions<'_>, server: SocketAddr, is_blocked: bool) -> Result<(), Violation> {
     if is_host_address(server.ip()) {
         let what = format_args!(
-            "the download leads to {}, a loopback, link-local or own address of the agent",
+            "the download connects to {}, a loopback, link-local or own address of the agent",
             server.ip()
         );
         return restrictions.require(Rule::AgentLoopback, what);
@@ -53,7 +53,7 @@ fn check(restrictions: Restrictions<'_>, server: SocketAddr, is_blocked: bool) -
     // The cluster's addresses are known only for IPv4.
     let place =
         if server.is_ipv4() { " in the cluster" } else { ", an IPv6 address that may be in the cluster" };
-    restrictions.require(Rule::ClusterAccess, format_args!("the download leads to {server}{place}"))
+    restrictions.require(Rule::ClusterAccess, format_args!("the download connects to {server}{place}"))
 }
 
 #[cfg(test)]

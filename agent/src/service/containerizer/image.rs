@@ -43,7 +43,7 @@ impl WantedImages {
             volumes.push(ImageVolume { image, target: volume.container_path.as_str().into(), read_only });
         }
         if volumes.len() > MAX_IMAGE_VOLUMES {
-            return Err(format!("The task has more than {MAX_IMAGE_VOLUMES} images as volumes"));
+            return Err(format!("The task has more than {MAX_IMAGE_VOLUMES} image volumes"));
         }
         Ok(WantedImages { root, volumes })
     }

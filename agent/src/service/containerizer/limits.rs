@@ -72,7 +72,7 @@ pub(super) fn rlimits(task: &v1::TaskInfo) -> Result<Vec<Rlimit>, String> {
             (None, None) => (u64::MAX, u64::MAX),
             _ => {
                 return Err(format!(
-                    "{name} needs a soft limit that is not above its hard limit, or neither"
+                    "{name} needs a soft limit that does not exceed its hard limit, or else neither limit"
                 ));
             }
         };

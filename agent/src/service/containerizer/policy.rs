@@ -121,6 +121,7 @@ fn keep_from_root(spec: &mut ContainerSpec) -> Result<(), String> {
         None => return Ok(()),
     };
     Err(format!(
-        "The task asks for {what}, which amounts to root, and run_tasks in the ACL file forbids root; leave it out"
+        "The task asks for {what}, which is equivalent to root, and run_tasks in the ACL file forbids \
+         root; leave it out"
     ))
 }

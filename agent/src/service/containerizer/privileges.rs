@@ -17,7 +17,7 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
         let asks = "The task asks for docker.privileged, which this agent";
         if config.user_namespace.is_some() {
             return Err(format!(
-                "{asks} can't give: its tasks have user namespaces (namespaces/user in --isolation)"
+                "{asks} can't provide: its tasks have user namespaces (namespaces/user in --isolation)"
             ));
         }
         if !allowed.allow_privileged {
@@ -68,7 +68,8 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     // Mesos: effective capabilities must be among the bounding ones.
     match spec.effective.as_ref().and_then(|effective| outside(effective, &spec.capabilities)) {
         Some(names) => Err(format!(
-            "linux_info.effective_capabilities has some that bounding_capabilities lacks: {names}"
+            "linux_info.effective_capabilities includes capabilities missing from bounding_capabilities: \
+             {names}"
         )),
         None => Ok(()),
     }
@@ -173,7 +174,7 @@ mod tests {
             ),
             (task(Some(&[NetAdmin]), None, &[]), "forbids: NET_ADMIN"),
             (task(None, Some(&[Chown, NetAdmin]), &[]), "forbids: NET_ADMIN"),
-            (task(Some(&[Chown, Kill]), Some(&[Kill]), &[]), "lacks: CHOWN"),
+            (task(Some(&[Chown, Kill]), Some(&[Kill]), &[]), "missing from bounding_capabilities: CHOWN"),
             (task(Some(&[Wire::Unknown]), None, &[]), "UNKNOWN"),
         ] {
             let why = granted(&defaults, &task).unwrap_err();

@@ -70,13 +70,15 @@ pub(crate) fn join_request(
     container: Option<&v1::ContainerInfo>,
 ) -> Result<JoinRequest, String> {
     if !command.uris.is_empty() {
-        return Err("A command in a running container can't have files fetched (command.uris)".to_owned());
+        return Err(
+            "Fetching (command.uris) is not supported for a command in a running container".to_owned()
+        );
     }
     if !container.is_none_or(shares_all) {
         // Same message as in Mesos, with an explanation.
         return Err(
-            "The provided ContainerInfo is not supported: a nested container shares everything with the one \
-            around it, and can have a terminal (tty_info)"
+            "The provided ContainerInfo is not supported: a nested container shares everything with its \
+            parent, and can only request a terminal (tty_info)"
                 .to_owned(),
         );
     }

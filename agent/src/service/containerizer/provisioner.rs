@@ -207,11 +207,11 @@ impl Provisioner {
         let shown = path.display();
         match (&self.settings.local_dirs, confinement.restrictions()) {
             (Some(dirs), _) if !dirs.iter().any(below) => {
-                return Err(format!("The image {shown} lies outside of what --local_image_dirs allows"));
+                return Err(format!("The image {shown} is outside the directories in --local_image_dirs"));
             }
             (None, Some(restrictions)) => {
                 let what =
-                    format!("The image {shown} is a file of a host whose agent has no --local_image_dirs");
+                    format!("The image {shown} is a local file, but this agent has no --local_image_dirs");
                 restrictions.require(Rule::HostPaths, what).map_err(|violation| violation.to_string())?;
             }
             _ => {}

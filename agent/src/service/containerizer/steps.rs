@@ -107,7 +107,9 @@ impl Steps {
             .map_err(|error| invalid(error_chain(&error)))?;
         if is_overlay_container(start.container()) {
             let id = start.container();
-            return Err(invalid(format!("The container id {id} belongs to a network; choose another one")));
+            return Err(invalid(format!(
+                "The container id {id} is reserved for a network; choose another one"
+            )));
         }
         spec::check(program, &start.task).map_err(invalid)
     }

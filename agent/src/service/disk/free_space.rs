@@ -133,7 +133,7 @@ fn shortage(limit: MinFreeDisk, space: &StatVfs, was_short: bool) -> Option<Stri
     // Some file systems have no limit for the number of files.
     let least = limit.of_files(space.f_files);
     is_less(space.f_favail, least, space.f_files)
-        .then(|| format!("is full: it has room for less than {least} more files"))
+        .then(|| format!("is full: fewer than {least} inodes are free"))
 }
 
 /// Rounds to whole MB, or KB below one MB.
@@ -179,7 +179,7 @@ mod tests {
         assert_eq!(found(1000 * MB, 51 * MB, files, false), None);
         assert_eq!(found(1000 * MB, 56 * MB, files, true), None);
         let files_left = found(64 * MB, 60 * MB, (1000, 49), false);
-        assert_eq!(files_left.unwrap(), "is full: it has room for less than 50 more files");
+        assert_eq!(files_left.unwrap(), "is full: fewer than 50 inodes are free");
         // btrfs has no limit for the number of files.
         assert_eq!(found(64 * MB, 60 * MB, (0, 0), false), None);
         let all = MinFreeDisk { percent: None, bytes: Some(u64::MAX) };

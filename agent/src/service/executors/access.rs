@@ -106,8 +106,8 @@ async fn identify_peer<F: Future<Output = Option<ContainerId>>>(
     }
     container_at(peer).await.map(ExecutorIdentity::Container).ok_or_else(|| {
         AccessError::Forbidden(format!(
-            "{peer} is neither this agent's host nor one of its containers, so no executor can be there. Start the \
-             agent with --authenticate_http_executors if its executors come through a proxy"
+            "{peer} is neither this agent's host nor one of its containers, so it can't be an executor. \
+             Start the agent with --authenticate_http_executors if its executors come through a proxy"
         ))
     })
 }

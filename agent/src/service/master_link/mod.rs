@@ -204,7 +204,7 @@ impl MasterLink {
             None => return DisconnectReason::Closed,
             Some(Some(Ok(channel))) => channel,
             Some(None) => {
-                tracing::info!(master = %address, "another master leads");
+                tracing::info!(master = %address, "the leading master changed");
                 return DisconnectReason::Lost;
             }
             Some(Some(Err(error))) => {
@@ -288,7 +288,7 @@ impl MasterLink {
                     };
                 }
                 () = &mut new_leader => {
-                    tracing::info!(master = %address, "another master leads");
+                    tracing::info!(master = %address, "the leading master changed");
                     return DisconnectReason::Lost;
                 }
                 // The master's response arrives during this wait, so each tick checks whether it wants heartbeats.

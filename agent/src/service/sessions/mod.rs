@@ -149,6 +149,6 @@ fn channels(ends: Vec<OwnedFd>) -> Result<(Arc<Channel>, Vec<OutputStream>), Joi
     match (ends.next(), ends.next(), ends.next()) {
         (Some(terminal), None, None) => Ok((terminal.clone(), vec![(terminal, false)])),
         (Some(input), Some(output), Some(errors)) => Ok((input, vec![(output, false), (errors, true)])),
-        _ => Err(refused("it came without its input and output")),
+        _ => Err(refused("its stdio descriptors are missing")),
     }
 }

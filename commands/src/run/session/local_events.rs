@@ -67,8 +67,8 @@ impl Run {
         }
         self.abandoned = true;
         let message = format!(
-            "task {} has not exited {} s after it was killed; if its agent is away, the task may still run until that is \
-             back",
+            "task {} has not exited {} s after it was killed; if its agent is disconnected, the task may \
+             still run until the agent reconnects",
             self.options.task.base.id,
             waited.as_secs()
         );

@@ -227,7 +227,7 @@ impl Run {
         {
             let hosts = Vec::from_iter(agents.values().cloned()).join(", ");
             self.note(&format!(
-                "{hosts} each have their own {}; the task runs on any of them",
+                "{hosts} each have their own {}; the task may run on any of them",
                 paths.join(", ")
             ));
         }

@@ -83,8 +83,8 @@ impl Run {
                 if since.elapsed() >= LEADER_TIMEOUT && self.detector.leader().borrow().is_none() =>
             {
                 Err(anyhow!(
-                    "{} names no leading master; check that a majority of its servers is running, and a master with the \
-                     same --zk",
+                    "{} has no leading master; check that ZooKeeper has a quorum, and that a master is \
+                     running with the same --zk",
                     self.options.master
                 ))
             }

@@ -51,7 +51,7 @@ impl Container {
             };
             match fed {
                 Err(error) if self.is_terminal && is_temporary(&error) => {
-                    tracing::debug!(error = %format!("{error:#}"), "the terminal's input is away");
+                    tracing::debug!(error = %format!("{error:#}"), "the terminal's input is disconnected");
                 }
                 Ok(InputOutcome::Detached) => return Err(UserDetached.into()),
                 fed => return fed.map(drop),

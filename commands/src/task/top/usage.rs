@@ -77,7 +77,7 @@ impl Snapshot {
     pub(super) fn summary(&self) -> String {
         let [cpus, mem] = self.given.map(|(used, all)| format!("{} of {}", plain(used), plain(all)));
         let (agents, tasks) = (self.agents, self.tasks.len());
-        format!("agents: {agents}  tasks: {tasks}  given to tasks: {cpus} CPUs, {mem} MiB")
+        format!("agents: {agents}  tasks: {tasks}  allocated: {cpus} CPUs, {mem} MiB")
     }
 
     /// The usage of each task since an earlier snapshot, the busiest first.
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn the_busiest_task_comes_first() {
         let (before, now) = (snapshot(10.0, [1.0, 1.0]), snapshot(12.0, [1.0, 4.0]));
-        assert_eq!(now.summary(), "agents: 1  tasks: 3  given to tasks: 0.2 of 4 CPUs, 64 of 1024 MiB");
+        assert_eq!(now.summary(), "agents: 1  tasks: 3  allocated: 0.2 of 4 CPUs, 64 of 1024 MiB");
         let shown = table(&now.usages(&before)).text(usize::MAX);
         let lines: Vec<String> =
             shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();

@@ -61,7 +61,7 @@ impl Api {
             ("DELETE", Route::KillTasks(name)) => request.submit(Request::KillTasks(job_name(name)?)).await?,
             // Only job types that this scheduler refuses report progress.
             (_, Route::Progress) => return Err(Refusal::bad("task progress is not supported")),
-            (_, Route::TaskStatus) => return Err(Refusal::bad("there are no asynchronous tasks")),
+            (_, Route::TaskStatus) => return Err(Refusal::bad("asynchronous tasks are not supported")),
             _ => return Err(no_method()),
         }
         Ok(StatusCode::NO_CONTENT.into_response())

@@ -79,7 +79,7 @@ impl From<RequestError> for Refusal {
 
 impl From<NoLongerLeading> for Refusal {
     fn from(end: NoLongerLeading) -> Refusal {
-        Refusal::new(503, format!("this process no longer leads; {}", end.advice()))
+        Refusal::new(503, format!("this process is no longer the leader; {}", end.advice()))
     }
 }
 

@@ -90,7 +90,7 @@ impl CronLine {
         let cron = CronLine { line: line.clone(), zone, cron: Box::new(cron), any_hour };
         match cron.next(0) {
             Some(_) => Ok(cron),
-            None => Err(format!("'{line}' never happens")),
+            None => Err(format!("'{line}' never matches any date")),
         }
     }
 

@@ -45,6 +45,6 @@ pub enum RequestError {
     NoParents,
     #[error("unable to find the parents: {0}; create them first")]
     UnknownParents(String),
-    #[error("these jobs would wait for each other: {0}")]
+    #[error("these jobs form a dependency cycle: {0}")]
     Cycle(String),
 }

@@ -145,12 +145,12 @@ impl Reason {
     pub fn text(self) -> &'static str {
         match self {
             Reason::NoLeader => "no scheduler was running",
-            Reason::ClockJumped => "the clock was set forward, or the scheduler stood still",
+            Reason::ClockJumped => "the clock was set forward, or the scheduler was paused",
             Reason::NoMaster => "the scheduler had no connection to the master",
             Reason::SlowStore => "the run could not be recorded in time",
-            Reason::StillRunning => "another run of the job was still under way",
-            Reason::NoOffer => "no agent had room for it",
-            Reason::JobChanged => "the job got another schedule",
+            Reason::StillRunning => "another run of the job was still in progress",
+            Reason::NoOffer => "no agent had enough resources",
+            Reason::JobChanged => "the job's schedule changed",
             Reason::JobDisabled => "the job was disabled",
         }
     }

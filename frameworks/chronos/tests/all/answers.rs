@@ -81,7 +81,7 @@ fn history_shows_each_runs_outcome_and_wait_reason() {
     assert_eq!(history["next"], "2026-07-01T10:03:00.000Z");
     let missed = json!({
         "due": since, "ended": "2026-07-01T10:03:00.000Z", "outcome": "missed",
-        "reason": "no agent had room for it", "runs": 1, "attempts": 0, "requested": false, "task": null,
+        "reason": "no agent had enough resources", "runs": 1, "attempts": 0, "requested": false, "task": null,
         "message": "",
     });
     assert_eq!(history["runs"][0], missed);

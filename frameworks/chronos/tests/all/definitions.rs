@@ -66,7 +66,7 @@ fn invalid_definitions_are_reported() {
             "scheduleTimeZone: 'Europe/Nowhere' is not a valid time zone",
         ),
         (json!({"command": " "}), "command: a job without a container needs a command"),
-        (json!({"cpus": -1}), "cpus: must be a number, and not below 0"),
+        (json!({"cpus": -1}), "cpus: must be a non-negative number"),
         (json!({"cpus": "many"}), "cpus: expected a number, found \"many\""),
         (json!({"retries": -1}), "retries: must be at least 0"),
         (json!({"epsilon": "soon"}), "epsilon: 'SOON' is not a valid period"),

@@ -109,7 +109,7 @@ fn dependency_cycles_are_rejected() {
         let body = json!({"name": name, "command": "true", "parents": parents});
         chronos.send(&body).unwrap_err().message
     };
-    assert_eq!(refused("a", &["c"]), "these jobs would wait for each other: a -> b -> c -> a");
-    assert_eq!(refused("d", &["d"]), "these jobs would wait for each other: d -> d");
+    assert_eq!(refused("a", &["c"]), "these jobs form a dependency cycle: a -> b -> c -> a");
+    assert_eq!(refused("d", &["d"]), "these jobs form a dependency cycle: d -> d");
     assert_eq!(refused("d", &["x", "a"]), RequestError::UnknownParents("x".to_owned()).to_string());
 }

@@ -27,7 +27,7 @@ fn without_epsilon_only_the_latest_missed_run_starts() {
     chronos.wait(200);
     let launch = chronos.launch();
     assert_eq!(launch.due.millis(), START + 180_000);
-    assert_eq!(chronos.outcomes("a"), ["missed 1: no agent had room for it"; 2]);
+    assert_eq!(chronos.outcomes("a"), ["missed 1: no agent had enough resources"; 2]);
     assert_eq!(chronos.told, ["a missed"], "one message is enough while nothing changes");
 }
 
@@ -40,7 +40,7 @@ fn run_cannot_start_later_than_its_epsilon() {
     chronos.put("b", json!({"schedule": "R/2026-07-01T10:02:00Z/PT1H", "epsilon": "PT30S"}));
     chronos.wait(61);
     assert!(chronos.offer().is_empty());
-    assert_eq!(chronos.outcomes("b"), ["missed 1: no agent had room for it"]);
+    assert_eq!(chronos.outcomes("b"), ["missed 1: no agent had enough resources"]);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn clock_jumps_never_repeat_a_run() {
     // The clock is set forward: the latest run starts, the others are reported.
     chronos.now += 600_000;
     chronos.step(Event::Tick);
-    let missed = "missed 9: the clock was set forward, or the scheduler stood still";
+    let missed = "missed 9: the clock was set forward, or the scheduler was paused";
     assert_eq!(chronos.outcomes("a"), ["succeeded", missed]);
     chronos.run();
     // The clock is set back: launched runs aren't repeated, and runs that were reported too early do start.
@@ -110,7 +110,7 @@ fn runs_overlap_only_if_allowed() {
     chronos.wait(60);
     assert_eq!(chronos.launch().job, job("many"));
     chronos.wait(31);
-    assert_eq!(chronos.outcomes("one"), ["missed 1: another run of the job was still under way"]);
+    assert_eq!(chronos.outcomes("one"), ["missed 1: another run of the job was still in progress"]);
 }
 
 #[test]

@@ -120,7 +120,7 @@ pub fn update_apps(view: &View, cluster: &Cluster, body: &Value, update: Update)
             return Err(invalid(&format!("({i})/id"), "error.path.missing", "an app needs an id"));
         };
         if change.apps.contains_key(&id) {
-            return Err(Refusal::rule(&format!("({i})/id"), format!("{id} is there twice")));
+            return Err(Refusal::rule(&format!("({i})/id"), format!("{id} is listed twice")));
         }
         let one = update_listed_app(view, cluster, &id, app, update).map_err(|refusal| refusal.in_item(i))?;
         change.apps.extend(one.apps);

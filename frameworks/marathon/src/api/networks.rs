@@ -100,7 +100,10 @@ impl Api {
             Ok(response) => format!("HTTP {}", response.status.as_u16()),
             Err(why) => why.to_string(),
         };
-        tracing::warn!(why, "the master doesn't list the overlay networks, so those of apps aren't checked");
+        tracing::warn!(
+            why,
+            "the master doesn't list the overlay networks, so app networks are not validated"
+        );
         None
     }
 }
@@ -177,7 +180,7 @@ mod tests {
         assert_eq!(scale(2), Ok(()));
         let refused = scale(3).unwrap_err();
         assert_eq!(refused["path"], "/instances");
-        let why = "/shop/web: 6 instances need the 6 addresses from 10.0.0.250 on, but the last one in the network blue \
+        let why = "/shop/web: 6 instances need 6 consecutive addresses starting at 10.0.0.250, but the last one in the network blue \
                    is 10.0.0.254";
         assert_eq!(refused["errors"], json!([why]));
     }

@@ -241,7 +241,7 @@ impl Api {
             let Some(agent) = agent else {
                 if grows {
                     return Ok(Some(format!(
-                        "its agent on {host} is away, so its free resources are unknown"
+                        "its agent on {host} is disconnected, so its free resources are unknown"
                     )));
                 }
                 continue;
@@ -254,7 +254,7 @@ impl Api {
             if grows {
                 let mut taken = agent.free.clone();
                 if let Err(why) = take_room(spec, &agent.held_by(&reservation.label(id)), &mut agent.free) {
-                    return Ok(Some(format!("{host}, which has its volumes, lacks room: {why}")));
+                    return Ok(Some(format!("{host}, which has its volumes, lacks resources: {why}")));
                 }
                 taken.subtract_up_to(&agent.free);
                 room.taken.entry(reservation.role.clone()).or_default().add(&taken);

@@ -102,7 +102,7 @@ impl From<Invalid> for Refusal {
 
 impl From<NoLongerLeading> for Refusal {
     fn from(end: NoLongerLeading) -> Refusal {
-        Refusal::new(503, format!("This process no longer leads; {}", end.advice()))
+        Refusal::new(503, format!("This process is no longer the leader; {}", end.advice()))
     }
 }
 

@@ -65,7 +65,7 @@ impl Stack {
                 let one = match id_of(definition) {
                     None => Err(Refusal::rule("/id", "an id is needed")),
                     Some(id) if change.apps.contains_key(&id) => {
-                        Err(Refusal::rule("/id", format!("{id} is there twice")))
+                        Err(Refusal::rule("/id", format!("{id} is listed twice")))
                     }
                     Some(id) if list == "pods" => update_pod(view, cluster, &id, definition),
                     Some(id) => update_listed_app(view, cluster, &id, definition, update),

@@ -78,7 +78,8 @@ impl Api {
         let replaces = view.displaced_reservation(&app, instance.as_ref())?;
         let id = AgentId::new(body.agent_id);
         let state = self.fetch_agent(&id).await?.filter(|agent| !agent.is_deactivated);
-        let state = state.ok_or_else(|| Refusal::rule("/agentId", "the agent is away or deactivated"))?;
+        let state =
+            state.ok_or_else(|| Refusal::rule("/agentId", "the agent is disconnected or deactivated"))?;
         // The first offer has the other fields.
         let agent = Agent::new(id, state.host.clone());
         Ok(Target { app, label, agent: Arc::new(agent), state, replaces, disks: body.disks })
@@ -133,7 +134,7 @@ impl Target {
             held.add(&self.state.held_by(&replaced.record.label(id)).filter(|one| one.volume_id().is_none()));
         }
         take_room(&goal.spec, &held, &mut self.state.free).map_err(|why| {
-            Refusal::rule("/", format!("{} lacks room for an instance: {why}", self.agent.host))
+            Refusal::rule("/", format!("{} lacks resources for an instance: {why}", self.agent.host))
         })
     }
 }

@@ -39,7 +39,7 @@ pub(super) struct NewDeployment {
 
 impl NewDeployment {
     pub(super) fn of(version: Version, goals: Goals) -> NewDeployment {
-        let reason = "Another deployment took its place".to_owned();
+        let reason = "Another deployment superseded it".to_owned();
         NewDeployment { version, goals, groups: Groups::new(), limits: None, reason }
     }
 }

@@ -70,7 +70,7 @@ impl State {
         instance.save(id, out);
         let message = match delay.as_secs() {
             0 => "The task is being killed".to_owned(),
-            seconds => format!("The task gets no new clients, and is killed in {seconds} s"),
+            seconds => format!("The task is draining, and will be killed in {seconds} s"),
         };
         let notices = instance.end_service(id, &message);
         notices.into_iter().for_each(|notice| self.publish(now, notice, out));

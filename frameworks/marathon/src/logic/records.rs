@@ -123,17 +123,17 @@ impl StoredState {
             "group" => drop(self.groups.insert(path(name), decode(content)?)),
             "app" => drop(self.apps.insert(path(name), decode(content)?)),
             "spec" => {
-                let (app, config) = name.split_once('/').ok_or("its key names no version")?;
-                let config = config.parse().map_err(|_| "its key names no version")?;
+                let (app, config) = name.split_once('/').ok_or("its key contains no version")?;
+                let config = config.parse().map_err(|_| "its key contains no version")?;
                 let spec = SharedSpec::new(decode(content)?);
                 self.specs.insert((path(app), ConfigId::from_millis(config)), spec);
             }
             "instance" => {
-                let id = InstanceId::of_task(name).ok_or("its key names no instance")?;
+                let id = InstanceId::of_task(name).ok_or("its key contains no instance")?;
                 self.instances.insert(id, decode(content)?);
             }
             "reservation" => {
-                let id = ReservationId::of_task(name).ok_or("its key names no reservation")?;
+                let id = ReservationId::of_task(name).ok_or("its key contains no reservation")?;
                 self.reservations.insert(id, decode(content)?);
             }
             RestorePoint::KEY => self.restore_point = Some(decode(content)?),

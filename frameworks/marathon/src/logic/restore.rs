@@ -66,9 +66,9 @@ impl View {
             _ if active.len() < goal.count.number().unwrap_or(0) as usize => Ok(None),
             [] => Ok(None),
             [(id, _)] => Ok(Some(id.clone())),
-            _ => {
-                Err(refusal(format!("{app} has several instances; name the one that is to get the volumes")))
-            }
+            _ => Err(refusal(format!(
+                "{app} has several instances; specify the one to restore the volumes to"
+            ))),
         }
     }
 }

@@ -25,8 +25,8 @@ impl Unfit {
     pub fn general_text(self) -> &'static str {
         match self {
             Unfit::Mismatch(mismatch) => mismatch.general_text(),
-            Unfit::KeptForGpus => "only apps with gpus",
-            Unfit::LacksVolumes => "not its named volumes",
+            Unfit::KeptForGpus => "reserved for GPU apps",
+            Unfit::LacksVolumes => "named volumes missing",
         }
     }
 

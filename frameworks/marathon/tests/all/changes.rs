@@ -238,7 +238,7 @@ fn bulk_app_updates_are_atomic() {
         (json!({"id": "/web"}), "/", "error.expected.jsarray"),
         (json!([{"id": "/web"}, {"cpus": 1}]), "(1)/id", "error.path.missing"),
         (json!([{"id": "/web"}, {"id": "/new", "cpus": []}]), "(1)/cpus", "error.expected.jsnumber"),
-        (json!([{"id": "/web"}, {"id": "web"}]), "(1)/id", "/web is there twice"),
+        (json!([{"id": "/web"}, {"id": "web"}]), "(1)/id", "/web is listed twice"),
     ] {
         let refusal = send(body).unwrap_err();
         let detail = &refusal.body["details"][0];

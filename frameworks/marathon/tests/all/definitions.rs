@@ -209,7 +209,7 @@ fn ineffective_settings_are_accepted_with_a_warning() {
         [
             "/container/docker/parameters(0): 'label' has no effect without Docker",
             "/container/docker/parameters(1): 'rm' has no effect without Docker",
-            "/healthChecks(0): there is no port 3: the app has 1, counted from 0, so this check isn't made",
+            "/healthChecks(0): there is no port 3: the app has 1, counted from 0, so this check is skipped",
         ]
     );
 }

@@ -21,9 +21,9 @@ fn each_agent_has_a_readable_reason() {
         })
     };
     for (more, expected) in [
-        (json!({"cpus": 4}), "1.75 cpus free, 4 asked for"),
-        (json!({"mem": 3000}), "2000 MiB of memory free, 3000 asked for"),
-        (json!({"disk": 64}), "0 MiB of disk free, 64 asked for"),
+        (json!({"cpus": 4}), "1.75 cpus free, 4 requested"),
+        (json!({"mem": 3000}), "2000 MiB of memory free, 3000 requested"),
+        (json!({"disk": 64}), "0 MiB of disk free, 64 requested"),
         (json!({"ports": [80], "requirePorts": true}), "port 80 isn't free, or isn't offered"),
         (mapping([80, 81]), "one of the ports 80, 81 isn't free, or isn't offered"),
         (

@@ -36,7 +36,7 @@ fn errors_name_the_invalid_value() {
     refuse(
         &[("/containers/1/exec/command/shell", json!("run"))],
         "/containers(1)/exec/command",
-        "a command has either 'shell' or 'argv'",
+        "a command must have either 'shell' or 'argv'",
     );
     refuse(
         &[("/containers/0/endpoints/0/containerPort", json!(80)), ("/networks", json!([{"mode": "host"}]))],

@@ -479,7 +479,7 @@ fn groups_that_break_a_rule_are_refused() {
         (
             json!({"id": "/g", "groups": [{"id": "h", "enforceRole": true}]}),
             "/groups(0)/enforceRole",
-            "only a group directly in the root group can have this",
+            "only a top-level group can set this",
         ),
     ] {
         let refusal = update_group(&scheduler.view(), &cluster(), None, &body).unwrap_err();

@@ -247,7 +247,7 @@ impl Session {
         self.leader = leader;
         if let Some(connection) = self.current() {
             out.push(Effect::Close { connection });
-            self.note_end("another master leads".to_owned(), out);
+            self.note_end("the leading master changed".to_owned(), out);
         }
         self.failures = 0;
         self.connect(now, out);

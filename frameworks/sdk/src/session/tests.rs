@@ -219,7 +219,7 @@ fn session_follows_a_new_leader() {
             Notify(Subscribed { framework_id: F1, again: false })
         0.0 leader
             Close { connection: 1 }
-            Notify(Disconnected { why: "another master leads" })
+            Notify(Disconnected { why: "the leading master changed" })
             connect 2 to m:2 as F1
             wake in 30.0
         0.0 opened
@@ -233,7 +233,7 @@ fn session_follows_a_new_leader() {
             send DECLINE as F1 to m:2 on stream2
         0.0 leader
             Close { connection: 2 }
-            Notify(Disconnected { why: "another master leads" })
+            Notify(Disconnected { why: "the leading master changed" })
             connect 3 to m:1 as F1
             wake in 30.0
     "#]]);

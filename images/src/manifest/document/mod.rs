@@ -36,7 +36,7 @@ pub enum ManifestError {
     /// An index inside an index inside an index.
     #[error("indexes are nested deeper than 2")]
     TooDeep,
-    #[error("the manifest has {layers} layers, the configuration names {diff_ids}")]
+    #[error("the manifest has {layers} layers, but the configuration lists {diff_ids}")]
     LayerCount {
         layers: usize,
         /// `rootfs.diff_ids` of the configuration.
@@ -238,10 +238,10 @@ fn agreed_type(content_type: Option<&str>, in_body: Option<&str>) -> Result<Stri
     let header = content_type.map(media::essence).filter(|t| !media::is_generic(t));
     match (header, in_body) {
         (Some(header), Some(body)) if header != body => {
-            Err(ambiguous(&format!("sent as {:?}, it calls itself {:?}", short(header), short(body))))
+            Err(ambiguous(&format!("served as {:?}, but its mediaType is {:?}", short(header), short(body))))
         }
         (Some(stated), _) | (None, Some(stated)) => Ok(stated.to_owned()),
-        (None, None) => Err(ambiguous("neither the sender nor the document says what it is")),
+        (None, None) => Err(ambiguous("it has neither a known Content-Type nor a mediaType")),
     }
 }
 

@@ -47,7 +47,7 @@ pub enum RegistryError {
         hint: String,
     },
     /// Any other status.
-    #[error("registry {registry} answers {status} for {what}{detail}")]
+    #[error("registry {registry} returned {status} for {what}{detail}")]
     Status {
         registry: String,
         what: String,
@@ -57,7 +57,8 @@ pub enum RegistryError {
     },
     /// The registry sends too slowly or not at all.
     #[error(
-        "registry {registry} stalls: {got} of {total} bytes of {what}, then fewer than {least} in {seconds} s"
+        "registry {registry} stalled: {got} of {total} bytes of {what}, then fewer than {least} in \
+         {seconds} s"
     )]
     Stalled {
         registry: String,
@@ -72,15 +73,15 @@ pub enum RegistryError {
     #[error("the connection to registry {registry} broke after {got} of {total} bytes of {what}")]
     Broken { registry: String, what: String, got: u64, total: u64, source: Arc<reqwest::Error> },
     /// The body or its `Content-Length` is shorter or longer than the descriptor says.
-    #[error("registry {registry} sends {got} bytes of {what}, its manifest says {expected}")]
+    #[error("registry {registry} sent {got} bytes of {what}, but its manifest says {expected}")]
     WrongLength { registry: String, what: String, got: u64, expected: u64 },
     /// The body ended too early without an error, also on each retry.
-    #[error("registry {registry} sends {got} bytes of {what} and no more, its manifest says {expected}")]
+    #[error("registry {registry} sent only {got} bytes of {what}, but its manifest says {expected}")]
     Short { registry: String, what: String, got: u64, expected: u64 },
-    #[error("registry {registry} sends more than {limit} bytes for {what}")]
+    #[error("registry {registry} sent more than {limit} bytes for {what}")]
     TooLarge { registry: String, what: String, limit: u64 },
     /// `Docker-Content-Digest` does not match the body.
-    #[error("registry {registry} sends {what} with digest {actual} but calls it {stated}")]
+    #[error("registry {registry} sent {what} with digest {actual} but declared {stated}")]
     WrongDigestHeader { registry: String, what: String, stated: String, actual: String },
     /// The registry refers to a redirect target, token service or address that is not allowed.
     #[error("registry {registry} refers to {to}, which tepui does not contact: {why}")]
@@ -173,7 +174,7 @@ impl RegistryError {
             Self::Unreachable { registry, source, .. } => {
                 format!("registry {registry} can't be reached ({})", root_cause(source.as_ref()))
             }
-            Self::Stalled { registry, .. } => format!("registry {registry} stalls"),
+            Self::Stalled { registry, .. } => format!("registry {registry} stalled"),
             Self::Broken { registry, .. } | Self::Short { registry, .. } => {
                 format!("the connection to registry {registry} broke")
             }
@@ -209,7 +210,7 @@ fn advice(registry: &str, error: &reqwest::Error) -> String {
             )
         }
         Some(rustls::Error::InvalidCertificate(_)) => {
-            "its certificate isn't valid: have it renewed, or use a name that it is for".to_owned()
+            "its certificate isn't valid: renew it, or use a host name that it covers".to_owned()
         }
         Some(rustls::Error::AlertReceived(
             AlertDescription::BadCertificate

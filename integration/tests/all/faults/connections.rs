@@ -28,7 +28,7 @@ fn start_with_proxy() -> (Cluster, Proxy) {
 /// How often the agent reregistered with the master.
 fn count_reregistrations(cluster: &Cluster) -> usize {
     let log = std::fs::read_to_string(cluster.path("master.log")).unwrap_or_default();
-    log.matches("agent re-registered").count() + log.matches("agent came back").count()
+    log.matches("agent re-registered").count() + log.matches("agent reregistered").count()
 }
 
 #[test]

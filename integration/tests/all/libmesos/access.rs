@@ -126,7 +126,7 @@ fn http_scheduler_credentials_are_required_and_revocable() {
     assert_eq!(cluster.state("/frameworks")["frameworks"][0]["principal"], "fw");
     file(&cluster, "credentials", "fw another\n");
     eventually("the file is read again", || {
-        cluster.master_process().log().contains("credentials for libmesos were read again").then_some(())
+        cluster.master_process().log().contains("credentials for libmesos were reloaded").then_some(())
     });
     driver.send("revive");
     assert!(driver.wait_for("error").contains("no longer in --credentials"));

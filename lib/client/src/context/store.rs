@@ -20,7 +20,7 @@ const MAX_NAME_LENGTH: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ContextError {
-    #[error("contexts are stored in the home directory, and there is none; set HOME")]
+    #[error("contexts are stored in the home directory, which is unknown; set HOME")]
     NoHome,
     #[error("failed to {action} {}", .path.display())]
     File { action: &'static str, path: PathBuf, source: io::Error },

@@ -72,7 +72,9 @@ pub fn warnings(directory: &Path) -> Vec<String> {
         match name {
             None => Some(format!("ignoring {shown}: it is not a file named like a flag")),
             Some(name) if name.starts_with('?') && fs::metadata(&path).is_ok_and(|file| file.len() > 1) => {
-                Some(format!("ignoring what {shown} holds: a file named '?…' sets a boolean by its name"))
+                Some(format!(
+                    "ignoring the contents of {shown}: a file named '?…' sets a boolean by its name"
+                ))
             }
             Some(_) => None,
         }

@@ -47,7 +47,7 @@ fn each_mistake_gives_one_message() {
         ("user: '${a b}'", "invalid variable"),
         ("healthcheck: {test: [curl]}", "CMD-SHELL"),
         ("stop_grace_period: 10", "a duration"),
-        ("network_mode: host, networks: [default]", "exclude each other"),
+        ("network_mode: host, networks: [default]", "are mutually exclusive"),
         ("container_name: a, scale: 2", "container_name"),
         ("cpus: 1, deploy: {resources: {limits: {cpus: 2}}}", "differ"),
         ("secrets: [s]", "undefined secret"),

@@ -24,7 +24,7 @@ const REASONS: [(&str, &str); 6] = [
     ("stdin_open", "use `tepui exec` for interactive programs"),
     ("platform", "each agent pulls the image for its own platform"),
     ("memswap_limit", "containers never swap"),
-    ("cpu_shares", "shares follow from deploy.resources.reservations.cpus"),
+    ("cpu_shares", "CPU shares are derived from deploy.resources.reservations.cpus"),
 ];
 
 pub(super) fn check(service: &Service<'_>) {

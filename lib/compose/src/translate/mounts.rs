@@ -228,8 +228,10 @@ impl Builder<'_> {
             && name.chars().all(is_name_char);
         let first = self.storage.origins.entry(volume.path.clone()).or_insert_with(|| origin.to_owned());
         if !is_valid {
-            let rule =
-                format!("up to {MAX_VOLUME_NAME} letters, digits, '_', '.' and '-', with no sign first");
+            let rule = format!(
+                "up to {MAX_VOLUME_NAME} letters, digits, '_', '.' and '-', starting with a letter or \
+                     digit"
+            );
             self.service
                 .refuse(mount.node, &format!("{} is not a valid volume name: use {rule}", quoted(name)));
         } else if first != origin {

@@ -148,7 +148,8 @@ fn add_hostname(service: &Service<'_>, network: &Network, replicas: Replicas, pa
     };
     let name = given.replace('_', "-");
     if let Some(node) = service.node.get("hostname").filter(|_| name != given) {
-        service.warn(node, &format!("its hostname is {}, since a host name has no '_'", quoted(&name)));
+        service
+            .warn(node, &format!("its hostname is {}, since a host name can't contain '_'", quoted(&name)));
     }
     parameters.add("hostname", &name);
 }

@@ -48,7 +48,8 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
     match policy.as_str().unwrap_or_default() {
         // `apply` would wait forever for a server to exit.
         "no" | "none" if must_be_healthy || !node.list("ports").is_empty() => {
-            service.warn(policy, "it is restarted anyway: with ports or awaited health it is not a one-shot job");
+            service.warn(policy, "it is restarted anyway: a service with ports, or whose health others wait for, is not a \
+                 one-shot job");
         }
         "no" | "none" => return true,
         text if text.starts_with("on-failure") => service.warn(

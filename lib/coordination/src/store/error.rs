@@ -47,7 +47,7 @@ pub enum FencedStoreError {
     },
     /// ZooKeeper doesn't respond, or refuses the request.
     #[error(
-        "can't {doing} {path} in ZooKeeper; check that a majority of its servers runs, and the credentials in the URL"
+        "can't {doing} {path} in ZooKeeper; check that it has a quorum, and check the credentials in the URL"
     )]
     ZooKeeper {
         /// `read`, `write` or `protect`.

@@ -204,7 +204,7 @@ impl File {
         changes.iter().try_for_each(RecordChange::check)?;
         let fenced = |why| FencedStoreError::Fenced { store: self.path.display().to_string(), why };
         let epoch =
-            epoch.ok_or_else(|| fenced("it was not taken over, or the write before this one failed"))?;
+            epoch.ok_or_else(|| fenced("this process has not acquired it, or the previous write failed"))?;
         let leads = |transaction: &WriteTransaction| {
             if transaction.open_table(META)?.get("epoch")?.map(|now| now.value()) != Some(epoch) {
                 return Ok(false);

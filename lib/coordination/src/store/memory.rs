@@ -28,8 +28,11 @@ impl MemoryStore {
         changes.iter().try_for_each(RecordChange::check)?;
         let mut contents = self.contents();
         if self.epoch != Some(contents.epoch) {
-            let why =
-                if self.epoch.is_some() { "another leader has taken over" } else { "it was not taken over" };
+            let why = if self.epoch.is_some() {
+                "another leader has taken over"
+            } else {
+                "this process has not acquired it"
+            };
             return Err(FencedStoreError::Fenced { store: "the records in memory".to_owned(), why });
         }
         for change in changes {

@@ -143,7 +143,7 @@ impl<'a> Group<'a> {
         let result = self.list_candidates().await?;
         match (result, contender) {
             (ElectionResult::Absent, Some(contender)) => {
-                self.step_down("its node is gone");
+                self.step_down("its znode was deleted");
                 self.join(&contender).await?;
                 let result = self.list_candidates().await?;
                 self.apply_result(result);
@@ -221,8 +221,8 @@ impl<'a> Group<'a> {
                     self.lead(until);
                 }
             }
-            ElectionResult::Standby => self.step_down("another one leads"),
-            ElectionResult::Absent => self.step_down("its node is gone"),
+            ElectionResult::Standby => self.step_down("another candidate is the leader"),
+            ElectionResult::Absent => self.step_down("its znode was deleted"),
         }
     }
 
@@ -237,7 +237,7 @@ impl<'a> Group<'a> {
 
     fn step_down(&mut self, why: &str) {
         if let Some(lease) = self.lease.take() {
-            tracing::warn!(why, "this master no longer leads");
+            tracing::warn!(why, "this master is no longer the leader");
             lease.end();
             self.publisher.stand_by();
         }
@@ -369,7 +369,7 @@ impl<'a> Group<'a> {
                 Error::NoAuth => "; its nodes belong to another user: give user and password in the URL",
                 _ => "",
             };
-            tracing::warn!(ensemble = %self.session.url, "the ZooKeeper ensemble can't be used now: {text}{advice}");
+            tracing::warn!(ensemble = %self.session.url, "the ZooKeeper ensemble is unavailable: {text}{advice}");
             self.last_warning = Some(text);
         }
     }

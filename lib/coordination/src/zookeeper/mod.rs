@@ -135,9 +135,7 @@ impl Session {
 
 /// The ensemble can't be reached, or refused a request.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "ZooKeeper at {url} can't be used; check that a majority of its servers runs and can be reached from here"
-)]
+#[error("ZooKeeper at {url} is unavailable; check that it has a quorum and is reachable from here")]
 pub struct NoSession {
     url: ZooKeeperUrl,
     source: Error,
@@ -231,7 +229,7 @@ impl LeadershipPublisher {
             }
             match leader {
                 Some(leader) => tracing::info!(leader = %leader.address, hostname = leader.hostname, "detected the leading master"),
-                None => tracing::info!("no master leads, as far as is known"),
+                None => tracing::info!("no leading master is known"),
             }
             *now = leader.cloned();
             true

@@ -65,7 +65,7 @@ async fn the_first_candidate_leads_and_all_detectors_learn_of_it() {
     drop((first, term));
     wait_for_leader(&mut leader, None).await;
     let error = found.find(Duration::from_millis(500)).await.unwrap_err().to_string();
-    assert!(error.contains("names no leading master"), "{error}");
+    assert!(error.contains("has no leading master"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -66,7 +66,7 @@ async fn exactly_one_master_leads_after_quorum_returns() {
         if tokio::time::timeout(testkit::timeout(ELECTION_TIMEOUT), again()).await.is_err() {
             assert!(
                 ensemble.ensure_available(),
-                "no master leads, and the ensemble serves: cycle {cycle}, {two:?} stopped for {long:?}"
+                "there is no leading master, and the ensemble serves: cycle {cycle}, {two:?} stopped for {long:?}"
             );
             (roused, back) = (roused + 1, Instant::now());
             again().await;

@@ -148,8 +148,8 @@ impl RunOptions {
             _ if RunOptions::is_without_effect(key) => {}
             _ => {
                 return Err(format!(
-                    "'{key}' is not supported; there are env, hostname, user, workdir, ulimit, shm-size, cap-add, \
-                     volume and tmpfs"
+                    "'{key}' is not supported; supported options are env, hostname, user, workdir, ulimit, \
+                     shm-size, cap-add, volume and tmpfs"
                 ));
             }
         }

@@ -16,7 +16,7 @@ impl FlagValues {
 
     /// The value of a required flag.
     pub fn required(&self, name: &str) -> Result<&str, BadFlag> {
-        self.text(name).ok_or_else(|| invalid_flag(name, "", "this flag must be given"))
+        self.text(name).ok_or_else(|| invalid_flag(name, "", "this flag is required"))
     }
 
     /// A boolean; false when absent.

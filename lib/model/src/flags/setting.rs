@@ -107,7 +107,7 @@ impl<T> Setting<T> {
 
     /// The text of a flag that must have a value.
     pub fn required(&self) -> Result<&str, BadFlag> {
-        self.current().ok_or_else(|| self.invalid("this flag must be given"))
+        self.current().ok_or_else(|| self.invalid("this flag is required"))
     }
 
     /// Fails with `why` if the user gave a value that isn't empty.

@@ -101,13 +101,14 @@ pub fn check_name(name: &str) -> Result<(), InvalidInput> {
     let begins_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
     if !begins_well || name.len() > MAX_NAME || !name.chars().all(is_allowed) {
         return Err(format!(
-            "'{}' can't be the name of a network: use up to {MAX_NAME} letters, digits, '-', '_' and '.', a letter or \
-             digit first",
+            "'{}' is not a valid network name: use up to {MAX_NAME} letters, digits, '-', '_' and '.', a \
+             letter or digit first",
             name.escape_default()
-        ).into());
+        )
+        .into());
     }
     if RESERVED_NAMES.contains(&name) {
-        return Err(format!("the network name '{name}' has another meaning; choose another one").into());
+        return Err(format!("the network name '{name}' is reserved; choose another one").into());
     }
     Ok(())
 }
@@ -120,7 +121,7 @@ pub fn check_name(name: &str) -> Result<(), InvalidInput> {
 pub fn check(wanted: &[WantedInterface], known: &Networks) -> Result<(), InvalidInput> {
     if wanted.len() > MAX_INTERFACES {
         return Err(
-            format!("{} networks are more than the {MAX_INTERFACES} of a container", wanted.len()).into()
+            format!("{} networks exceed the limit of {MAX_INTERFACES} per container", wanted.len()).into()
         );
     }
     check_interfaces(&interface_names(wanted))?;
@@ -164,11 +165,11 @@ fn check_interfaces(names: &[String]) -> Result<(), String> {
             ));
         }
         if !name.chars().all(is_allowed) || RESERVED_INTERFACES.contains(&name.as_str()) {
-            return Err(format!("'{shown}' can't be the name of an interface; choose one such as eth0"));
+            return Err(format!("'{shown}' is not a valid interface name; choose one such as eth0"));
         }
         if names.iter().take(number).any(|other| other == name) {
             return Err(format!(
-                "two interfaces have the name '{shown}'; those without one are eth0, eth1 ..."
+                "two interfaces have the name '{shown}'; unnamed interfaces default to eth0, eth1 ..."
             ));
         }
     }

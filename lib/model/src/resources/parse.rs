@@ -45,7 +45,7 @@ pub fn parse(text: &str, default_role: &Role) -> Result<Resources, ParseResource
                 && std::mem::discriminant(&have.amount) != std::mem::discriminant(&resource.amount)
         });
         if clash {
-            return Err(bad("has another type of value than before"));
+            return Err(bad("has a different value type than an earlier entry"));
         }
         all.add_one(&resource);
     }
@@ -128,7 +128,10 @@ mod tests {
         check("cpus:x", &format!("'cpus:x' has a value that is not a number{tail}"));
         check("cpus:-1", &format!("'cpus:-1' has a value that is negative or too large{tail}"));
         check("ports:[5-3]", &format!("'ports:[5-3]' has a range that ends before it begins{tail}"));
-        check("cpus:1;cpus:[1-2]", &format!("'cpus:[1-2]' has another type of value than before{tail}"));
+        check(
+            "cpus:1;cpus:[1-2]",
+            &format!("'cpus:[1-2]' has a different value type than an earlier entry{tail}"),
+        );
         assert_eq!(parse("mem:1", &Role::new("ops").unwrap()).unwrap().to_string(), "mem(ops):1");
     }
 

@@ -28,7 +28,7 @@ impl FromStr for SecretPath {
         };
         // The text isn't quoted: it may be a value that was given in the wrong place.
         if names.is_empty() || !names.iter().all(is_valid) {
-            return Err("the path of a secret is like /shop/db-password: letters, digits, '-', '_' and '.' \
+            return Err("a secret path must look like /shop/db-password: letters, digits, '-', '_' and '.' \
                         between slashes"
                 .into());
         }

@@ -129,8 +129,10 @@ impl Reader {
     /// Records a route whose hosts or paths can't be read. If it controls access, any other route may get its requests.
     fn skip_route(&mut self, mut problem: Problem, options: &RouteOptions) {
         if options.controls_access() {
-            problem.why =
-                format!("all routes of the app are closed, since this one restricts access: {}", problem.why);
+            problem.why = format!(
+                "all routes of the app are closed, because an access restriction can't be enforced: {}",
+                problem.why
+            );
             self.all_closed = Some(self.found.close(problem));
         } else {
             self.found.close(problem);

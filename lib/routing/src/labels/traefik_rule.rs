@@ -60,7 +60,7 @@ impl Alternative {
 
 fn put<T>(into: &mut Vec<T>, values: Vec<T>, what: &str) -> Result<(), String> {
     if !into.is_empty() && !values.is_empty() {
-        return Err(format!("a request can't have two {what} at a time; join them with ||"));
+        return Err(format!("a request can't match two {what} at a time; join them with ||"));
     }
     into.extend(values);
     Ok(())

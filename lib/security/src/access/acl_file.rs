@@ -198,7 +198,7 @@ impl Reader {
                 self.remark(&at, format!("no role can be named {role}; eng/% covers all below eng"));
             }
             if action == Action::MarkAgentGone {
-                self.remark(&at, "this rule never applies: this list is about all agents at once");
+                self.remark(&at, "this rule never applies: this list applies to all agents together");
             } else if row.kind == ObjectKind::Whole {
                 self.error(&at, "only {\"type\": \"ANY\"} or {\"type\": \"NONE\"} is allowed here");
             }
@@ -239,7 +239,7 @@ impl Reader {
             "NONE" => Some(Entity::None),
             "SOME" => {
                 if values.is_empty() {
-                    self.remark(&place, "this names nothing, so the rule never applies");
+                    self.remark(&place, "this list is empty, so the rule never applies");
                 }
                 Some(Entity::Some(values))
             }
@@ -269,12 +269,12 @@ impl Reader {
                 let texts: Option<Vec<String>> =
                     list.iter().map(|one| one.as_str().map(str::to_owned)).collect();
                 if texts.is_none() {
-                    self.error(&place, "expected texts in quotes");
+                    self.error(&place, "expected quoted strings");
                 }
                 texts
             }
             Some(_) => {
-                self.error(&place, "expected a list of texts");
+                self.error(&place, "expected a list of strings");
                 None
             }
         }

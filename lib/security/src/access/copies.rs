@@ -8,8 +8,9 @@ const MAX_VERSION: u64 = 1 << 53;
 
 impl AccessRecord {
     /// Advice after the loss of a registry, for log messages.
-    pub const LOSS_REMEDY: &str = "Restore the registry from a backup (tepui registry import). To open the cluster on \
-                                   purpose, stop the masters and run: tepui registry reset-access";
+    pub const LOSS_REMEDY: &str = "Restore the registry from a backup (tepui registry import). To disable \
+                                   access control instead, stop the masters and run: tepui registry \
+                                   reset-access";
 
     /// Whether this copy is newer than the master's grants, and restricts something.
     pub fn is_ahead_of(&self, of_master: &AccessRecord) -> bool {

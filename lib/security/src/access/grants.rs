@@ -223,7 +223,7 @@ impl Grants {
         for member in add {
             match member.parse()? {
                 Who::Name(member) => members.insert(member),
-                other => return Err(format!("{other} can't be a member: teams consist of names")),
+                other => return Err(format!("{other} can't be a member: members must be user names")),
             };
         }
         if let Some(member) = remove.iter().find(|member| !members.remove(*member)) {

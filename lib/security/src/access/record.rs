@@ -151,7 +151,8 @@ impl AccessRecord {
         if new.to_json().len() > MAX_RECORD {
             let most = MAX_RECORD >> 10;
             return Err(format!(
-                "Grants, teams and policies would exceed {most} KiB; grant roles to teams, or higher up"
+                "Grants, teams and policies would exceed {most} KiB; grant roles to teams, or at parent \
+                 paths"
             ));
         }
         if change.path().is_root() && !new.has_admin(author, logins) {

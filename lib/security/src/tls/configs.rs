@@ -119,5 +119,5 @@ fn bad_pair(cert: &Path, key: &Path, why: &Error) -> TlsError {
 }
 
 fn unusable(_: Error) -> TlsError {
-    TlsError::Missing("the TLS library knows no version of the protocol that can be used")
+    TlsError::Missing("no supported TLS protocol version is available")
 }

@@ -234,7 +234,7 @@ impl ClientTls {
         if !self.master_names.is_empty() && !Certificate::of_peer(stream.get_ref().1).is_some_and(has_name) {
             let names = self.master_names.join(", ");
             if names == SERVER_URI {
-                return Err(io::Error::other("its certificate is not that of a server of this cluster"));
+                return Err(io::Error::other("its certificate does not belong to a server of this cluster"));
             }
             return Err(io::Error::other(format!(
                 "the server's certificate has none of the names in --ssl_master_names: {names}"

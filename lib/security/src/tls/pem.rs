@@ -13,7 +13,7 @@ use crate::file::{BadFile, read, read_secret};
 /// Flag with this process' certificate.
 pub(super) const CERT: &str = "ssl_cert_file";
 /// Description of the expected files for error messages.
-const PEM: &str = "a file in PEM";
+const PEM: &str = "a PEM file";
 /// Maximum number of files of a CA directory that are read.
 const MAX_CA_FILES: usize = 1000;
 

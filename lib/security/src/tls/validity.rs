@@ -37,7 +37,7 @@ impl Validity {
     pub fn warning(self, now: u64) -> Option<String> {
         let warning_time = ((self.until - self.from) / WARNING_FRACTION).min(MAX_WARNING_TIME);
         if now < self.from {
-            Some(format!("is not valid before {} from now", span(self.from - now)))
+            Some(format!("is not valid for another {}", span(self.from - now)))
         } else if now > self.until {
             Some(format!("expired {} ago", span(now - self.until)))
         } else if self.until - now < warning_time {
@@ -136,7 +136,7 @@ mod tests {
         assert_eq!(of(1, 3 * 3600), None);
         assert_eq!(of(1, 2 * 3600).unwrap(), "expires in 2 h");
         let validity = Validity { from: 1000, until: 5000 };
-        assert_eq!(validity.warning(400).unwrap(), "is not valid before 10 min from now");
+        assert_eq!(validity.warning(400).unwrap(), "is not valid for another 10 min");
         assert_eq!(validity.warning(5000).unwrap(), "expires in 0 s");
         assert_eq!(validity.warning(5001).unwrap(), "expired 1 s ago");
     }

@@ -35,7 +35,7 @@ model::flags! {
         /// File with a line of JSON for each requested change: who, from where, what, allowed or not. Default:
         /// audit.log in --work_dir; without that the last 1000 lines are kept in memory.
         audit_log: Option<PathBuf>,
-        /// Size of the audit log and its predecessor with the suffix .1 together, at least 64KB. 0 turns the log off.
+        /// Combined size limit of the audit log and its rotated file (.1), at least 64KB. 0 turns the log off.
         audit_log_max_size: String = "100MB",
         /// Maximum number of refused changes of each client, as N/duration or off. Further ones get 429 instead of 401
         /// or 403, and the audit log only counts them. Allowed requests are never affected.

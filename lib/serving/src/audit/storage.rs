@@ -106,7 +106,8 @@ impl Storage {
         }
         let now = self.append(path, &mut entries).err().map(|why| {
             format!(
-                "the audit log {} can't be written: {why}; changes go on, and are only counted",
+                "the audit log {} can't be written: {why}; changes are still applied, but are counted \
+                 instead of logged",
                 path.display()
             )
         });

@@ -27,7 +27,7 @@ pub enum FilesError {
     #[error("{0}")]
     Bad(String),
     /// Not found; 404.
-    #[error("'{0}' is not there")]
+    #[error("'{0}' does not exist")]
     Missing(String),
     /// Rotation has removed the requested output; 410.
     #[error("Log rotation has removed this part of {name}; it continues at offset {next}")]
@@ -123,11 +123,11 @@ pub fn segments(path: &str) -> Vec<&str> {
 /// The path is invalid or leads out of the directory (400), or there is no such virtual path (404).
 pub fn find(attached: &AttachedPaths, path: &str) -> Result<ResolvedPath, FilesError> {
     if path.len() > MAX_PATH || path.contains('\0') {
-        return Err(FilesError::Bad("The path is too long or holds a zero byte".to_owned()));
+        return Err(FilesError::Bad("The path is too long or contains a NUL byte".to_owned()));
     }
     let segments = segments(path);
     if segments.contains(&"..") {
-        return Err(FilesError::Bad(format!("'{path}' leads outside the shared directory")));
+        return Err(FilesError::Bad(format!("'{path}' resolves outside the shared directory")));
     }
     for length in (1..=segments.len()).rev() {
         let prefix = format!("/{}", segments[..length].join("/"));
@@ -226,7 +226,7 @@ impl ResolvedPath {
         match error {
             Errno::NOENT | Errno::NOTDIR => FilesError::Missing(self.path.clone()),
             Errno::XDEV | Errno::LOOP => {
-                FilesError::Bad(format!("'{}' leads outside the shared directory", self.path))
+                FilesError::Bad(format!("'{}' resolves outside the shared directory", self.path))
             }
             Errno::NAMETOOLONG | Errno::INVAL => {
                 FilesError::Bad(format!("'{}' is not a valid path", self.path))

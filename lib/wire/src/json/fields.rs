@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
         if number::token(token.as_bytes()) != Some(token.len()) {
             return self.field_error("expected a number");
         }
-        number::integer(&token).map_or_else(|| self.field_error("out of range or not whole"), Ok)
+        number::integer(&token).map_or_else(|| self.field_error("out of range or not an integer"), Ok)
     }
 
     pub fn message<M: V1Message>(&mut self) -> Result<M, JsonError> {

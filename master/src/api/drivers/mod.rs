@@ -119,7 +119,7 @@ impl Drivers {
             return not_found("This master was started with --no-libmesos");
         }
         if ![PROCESS, AUTHENTICATOR].contains(&&*envelope.receiver) {
-            return not_found("A message is for another process than the master");
+            return not_found("The message is not addressed to the master");
         }
         // A firewall rule against schedulers is one against drivers, too.
         self.api.guard.admit(&request, None, |listed| routes::find(listed) == Ok(Route::Scheduler))?;
@@ -145,7 +145,8 @@ impl Drivers {
         let api = &self.api;
         leader_readiness::wait(&api.about, &api.leading, &api.leader).await;
         let epoch = api.handle.epoch().filter(|_| *api.leading.borrow());
-        epoch.ok_or_else(|| "this master doesn't lead; give the driver the masters' zk:// URL".to_owned())
+        epoch
+            .ok_or_else(|| "this master is not the leader; give the driver the masters' zk:// URL".to_owned())
     }
 
     fn logins(&self) -> Logins {

@@ -84,7 +84,7 @@ pub(super) async fn handle(
         Ok(opened) => opened,
         Err(refusal) => {
             earlier.inspect(|session| session.set_replaced(false));
-            let why = refusal.ok_or("this master no longer leads")?;
+            let why = refusal.ok_or("this master is no longer the leader")?;
             return link.send_last(&error(&why)).await.map_err(|why| why.to_string());
         }
     };

@@ -136,7 +136,7 @@ pub(super) fn on_elected(state: &mut State, records: MaintenanceRecords) {
 
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: MaintenanceAction) {
     if state.maintenance.queue.calls.len() >= MAX_QUEUED_CALLS {
-        let why = format!("{MAX_QUEUED_CALLS} calls about maintenance wait for the registry; try again");
+        let why = format!("{MAX_QUEUED_CALLS} maintenance calls are waiting for the registry; try again");
         return state.answer(call.id, Err(CallError::Conflict(why)));
     }
     state.maintenance.queue.calls.push_back((call.id, call.caller.name.clone(), action));

@@ -65,7 +65,7 @@ fn choose(
         .ok()
         .filter(|address| (subnet.first()..=subnet.last()).contains(address) && *address != network.gateway);
     let address = address.ok_or_else(|| {
-        format!("'{}' can't belong to a container in network '{name}' ({subnet})", text.escape_default())
+        format!("'{}' can't be assigned to a container in network '{name}' ({subnet})", text.escape_default())
     })?;
     let mut others = network.agents.iter().filter(|(other, _)| *other != agent);
     let owner = others.find(|(_, member)| member.chosen.contains(&address) || member.has_in_block(address));
@@ -74,7 +74,7 @@ fn choose(
     let what = if member.chosen.contains(&address) {
         format!("{address} of network '{name}' belongs to a task on agent {hostname}")
     } else {
-        format!("{address} of network '{name}' is in a block of addresses of agent {hostname}")
+        format!("{address} of network '{name}' is in an address block of agent {hostname}")
     };
     Err(format!("{what}; choose another one{}", advice(state, owner)))
 }
@@ -85,7 +85,8 @@ fn full(state: &State, network: &Network, name: &str) -> String {
     let advice = away.map(|agent| advice(state, agent)).unwrap_or_default();
     let range = network.range;
     format!(
-        "network '{name}' has no free address left in {range}; end tasks in it, or create a larger network{advice}"
+        "network '{name}' has no free address left in {range}; stop tasks in it, or create a larger \
+         network{advice}"
     )
 }
 
@@ -95,8 +96,8 @@ fn advice(state: &State, agent: &AgentId) -> String {
         return String::new();
     }
     format!(
-        ". Agent {} is away. If its host is gone for good, an operator frees its addresses with the call \
-         MARK_AGENT_GONE for agent {agent}",
+        ". Agent {} is disconnected. If its host is gone for good, an operator frees its addresses with \
+         the call MARK_AGENT_GONE for agent {agent}",
         state.agents.display_name(agent)
     )
 }

@@ -68,8 +68,8 @@ pub(super) fn remove(
     }
     let users: Vec<String> = users.into_iter().collect();
     Err(CallError::Conflict(format!(
-        "tasks use network '{name}' on {}; end them first. Agents that are away keep their addresses until they come \
-         back or are marked gone",
+        "tasks use network '{name}' on {}; stop them first. Disconnected agents keep their addresses until \
+         they reconnect or are marked gone",
         users.join(", ")
     )))
 }

@@ -205,7 +205,7 @@ fn denied_addresses_are_assigned_once_free() {
     assert_eq!(cluster.registry.networks["vnet1"].agents.len(), 1);
     cluster.needs(1, 2, vec![need("vnet1", 1, &[])]);
     assert_eq!(cluster.assigned(2), "1: vnet1 +10.0.0.5 peer 10.9.0.1:4789 no 10.0.0.250 no 10.0.0.1 no x");
-    let reason = "10.0.0.250 of network 'vnet1' is in a block of addresses of agent a1; choose another one";
+    let reason = "10.0.0.250 of network 'vnet1' is in an address block of agent a1; choose another one";
     assert_eq!(cluster.reason(2), reason);
     // What helps if the other agent is lost.
     cluster.step(Event::LinkLost { link: LinkId(1) });
@@ -245,7 +245,10 @@ fn agents_keep_their_stored_blocks_after_failover() {
     cluster.reregister(2, 12);
     cluster.needs(12, 1, vec![need("vnet1", 1, &["10.0.0.5"])]);
     assert_eq!(cluster.assigned(12), "1: vnet1 10.0.0.239-10.0.0.246 peer 10.9.0.1:4789 no 10.0.0.5");
-    assert!(cluster.reason(12).contains("on agent a1;") && cluster.reason(12).contains("Agent a1 is away"));
+    assert!(
+        cluster.reason(12).contains("on agent a1;")
+            && cluster.reason(12).contains("Agent a1 is disconnected")
+    );
     // The agent has registered, but its needs aren't known yet.
     cluster.reregister(1, 11);
     assert_eq!(cluster.assigned(11), "nothing");
@@ -355,14 +358,14 @@ fn new_network_settings_are_defaulted_and_validated() {
     assert_eq!((valid.range.to_string().as_str(), valid.vni), ("10.0.0.128-10.0.0.254", Some(5)));
     let labels = [("a".to_owned(), "b".repeat(257))].into();
     for (refused, words) in [
-        (with("10.0.1.1", "", 0), "the gateway '10.0.1.1' is none of the addresses"),
+        (with("10.0.1.1", "", 0), "the gateway '10.0.1.1' is outside the usable range"),
         (with("10.0.0.255", "", 0), "the gateway '10.0.0.255'"),
         (with("", "10.0.1.0-10.0.1.9", 0), "is not within the subnet 10.0.0.0/24"),
         (with("", "10.0.0.1-10.0.0.1", 0), "the range has no address for containers"),
         (with("", "10.0.0.0-10.0.0.0", 0), "the range has no address for containers"),
         (NewNetwork::parse(&NamedNetwork { labels, ..new_network("a", "10.0.0.0/24") }), "at most 256 bytes"),
         (with("", "", 1 << 24), "the vni 16777216 is larger"),
-        (NewNetwork::parse(&new_network("a/b", "10.0.0.0/24")), "can't be the name of a network"),
+        (NewNetwork::parse(&new_network("a/b", "10.0.0.0/24")), "is not a valid network name"),
         (NewNetwork::parse(&new_network("a", "")), "the subnet is missing"),
         (NewNetwork::parse(&new_network("a", "10.0.0.0/30")), "from /8 to /29"),
         (NewNetwork::parse(&new_network("a", "10.0.0.0/8")), "overlaps 10.215.0.0/16"),

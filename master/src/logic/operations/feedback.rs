@@ -51,7 +51,7 @@ pub(in crate::logic) fn on_report(state: &mut State, agent: &AgentId, reported: 
     let reported: BTreeMap<OperationKey, v1::Operation> = reported.into_iter().filter_map(with_key).collect();
     for (key, row) in state.operations.on(agent).into_iter().filter(|(key, _)| !reported.contains_key(key)) {
         if row.is_pending() {
-            let why = "The agent came back without the operation, which has changed nothing";
+            let why = "The agent reregistered without the operation, so it was not applied";
             let status = row.status(OperationState::OperationDropped, Some(why));
             finish(state, &key, status.clone());
             send(state, &row, status);

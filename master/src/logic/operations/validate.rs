@@ -98,7 +98,8 @@ pub(super) fn validate(
         .map_err(Refusal::Invalid)?;
     by_acls.map_err(Refusal::Denied)?;
     if !agent.facts.has_capability(AGENT_CAPABILITY) {
-        let why = "The agent is older than its master and has no reservations or volumes: upgrade it";
+        let why =
+            "The agent is older than its master and doesn't support reservations or volumes: upgrade it";
         return Err(Refusal::Invalid(why.to_owned()));
     }
     within_limits(state, agent, requester, operation).map_err(Refusal::Invalid)?;
@@ -482,7 +483,7 @@ fn volumes_stay_apart(agent: &Agent, steps: &[Conversion]) -> Result<(), String>
     let moved: Vec<&Resource> =
         steps.iter().filter(gives_volume).flat_map(|step| step.taken.volumes()).collect();
     if moved.iter().map(|volume| volume.volume_id()).collect::<BTreeSet<_>>().len() < moved.len() {
-        return Err("Volumes with the same id must get their new reservations one by one".to_owned());
+        return Err("Volumes with the same id must have their reservations updated one at a time".to_owned());
     }
     checkpoint_fits(agent, &total)
 }

@@ -121,7 +121,8 @@ fn check_discovery(
         let mut labels = port.labels.iter().flat_map(|all| &all.labels);
         let is_on_host = has_no_address || labels.any(|it| it.key == "network-scope" && it.value() == "host");
         if is_on_host && !own.iter().any(|range| (range.begin..=range.end).contains(&port.number.into())) {
-            let what = format!("the task announces the host port {} without having it", port.number);
+            let what =
+                format!("the task announces the host port {} but has not been allocated it", port.number);
             restrictions.require(Rule::ClusterAccess, what)?;
         }
     }

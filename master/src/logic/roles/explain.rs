@@ -121,7 +121,7 @@ impl State {
                     let amounts = amounts_text(amounts);
                     let has = amounts_text(&has);
                     notes.push(format!(
-                        "Role {role} has a {kind} of {amounts}; used, reserved or offered are {has}."
+                        "Role {role} has a {kind} of {amounts}; used, reserved or offered: {has}."
                     ));
                 }
             }
@@ -130,7 +130,7 @@ impl State {
             notes.push("No agent is registered.".to_owned());
         }
         for (count, state) in [
-            (self.agents.recovered().len(), "not back since the election"),
+            (self.agents.recovered().len(), "not reregistered since the election"),
             (self.agents.unreachable().len(), "unreachable"),
         ] {
             if count > 0 {
@@ -228,9 +228,7 @@ fn describe(
     match obstacle {
         Obstacle::NothingFree => ("in_use", "nothing is free".to_owned()),
         Obstacle::Disconnected => ("disconnected", format!("{framework} is not connected")),
-        Obstacle::Suppressed => {
-            ("suppressed", format!("{framework} wants no offers now: it has suppressed them"))
-        }
+        Obstacle::Suppressed => ("suppressed", format!("{framework} has suppressed offers")),
         Obstacle::Gpus => ("gpus", format!("the agent has GPUs, and {}", lacks("GPU_RESOURCES"))),
         Obstacle::Region => {
             ("region", format!("the agent is in another region, and {}", lacks("REGION_AWARE")))
@@ -263,7 +261,7 @@ fn describe(
             }
             if *missing > Milli::ZERO {
                 text += &format!(
-                    ", and may use {} on agents that aren't back since the election",
+                    ", and may use {} on agents that have not reregistered since the election",
                     amount(missing)
                 );
             }
@@ -279,7 +277,7 @@ fn describe(
         }
         Obstacle::None(resources) => (
             "none",
-            format!("nothing is in the way: the next round can offer {}", text_of(&counted(resources))),
+            format!("nothing blocks offers: the next allocation can offer {}", text_of(&counted(resources))),
         ),
     }
 }

@@ -202,7 +202,7 @@ impl Agents {
         }
         for id in self.registered.keys() {
             if self.recovered.contains(id) || self.unreachable.contains(id) || self.gone.contains_key(id) {
-                return Err(format!("agent {id} is registered and not"));
+                return Err(format!("agent {id} is both registered and unregistered"));
             }
         }
         Ok(())

@@ -306,7 +306,7 @@ impl Tasks {
             }
         }
         match self.unreachable().keys().find(|key| self.contains(*key)) {
-            Some(key) => Err(format!("task {key:?} is both reachable and not")),
+            Some(key) => Err(format!("task {key:?} is both reachable and unreachable")),
             None => Ok(()),
         }
     }

@@ -26,7 +26,7 @@ pub(super) fn check(
     if needs.is_none() && !is_new(state, agent) {
         let hostname = &agent.info.hostname;
         return Err(format!(
-            "Agent {hostname} is older than its master and has no named networks: upgrade it"
+            "Agent {hostname} is older than its master and doesn't support overlay networks: upgrade it"
         ));
     }
     let cni = match needs {
@@ -126,7 +126,7 @@ mod tests {
         assert_eq!((checked(&state, "vnet1"), checked(&state, "calico")), (Ok(()), Ok(())));
         step(&mut state, Timestamp::ZERO + NEEDS_TIMEOUT, Event::Pong { link: LinkId(1), problem: None });
         let why = checked(&state, "vnet1").unwrap_err();
-        assert_eq!(why, "Agent a1 is older than its master and has no named networks: upgrade it");
+        assert_eq!(why, "Agent a1 is older than its master and doesn't support overlay networks: upgrade it");
         assert_eq!(checked(&state, "mesos-bridge"), Ok(()));
     }
 }

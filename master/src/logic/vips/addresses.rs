@@ -50,7 +50,7 @@ impl Decisions {
     /// Logs why a framework's tasks aren't behind an address, once.
     pub(super) fn log_problem(&mut self, name: &VirtualName, framework: &FrameworkId, why: &str) {
         if self.logged.insert((name.clone(), framework.clone())) {
-            tracing::warn!(framework_id = %framework, "tasks of this framework aren't behind the VIP {name}: {why}");
+            tracing::warn!(framework_id = %framework, "tasks of this framework are not backends of the VIP {name}: {why}");
         }
     }
 }

@@ -45,8 +45,8 @@ impl StoredVip {
         let host = instance.host;
         if address.is_ipv4() != host.is_ipv4() {
             return Some(format!(
-                "connections to {address} can't lead to {host}, the address of the agent: choose an address of the \
-                 same IP version"
+                "connections to {address} can't be routed to {host}, the address of the agent: choose an \
+                 address of the same IP version"
             ));
         }
         let owner = self.owner.as_ref().filter(|owner| !owner.admits(framework, instance))?;

@@ -167,7 +167,7 @@ impl Switch {
         run_in(&self.namespace, || {
             if !interface.ports.is_empty() {
                 let withdrawn = withdraw_ports(interface);
-                withdrawn.map_err(Error::of("take back the ports of a container"))?;
+                withdrawn.map_err(Error::of("unmap the ports of a container"))?;
             }
             let removed = remove_interface(&route_socket()?, interface);
             removed.map_err(Error::of("remove the interface of a container"))
@@ -211,7 +211,7 @@ fn restore_bridge(socket: &Netlink, network: &OverlayNetwork, mtu: u32) -> Resul
         })
         .map_err(|errno| match errno {
             Errno::OPNOTSUPP => Error::NoDevices("bridge"),
-            _ => Error::of("make a bridge")(errno),
+            _ => Error::of("create a bridge")(errno),
         })
 }
 
@@ -305,7 +305,7 @@ fn create_interface(
     };
     pair.create(socket).map_err(|errno| match errno {
         Errno::EXIST => Error::InterfaceExists(interface.name.clone()),
-        _ => Error::of("make the interface of a container")(errno),
+        _ => Error::of("create the interface of a container")(errno),
     })
 }
 

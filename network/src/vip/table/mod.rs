@@ -137,7 +137,7 @@ impl VipTable {
         let filter = filter_socket()?;
         let socket = route_socket()?;
         let ports = HostPorts::read(&filter, &socket, self.own, published)
-            .map_err(Error::of("look at the mapped ports of this host"))?;
+            .map_err(Error::of("read the mapped ports of this host"))?;
         let services = self.wanted.iter().flat_map(|(_, services)| services);
         let services: Services =
             services.map(|(service, all)| (*service, ports.locate_all(service.protocol, all))).collect();
@@ -215,11 +215,11 @@ impl VipTable {
     ) -> Result<(), Error> {
         if !self.is_routed {
             let is_used = routes::is_used_elsewhere(socket, range);
-            if is_used.map_err(Error::of("look at the routes of the host"))? {
+            if is_used.map_err(Error::of("read the host's routes"))? {
                 return Err(Error::VipRangeInUse(range));
             }
         }
-        routes::add_vip_route(socket, range, source).map_err(Error::of("make a route"))?;
+        routes::add_vip_route(socket, range, source).map_err(Error::of("add a route"))?;
         self.is_routed = true;
         Ok(())
     }

@@ -59,7 +59,7 @@ pub(super) fn status(mut target: Target) -> Result<u16, String> {
 
 fn send_request(target: &Target) -> Result<Response, String> {
     let Target { address, tls, path } = target;
-    let failed = |error: io::Error| format!("{address} gives no answer: {error}");
+    let failed = |error: io::Error| format!("{address} did not respond: {error}");
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: tepui-check\r\nAccept: */*\r\nConnection: close\r\n\r\n"
     );
@@ -245,6 +245,6 @@ mod tests {
         let circle = "/health HTTP/1.1 302 Found\r\nLocation: /health\r\n\r\n";
         assert!(of(vec![circle; 51]).unwrap_err().contains("redirects"));
         assert!(of(vec!["/health nonsense\r\n"]).unwrap_err().contains("HTTP"));
-        assert!(of(vec!["/health "]).unwrap_err().contains("gives no answer"));
+        assert!(of(vec!["/health "]).unwrap_err().contains("did not respond"));
     }
 }

@@ -148,10 +148,9 @@ impl RepeatedCheck {
                         Outcome::failed(why)
                     }
                 },
-                Effect::Abort => Outcome::failed(format!(
-                    "there was no result after {:?}",
-                    self.check.timeout.unwrap_or_default()
-                )),
+                Effect::Abort => {
+                    Outcome::failed(format!("timed out after {:?}", self.check.timeout.unwrap_or_default()))
+                }
             }
         };
         exiting.extend(self.attempt.take().map(|attempt| attempt.command));

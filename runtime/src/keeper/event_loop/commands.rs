@@ -68,7 +68,7 @@ impl EventLoop<'_> {
     fn send_signal(&self, signal: i32) -> Result<(), Failure> {
         let refused = |message: String| Err(Failure::refused(Stage::Exec, message));
         if !matches!(self.lifecycle.state(), State::Running { .. } | State::Ending { .. }) {
-            return refused("the container's command doesn't run".to_owned());
+            return refused("the container's command is not running".to_owned());
         }
         if signal == init::END_ALL {
             return refused(format!("signal {signal} can't be sent to a container's command"));

@@ -213,7 +213,7 @@ impl<'a> EventLoop<'a> {
         }
         match poll(&mut fds, self.poll_timeout().as_ref()) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => tracing::error!(%error, "the keeper can't wait"),
+            Err(error) => tracing::error!(%error, "the keeper failed to poll for events"),
         }
         let ready = fds.iter().zip(wakes).filter(|(fd, _)| !fd.revents().is_empty());
         ready.map(|(_, wake)| wake).collect()
@@ -336,7 +336,7 @@ impl<'a> EventLoop<'a> {
             linux::send_signal(self.first.pidfd.as_fd(), init::END_ALL)?;
         }
         self.cgroups.terminate(self.stop_signal, spared.as_slice()).or_else(|error| {
-            tracing::warn!(error = chain(&error), "only the command's own process is told to end");
+            tracing::warn!(error = chain(&error), "only the command's main process is signalled");
             linux::send_signal(self.first.pidfd.as_fd(), self.stop_signal)
         })
     }
@@ -462,7 +462,7 @@ impl<'a> EventLoop<'a> {
             );
         }
         let oom_kills = self.cgroups.oom_kills().unwrap_or_else(|error| {
-            tracing::warn!(error = chain(&error), "can't tell whether memory ran out");
+            tracing::warn!(error = chain(&error), "can't determine whether an OOM kill occurred");
             0
         });
         let (started_at_ms, started) = self.started_at;

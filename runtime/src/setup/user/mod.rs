@@ -152,7 +152,7 @@ impl NameOrId {
         let canonical = text == "0" || !text.starts_with('0');
         match text.parse() {
             Ok(number) if canonical && number != UNCHANGED_ID => Ok(Self::Number(number)),
-            _ => Err(format!("it holds digits that are not a number from 0 to {}", UNCHANGED_ID - 1)),
+            _ => Err(format!("a numeric id must be from 0 to {}", UNCHANGED_ID - 1)),
         }
     }
 }
@@ -245,7 +245,7 @@ fn read(root: BorrowedFd<'_>, path: &str) -> io::Result<String> {
     let file = find(root, path, flags)?;
     let again = fstat(&file)?;
     if (again.st_dev, again.st_ino) != (stat.st_dev, stat.st_ino) {
-        return Err(io::Error::other("it was exchanged while being read"));
+        return Err(io::Error::other("it was replaced while being read"));
     }
     let mut bytes = Vec::new();
     File::from(file).take(MAX_FILE).read_to_end(&mut bytes)?;

@@ -30,7 +30,7 @@ model::flags! {
         passphrase: PassphraseFlag,
         /// Work directory of the new server. It must not have the state of a server.
         work_dir: PathBuf = "/var/lib/tepui/server",
-        /// Address of the new server. Default: that of the route to the former servers.
+        /// Address of the new server. Default: the source address of the route to the former servers.
         ip: Option<IpAddr>,
         /// Only verify the file and the passphrase, and show what the backup contains.
         dry_run: bool,

@@ -65,7 +65,7 @@ impl Snapshot {
     /// The error leaves out the parser's message, which could quote a key.
     pub(super) fn decode(json: &[u8]) -> anyhow::Result<Snapshot> {
         serde_json::from_slice(json).map_err(|_| {
-            anyhow!("the backup has unknown content; use the version of tepui that the servers ran")
+            anyhow!("the backup has unrecognized content; use the version of tepui that the servers ran")
         })
     }
 

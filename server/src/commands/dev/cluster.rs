@@ -292,7 +292,7 @@ async fn start_master(
 fn add_addresses(plans: &[AgentPlan]) -> Option<HostAddresses> {
     let held = HostAddresses::hold(plans.iter().map(AgentPlan::ip_number));
     held.inspect_err(
-        |error| tracing::warn!(%error, "tasks are at localhost: can't add an address to this host"),
+        |error| tracing::warn!(%error, "using localhost for tasks: can't add an address to this host"),
     )
     .ok()
 }

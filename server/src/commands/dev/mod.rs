@@ -41,27 +41,27 @@ model::flags! {
         /// Number of additional agents whose resources are reserved for the role slave_public, as in DC/OS. Apps
         /// run there if their acceptedResourceRoles have it.
         public_agents: u8 = "0",
-        /// Port of the master. Default: that of the last start, or 5050, or the next free one.
+        /// Port of the master. Default: the previously used port, or 5050, or the next free one.
         port: Option<u16>,
-        /// Port of the agents, each of which has an address of its own. Default: that of the last start, or 5051, or
+        /// Port of the agents, each of which has an address of its own. Default: the previously used port, or 5051, or
         /// the next free one.
         agent_port: Option<u16>,
-        /// Port of Marathon's API. Default: that of the last start, or 8080, or the next free one.
+        /// Port of Marathon's API. Default: the previously used port, or 8080, or the next free one.
         marathon_port: Option<u16>,
-        /// Port of Chronos' API. Default: that of the last start, or 4400, or the next free one.
+        /// Port of Chronos' API. Default: the previously used port, or 4400, or the next free one.
         chronos_port: Option<u16>,
-        /// Port of the name server. Default: that of the last start, or 8053, or the next free one.
+        /// Port of the name server. Default: the previously used port, or 8053, or the next free one.
         dns_port: Option<u16>,
-        /// Port of its HTTP API. Default: that of the last start, or 8123, or the next free one.
+        /// Port of the DNS server's HTTP API. Default: the previously used port, or 8123, or the next free one.
         dns_http_port: Option<u16>,
-        /// Port of the gateway. Default: that of the last start, or 8000, or the next free one.
+        /// Port of the gateway. Default: the previously used port, or 8000, or the next free one.
         gateway_port: Option<u16>,
-        /// Ingress port of the gateway, which routes to apps by host name. Default: that of the last start, or 8081, or
-        /// the next free one.
+        /// Ingress port of the gateway, which routes to apps by host name. Default: the previously used port, or 8081,
+        /// or the next free one.
         ingress_port | visitors_port: Option<u16>,
         /// Start a ZooKeeper server, too, if ZooKeeper is installed. The cluster itself doesn't need it.
         ensemble: bool = "true",
-        /// Port of the ZooKeeper server. Default: that of the last start, or 2181, or the next free one.
+        /// Port of the ZooKeeper server. Default: the previously used port, or 2181, or the next free one.
         ensemble_port: Option<u16>,
         /// Directory for the sockets and exit records of containers. Default: /run/tepui/dev-<agent_port>.
         runtime_dir: Option<PathBuf>,

@@ -61,7 +61,8 @@ impl<'a> Port<'a> {
         let remedy = if self.flag.is_given() {
             format!("choose another port, or leave out --{flag} to use a free one")
         } else {
-            "the last start in this --work_dir had that port: end the other process, or choose another --work_dir"
+            "the last start in this --work_dir used that port: stop the other process, or choose another \
+             --work_dir"
                 .to_owned()
         };
         failed(anyhow::anyhow!("--{flag}={port}: another process listens on {ip}:{port}; {remedy}"))

@@ -54,7 +54,7 @@ pub(super) fn arguments() -> [Arg; 3] {
         argument(
             "agents",
             "HOSTS",
-            "Pull on agents of the cluster instead of here: all, or host names or ids with commas.",
+            "Pull on agents of the cluster instead of here: all, or comma-separated host names or ids.",
         )
         .conflicts_with_all(LOCAL_FLAGS),
         argument(

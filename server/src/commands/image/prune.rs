@@ -49,7 +49,7 @@ pub async fn run(store: &ImageStore, flags: &Flags) -> Result<(), CommandError> 
     let mut out = print::Stdout;
     report_lines(&report, dry_run).iter().try_for_each(|line| writeln!(out, "{line}")).map_err(failed)?;
     if unused_for.is_none() {
-        print::note("images stay; --all also removes images that no container uses");
+        print::note("images were kept; --all also removes images that no container uses");
     }
     Ok(())
 }

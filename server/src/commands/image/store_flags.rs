@@ -15,7 +15,7 @@ model::flags! {
     pub struct StoreFlags {
         /// Directory of the image store, as the agent's --docker_store_dir. Default: images in --work_dir.
         store | docker_store_dir: Option<PathBuf>,
-        /// --work_dir of the agent or of `tepui dev`. Default: tepui-dev in this directory if it is there,
+        /// --work_dir of the agent or of `tepui dev`. Default: tepui-dev in this directory if it exists,
         /// /var/lib/tepui, or that of an agent that runs on this machine.
         work_dir: Option<PathBuf>,
         /// Master to ask for this machine's agent, if neither --store nor --work_dir is given; also for a pull with --agents.
@@ -90,7 +90,7 @@ pub fn check_store(flags: &Flags, root: &Path) -> Result<(), CommandError> {
     match [store, work_dir].into_iter().find(Setting::is_given) {
         Some(flag) => Err(flag.invalid(none).into()),
         None => Err(failed(anyhow!(
-            "{none}, and no agent on this machine answers that has one; name its directory with --work_dir"
+            "{none}, and no running agent on this machine reports one; specify its directory with --work_dir"
         ))),
     }
 }

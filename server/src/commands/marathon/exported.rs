@@ -76,7 +76,7 @@ impl Exported {
         let id = name.filter(|name| !name.is_empty()).map(|name| group.resolve(name));
         if id.is_none() {
             let what = Value::Object(definition.clone()).to_string().chars().take(60).collect();
-            self.refused.push((what, "it has no id, as apps and groups do".to_owned()));
+            self.refused.push((what, "it has no id, which apps and groups require".to_owned()));
         }
         id
     }

@@ -27,7 +27,7 @@ use super::exported::Exported;
 model::flags! {
     pub struct ImportFlags {
         marathon: MarathonFlag,
-        /// Create nothing: only ask whether each app could be created.
+        /// Only validate each app; create nothing.
         dry_run: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
@@ -77,7 +77,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let exported = Exported::read(&bytes).map_err(|why| failed(anyhow!("{name}: {why}")))?;
         let outcomes = import(&marathon, exported, is_dry).await.map_err(failed)?;
         if outcomes.is_empty() {
-            Err(failed(anyhow!("{name}: there are no apps and groups in it")))
+            Err(failed(anyhow!("{name}: it contains no apps or groups")))
         } else {
             Ok(outcomes)
         }
@@ -103,10 +103,7 @@ fn read(path: &str) -> Result<(String, Vec<u8>), CommandError> {
     let unread = |error| format!("{name}: can't be read: {error}; the URL of a Marathon begins with http://");
     let bytes = read_up_to(path, MAX_FILE as u64).map_err(|error| usage(unread(error)))?;
     if bytes.len() > MAX_FILE {
-        return Err(failed(anyhow!(
-            "{name}: longer than {} MB, which is more than all apps need",
-            MAX_FILE >> 20
-        )));
+        return Err(failed(anyhow!("{name}: larger than the limit of {} MB", MAX_FILE >> 20)));
     }
     Ok((name.to_owned(), bytes))
 }

@@ -51,7 +51,7 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
     };
     if credential.non_empty().or(token_file.non_empty()).is_some() {
         return Err(usage(
-            "give --credential, --token_file or --mesos_authentication_principal with a secret, only one",
+            "give only one of --credential, --token_file, and --mesos_authentication_principal with a secret",
         ));
     }
     let Some(principal) = principal else {

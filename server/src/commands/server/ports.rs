@@ -87,7 +87,7 @@ fn remedy(kind: ErrorKind, flag: &str) -> String {
     match kind {
         ErrorKind::PermissionDenied => format!("run this command as root, or give another --{flag}"),
         ErrorKind::AddrNotAvailable => {
-            "a server can't change its address, so give this one back to the host".to_owned()
+            "a server can't change its address, so assign this address to the host again".to_owned()
         }
         _ => format!(
             "stop the program that uses the port (`ss -lntup` shows it), which may be another tepui, or give another --{flag}"

@@ -133,7 +133,8 @@ fn component_problems(probe: &Probe) -> Vec<String> {
         && let Some(total) = probe.get("mesos_tepui_disk_total_bytes")
         && free < MIN_FREE_BYTES.min(total * MIN_FREE_SHARE)
     {
-        problems.push(format!("only {:.0} MB are free on the disk of --work_dir; make room", free / 1e6));
+        problems
+            .push(format!("only {:.0} MB are free on the disk of --work_dir; free some space", free / 1e6));
     }
     problems
 }
@@ -145,7 +146,7 @@ fn leader_problems(facts: &Facts) -> Vec<String> {
             Some(server) => format!("the server {server}"),
             None => "a majority of the ZooKeeper servers".to_owned(),
         };
-        return vec![format!("no master leads, so no task can start; it needs {needs}")];
+        return vec![format!("there is no leading master, so no task can start; it needs {needs}")];
     }
     let mut problems = Vec::new();
     for scheduler in [Component::Marathon, Component::Chronos] {

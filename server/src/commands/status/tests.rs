@@ -131,7 +131,7 @@ fn lost_server_is_shown_as_one_problem() {
 fn missing_master_suppresses_dependent_problems() {
     let mut facts = Facts { hosts: None, agents: None, ..healthy(2) };
     stop(&mut facts, 1);
-    assert_attention(&facts, NOW, &["run `tepui restore`", "no master leads"]);
+    assert_attention(&facts, NOW, &["run `tepui restore`", "there is no leading master"]);
 }
 
 #[test]

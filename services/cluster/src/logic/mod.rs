@@ -223,7 +223,7 @@ impl State {
             return Ok(&self.view);
         }
         if self.view.storage != *from {
-            return Err(Reason::Conflict.because("the cluster's storage has changed meanwhile; try again"));
+            return Err(Reason::Conflict.because("the cluster's storage has changed concurrently; try again"));
         }
         let keeps_records = match (from, &to) {
             (Storage::Moving { to: planned, .. }, Storage::ZooKeeper { ensemble }) => planned == ensemble,

@@ -73,17 +73,18 @@ impl Token {
 
 fn validate(token: &NewToken) -> Result<(), String> {
     if !(1..=MAX_VALIDITY).contains(&token.valid_seconds) {
-        return Err(format!("a token is valid for one second to {} days", MAX_VALIDITY / DAY));
+        return Err(format!("a token must be valid for one second to {} days", MAX_VALIDITY / DAY));
     }
     match (token.kind, &token.user, token.uses) {
         (TokenKind::Certificate, ..) => Err("a token is for agents, a server or a user".to_owned()),
-        (_, _, Some(0)) => Err("a token has at least one use".to_owned()),
+        (_, _, Some(0)) => Err("a token must allow at least one use".to_owned()),
         (TokenKind::Agent | TokenKind::Server, None, _) => Ok(()),
         (TokenKind::User, Some(user), Some(1)) => match user.name.parse()? {
             Who::Name(name) if name != SERVER_PRINCIPAL => Ok(()),
             _ => Err(format!("'{}' is reserved; choose another user name", user.name)),
         },
-        _ => Err("a user token has a user and one use, and other tokens have no user".to_owned()),
+        _ => Err("a user token needs a user name and is single-use; other tokens can't have a user name"
+            .to_owned()),
     }
 }
 

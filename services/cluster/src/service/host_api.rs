@@ -150,7 +150,7 @@ async fn grant(handle: &Handle, user: &User) -> Result<(), Refusal> {
         "/access",
         &json!({ "grant": { "who": user.name, "role": user.role, "path": user.path } }),
     );
-    let mut cause = "no master leads".to_owned();
+    let mut cause = "there is no leading master".to_owned();
     let attempts = async {
         loop {
             if let Some(master) = handle.0.master.get() {

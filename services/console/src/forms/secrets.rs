@@ -59,7 +59,7 @@ fn changed(typed: &Typed<'_>) -> Result<Option<Vec<SecretUse>>, String> {
             return Err("each needs its path, and the name of a variable or the path of a file".to_owned());
         }
         if !targets.insert((kind, target)) {
-            return Err(format!("there are two for {target}"));
+            return Err(format!("{target} is set twice"));
         }
         let target = match kind {
             FILE => SecretTarget::File(target.to_owned()),

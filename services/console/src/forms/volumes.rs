@@ -11,7 +11,8 @@ const MODE: Field =
 
 pub const NAMED: Section = Section {
     legend: "Named volumes",
-    hint: "Directories on an agent that tasks find by name, such as data. They stay when their users are deleted.",
+    hint: "Directories on an agent that tasks find by name, such as data. They are kept when the apps that \
+         use them are deleted.",
     rows: &[&[Field::line("name", "Name"), INSIDE, MODE]],
     list: Some(("named", "named volume")),
 };

@@ -29,15 +29,15 @@ fn api_request(id: &str, form: &Query) -> Result<(Method, String, Option<Value>)
         Some("restart") => (Method::POST, format!("{path}/restart?force=true"), None),
         Some("delete") => (Method::DELETE, path, None),
         Some("return") => {
-            let version = given("version").ok_or_else(|| bad("No version was named."))?;
+            let version = given("version").ok_or_else(|| bad("No version was specified."))?;
             (Method::PUT, scaled, Some(json!({ "version": version })))
         }
         Some("replace") => {
-            let task = given("task").ok_or_else(|| bad("No instance was named."))?;
+            let task = given("task").ok_or_else(|| bad("No instance was specified."))?;
             (Method::DELETE, format!("{path}/tasks/{}", encode(task)), None)
         }
         Some("undo") => {
-            let deployment = given("deployment").ok_or_else(|| bad("No deployment was named."))?;
+            let deployment = given("deployment").ok_or_else(|| bad("No deployment was specified."))?;
             (Method::DELETE, format!("/v2/deployments/{}", encode(deployment)), None)
         }
         _ => return Err(super::unknown_action()),

@@ -75,7 +75,11 @@ pub async fn read(request: &PageRequest, framework: &str, app: &App) -> Usage {
     let answers = join_all(requests).await;
     let failed: Vec<_> = answers.iter().filter_map(|answer| answer.as_ref().err()).collect();
     if let Some(why) = failed.first() {
-        notes.push(format!("The charts lack {}. {}", counted(failed.len(), "agent", "agents"), why.text()));
+        notes.push(format!(
+            "The charts have no data for {}. {}",
+            counted(failed.len(), "agent", "agents"),
+            why.text()
+        ));
     }
     let executors = answers.iter().flatten().flat_map(|history| &history.executors);
     // The prefix of `/web` also matches the executors of `/web.v2`.

@@ -82,7 +82,7 @@ fn summary(amounts: &Amounts) -> String {
 fn status(framework: &Framework) -> Status {
     match framework.state.as_str() {
         "connected" => Status::new(Look::Ok, "Connected"),
-        "recovered" => Status::new(Look::Unknown, "Not back yet"),
+        "recovered" => Status::new(Look::Unknown, "Not reconnected yet"),
         // No scheduler is expected to reconnect: the task was started with `--detach`.
         _ if framework.labels.iter().any(|label| (&*label.name, label.value.as_deref()) == DETACHED) => {
             Status::new(Look::Off, "Detached")

@@ -166,11 +166,13 @@ mod tests {
         let history = json!({"next": null, "waiting": null, "runs": [
             {"due": "1970-01-01T00:00:00.000Z", "ended": "1970-01-01T00:00:40.000Z", "outcome": "failed", "runs": 1,
                 "reason": null, "message": evil, "task": task},
-            {"due": "1970-01-01T00:00:00.000Z", "outcome": "missed", "runs": 3, "reason": "no agent had room for it", "task": null},
+            {"due": "1970-01-01T00:00:00.000Z", "outcome": "missed", "runs": 3, "reason": "no agent had enough resources", "task": null},
         ]});
         let history = serde_json::from_value(history).unwrap();
         let html = JobPage::new(frame(), &job, history, "F", 60.0).render().unwrap();
-        for text in ["/ui/task/F/ct%3A1", "30 s", "Missed, 3 runs", "no agent had room for it", "Switch on"] {
+        for text in
+            ["/ui/task/F/ct%3A1", "30 s", "Missed, 3 runs", "no agent had enough resources", "Switch on"]
+        {
             assert!(html.contains(text), "{text}: {html}");
         }
         assert!(!html.contains(evil), "{html}");

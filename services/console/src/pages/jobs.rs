@@ -115,7 +115,7 @@ pub fn state(job: &JobRow, now: f64) -> (Status, String) {
         ),
         "failing" => (Look::Bad, "Failed".to_owned(), "The last run of this job failed."),
         "missed" => (Look::Warn, "Missed".to_owned(), "The last run of this job was not started in time."),
-        "waiting" => (Look::Wait, format!("Waiting, {since}"), "No agent has room for this job."),
+        "waiting" => (Look::Wait, format!("Waiting, {since}"), "No agent has enough resources for this job."),
         "succeeded" => (Look::Ok, "Succeeded".to_owned(), ""),
         _ => (Look::Off, "Not run yet".to_owned(), ""),
     };

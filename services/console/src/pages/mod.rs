@@ -184,7 +184,7 @@ pub fn app_of(task: &str) -> Option<String> {
 }
 
 fn unknown_action() -> RequestError {
-    RequestError::Refused(http::StatusCode::BAD_REQUEST, "This page has no such button.".to_owned())
+    RequestError::Refused(http::StatusCode::BAD_REQUEST, "Unknown action for this page.".to_owned())
 }
 
 #[cfg(test)]

@@ -116,7 +116,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
         }
     }
     if !is_known || !request.is_known_by(&logins) {
-        return refused("This name and secret are not known.").await;
+        return refused("Incorrect name or secret.").await;
     }
     begin_session(&request, &logins, given.get("next"))
 }

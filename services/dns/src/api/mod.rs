@@ -128,7 +128,10 @@ async fn host(State(api): Shared, Path(host): Path<String>) -> Result<Json<Vec<H
 }
 
 async fn ports() -> ErrorResponse {
-    ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, "Mesos-DNS doesn't answer this; see /v1/services")
+    ErrorResponse::new(
+        StatusCode::NOT_IMPLEMENTED,
+        "Mesos-DNS doesn't implement this endpoint; see /v1/services",
+    )
 }
 
 async fn service(

@@ -42,7 +42,7 @@ impl Forwarder {
         let of_zones = resolvers.zones.iter_mut().map(|(_, servers)| servers);
         for servers in resolvers.others.iter_mut().chain(of_zones) {
             if servers.iter().any(|server| is_self(own, *server)) {
-                tracing::warn!(%own, "--resolvers or --zone_resolvers names this server itself, which is left out");
+                tracing::warn!(%own, "--resolvers or --zone_resolvers lists this server itself; ignoring that entry");
                 servers.retain(|server| !is_self(own, *server));
             }
         }

@@ -42,7 +42,7 @@ pub enum DnsError {
     #[error(transparent)]
     Server(#[from] ServerError),
     /// A background task exited unexpectedly.
-    #[error("a part of the name server stopped unexpectedly; restart this process")]
+    #[error("a component of the name server stopped unexpectedly; restart this process")]
     Ended,
 }
 

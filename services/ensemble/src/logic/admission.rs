@@ -100,13 +100,12 @@ fn reason(own: StartState, others: &[(&str, Peer)]) -> String {
         );
     }
     if is_old {
-        return "this server has no data, and copies it as soon as a majority of the others serves"
-            .to_owned();
+        return "this server has no data, and will sync as soon as the others have a quorum".to_owned();
     }
     if silent.is_empty() {
         return "the other servers are getting ready".to_owned();
     }
-    format!("a new ensemble begins when all its servers run; no answer from {silent} yet")
+    format!("a new ensemble starts once all its servers are running; no answer from {silent} yet")
 }
 
 #[cfg(test)]
@@ -158,8 +157,14 @@ mod tests {
         }
         assert!(waits(StartState::Empty, EMPTY, LOST).contains("3 of 3"));
         assert!(waits(StartState::Lost, LOST, LOST).contains("3 of 3"));
-        assert!(waits(StartState::Lost, Peer::Silent, Peer::Alone).contains("as soon as a majority"));
-        assert!(waits(StartState::Empty, Peer::Alone, Peer::Alone).contains("as soon as a majority"));
+        assert!(
+            waits(StartState::Lost, Peer::Silent, Peer::Alone)
+                .contains("as soon as the others have a quorum")
+        );
+        assert!(
+            waits(StartState::Empty, Peer::Alone, Peer::Alone)
+                .contains("as soon as the others have a quorum")
+        );
     }
 
     /// Three new servers query each other in any order, each with the states of that moment.

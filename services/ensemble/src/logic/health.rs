@@ -96,7 +96,7 @@ impl HealthMonitor {
         let hanging = since(self.hanging_since?);
         (hanging >= WRITE_TIMEOUT).then(|| {
             format!(
-                "it leads, and a majority follows, but no change was accepted for {} s",
+                "it is the leader and has a quorum, but no write was accepted for {} s",
                 hanging.as_secs()
             )
         })
@@ -116,9 +116,9 @@ fn problem(now: &Observation) -> Option<String> {
     match now.mode {
         _ if now.is_refusing => Some(REFUSING.to_owned()),
         None if now.uptime < START_TIME => Some(STARTING.to_owned()),
-        None if now.answers => Some("it finds no majority of the servers".to_owned()),
+        None if now.answers => Some("it can't reach a quorum".to_owned()),
         None => Some("it doesn't answer yet".to_owned()),
-        Some(Mode::ReadOnly) => Some("it is cut off from the majority".to_owned()),
+        Some(Mode::ReadOnly) => Some("it is partitioned from the quorum".to_owned()),
         Some(_) => None,
     }
 }
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(problem(Observation { is_refusing: true, ..LEADER }).as_deref(), Some(REFUSING));
         let alone = Observation { mode: None, ..LEADER };
         assert_eq!(problem(alone).as_deref(), Some(STARTING));
-        assert!(problem(at(20, alone)).is_some_and(|text| text.contains("majority")));
+        assert!(problem(at(20, alone)).is_some_and(|text| text.contains("quorum")));
     }
 
     #[test]

@@ -128,7 +128,7 @@ impl Membership {
             }
             let same = |other: &Server| (&other.host, other.ports) == (&server.host, server.ports);
             if servers.iter().any(same) {
-                return Err(format!("{entry} is there twice"));
+                return Err(format!("{entry} is listed twice"));
             }
             servers.push(server);
             if servers.len() > MAX_SERVERS {
@@ -257,13 +257,12 @@ impl ThisHost<'_> {
         match own[..] {
             [server] => Ok(server),
             [] => Err(
-                "none of them is this host; correct the list, or give --id=N, the place of this host in it"
-                    .to_owned(),
+                "none of them is this host; correct the list, or give --id=N, the position of this host in \
+                 it"
+                .to_owned(),
             ),
-            _ => {
-                Err("several of them are this host; give --id=N, the place of this server in the list"
-                    .to_owned())
-            }
+            _ => Err("several of them are this host; give --id=N, the position of this server in the list"
+                .to_owned()),
         }
     }
 }

@@ -40,7 +40,7 @@ pub enum EnsembleError {
     #[error(transparent)]
     Server(#[from] ServerError),
     /// A background task exited unexpectedly.
-    #[error("a part of the ensemble's member stopped unexpectedly; restart this process")]
+    #[error("a component of this ensemble member stopped unexpectedly; restart this process")]
     Ended,
 }
 

@@ -249,8 +249,8 @@ impl Supervisor {
         match found.ok().flatten() {
             Some(id) => Ok((id, members)),
             None => Err(format!(
-                "this host is not a member of the ensemble, which has {}; to let it take the place of one, run `tepui ensemble \
-                 replace OLD {host}` on the host of another",
+                "this host is not a member of the ensemble, which has {}; to replace a member with it, run \
+                 `tepui ensemble replace OLD {host}` on another member's host",
                 members.list()
             )),
         }

@@ -72,7 +72,7 @@ impl Handler {
         if !options.allowed.is_empty()
             && !options.allowed.iter().any(|network| network.contains(client.address))
         {
-            return text(StatusCode::FORBIDDEN, "Your network may not use this address");
+            return text(StatusCode::FORBIDDEN, "Access from your network is not allowed");
         }
         // Without an HTTPS port, a proxy in front of the gateway terminates TLS. Only a trusted one may
         // report the protocol.
@@ -97,8 +97,8 @@ impl Handler {
         }
         let stripped = paths::strip_prefix(request.uri_mut(), &options.stripped);
         if own_port.is_none() && self.may_leave_route(&route, stripped, &request, &client) {
-            let why = "This path is ambiguous: the app may read it as that of another route. Write it without \
-                       encoded or doubled slashes, backslashes and semicolons";
+            let why = "This path is ambiguous: the app may interpret it as a different route. Write it \
+                       without encoded or doubled slashes, backslashes and semicolons";
             return text(StatusCode::BAD_REQUEST, why);
         }
         self.forward(&route, request, connection, &client).await
@@ -137,7 +137,7 @@ impl Handler {
         own_port: Option<u16>,
     ) -> Result<Arc<Route>, Box<Response<Body>>> {
         let Some(host) = host(request) else {
-            return Err(text(StatusCode::BAD_REQUEST, "The request needs one header Host").into());
+            return Err(text(StatusCode::BAD_REQUEST, "The request needs exactly one Host header").into());
         };
         // `OPTIONS *` is about the whole host.
         let path = paths::normalized(if request.uri().path() == "*" { "/" } else { request.uri().path() });
@@ -154,7 +154,7 @@ impl Handler {
             return Err(unavailable("The gateway has just started; try again in a few seconds").into());
         }
         self.counters.unknown.fetch_add(1, Ordering::Relaxed);
-        Err(text(StatusCode::NOT_FOUND, "There is nothing at this address").into())
+        Err(text(StatusCode::NOT_FOUND, "No route matches this address").into())
     }
 
     async fn forward(
@@ -173,7 +173,7 @@ impl Handler {
         let instances = route.instances.choose(pinned.chain(sticky.iter().map(String::as_str)));
         if instances.is_empty() {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
-            return unavailable("Nothing runs behind this address at the moment; try again in a few seconds");
+            return unavailable("No healthy instance is available; try again in a few seconds");
         }
         let upstreams = instances.iter().map(|instance| Upstream {
             address: instance.address,

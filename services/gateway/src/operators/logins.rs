@@ -240,7 +240,7 @@ impl Logins {
     async fn verify_password(&self, name: &str, secret: &str) -> Result<String, ErrorResponse> {
         audit::set_sign_in(Some(name), false);
         if name.is_empty() {
-            let why = "This token is not valid, or has expired. A password needs a name";
+            let why = "This token is not valid, or has expired. To use a password, also enter a name";
             return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, why));
         }
         let header = Credential::new(name, secret).map_err(bad_request)?.basic();
@@ -249,7 +249,7 @@ impl Logins {
             false => self.is_known_to_master(&header).await?,
         };
         if !is_known {
-            return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "This name and password are not known"));
+            return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "Incorrect name or password"));
         }
         Ok(header)
     }

@@ -322,11 +322,9 @@ impl Operators {
             if self.logins.has_file() {
                 let why = match user.has_own_login {
                     true => {
-                        "The server behind this address doesn't know your user. With RBAC, it needs the same credentials as the gateway"
+                        "The upstream server doesn't know your user. With RBAC, it needs the same credentials as the gateway"
                     }
-                    false => {
-                        "The server behind this address refuses the gateway's own credentials: see --credential"
-                    }
+                    false => "The upstream server refuses the gateway's own credentials: see --credential",
                 };
                 return Err(ErrorResponse::new(StatusCode::BAD_GATEWAY, why));
             }
@@ -356,9 +354,7 @@ impl Operators {
             return Ok(add_slash(exchange.uri));
         }
         if (service.keeps_prefix || !service.base.is_empty()) && paths::may_ascend(rest) {
-            return Err(responses::bad_request(
-                "The service may read this path as one outside of its own; remove '..'",
-            ));
+            return Err(responses::bad_request("This path could escape the service's prefix; remove '..'"));
         }
         let outside = outside.map_or_else(|| format!("/service/{name}"), str::to_owned);
         let is_trusted = |path| self.trusted_services.iter().any(|trusted| trusted.covers(path));
@@ -493,7 +489,7 @@ impl Operators {
 
 /// Replaces the path of a request. Query and host stay.
 fn with_path(uri: &Uri, path: &str) -> Result<Uri, ErrorResponse> {
-    paths::with_path(uri, path).ok_or_else(|| responses::bad_request("The path is not well encoded"))
+    paths::with_path(uri, path).ok_or_else(|| responses::bad_request("The path has invalid percent-encoding"))
 }
 
 /// DC/OS: 301 to the same path with a slash, below which relative links work.

@@ -102,7 +102,7 @@ const SERVERS: &[(&str, ServerName)] = &[
 /// Parts of DC/OS that tepui doesn't have.
 const UNAVAILABLE: &[(&str, &str)] = &[
     ("/acs", "tepui has no user database: users are in the gateway's --credentials, or those of the masters"),
-    ("/cache", "Nothing is cached: ask /mesos/ and /marathon/ themselves"),
+    ("/cache", "This gateway has no cache; query /mesos/ and /marathon/ directly"),
     ("/capabilities", NO_PACKAGES),
     ("/cosmos", NO_PACKAGES),
     ("/dcos-ui-update-service", "The web console at /ui/ is updated with tepui itself"),

@@ -45,7 +45,7 @@ impl Master {
     pub(super) fn upstream(&self) -> Result<Upstream, ErrorResponse> {
         let leader = self.directory.borrow().leader();
         let missing = || {
-            let why = "No master leads, or this gateway can't reach it; its log says why";
+            let why = "There is no leading master, or this gateway can't reach it; its log says why";
             ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why)
         };
         let address = leader.ok_or_else(missing)?;
@@ -104,7 +104,7 @@ impl Server {
             _ => match known {
                 Some(lookup) => lookup.upstreams,
                 None => {
-                    let why = format!("The host name '{host}' is unknown to this gateway's name server");
+                    let why = format!("This gateway can't resolve the host name '{host}'");
                     return Err(ErrorResponse::new(StatusCode::BAD_GATEWAY, &why));
                 }
             },

@@ -336,7 +336,10 @@ async fn browsers_sign_in_on_a_page() {
     let form = "redirect=%2Fmesos%2F&uid=me&password=";
     let head = ["POST /login HTTP/1.1", "Content-Type: application/x-www-form-urlencoded"];
     let response = send(gateway, &head, &format!("{form}wrong")).await;
-    assert!(response.starts_with("HTTP/1.1 401 ") && response.contains("are not known</p>"), "{response}");
+    assert!(
+        response.starts_with("HTTP/1.1 401 ") && response.contains("Incorrect name or password</p>"),
+        "{response}"
+    );
     let response = send(gateway, &head, &format!("{form}hush")).await;
     assert!(
         response.starts_with("HTTP/1.1 303 ") && response.contains("\nlocation: /mesos/\n"),

@@ -104,9 +104,7 @@ pub(super) async fn connect(upstream: &Upstream, settings: &ProxySettings) -> Re
         match (&upstream.tls, &settings.tls) {
             (None, _) => Ok(Stream::Plain(stream)),
             (Some(name), Some(tls)) => tls.connect(name, stream).await,
-            (Some(_), None) => {
-                Err(io::Error::other("it is encrypted, and this gateway has no --ssl_ca_file"))
-            }
+            (Some(_), None) => Err(io::Error::other("it uses TLS, and this gateway has no --ssl_ca_file")),
         }
     };
     let connected = timeout(settings.connect_timeout, connecting).await;

@@ -12,7 +12,7 @@ use serving::responses::text;
 /// Why a request could not be proxied.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ProxyError {
-    #[error("CONNECT is for proxies that a client has chosen")]
+    #[error("CONNECT is only for forward proxies")]
     Connect,
     #[error("the host name is not valid in HTTP/2")]
     InvalidHost,
@@ -43,20 +43,16 @@ impl ProxyError {
     /// The response to the client.
     pub(super) fn into_response(self) -> Response<Body> {
         let (status, message) = match &self {
-            ProxyError::Connect => (StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not possible here"),
-            ProxyError::InvalidHost => (StatusCode::BAD_REQUEST, "The header Host is not valid"),
-            ProxyError::NoUpstream => {
-                (StatusCode::SERVICE_UNAVAILABLE, "Nothing runs behind this address at the moment")
-            }
+            ProxyError::Connect => (StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported"),
+            ProxyError::InvalidHost => (StatusCode::BAD_REQUEST, "The Host header is not valid"),
+            ProxyError::NoUpstream => (StatusCode::SERVICE_UNAVAILABLE, "No upstream server is available"),
             ProxyError::TooManyUpgrades => {
                 (StatusCode::SERVICE_UNAVAILABLE, "Too many WebSockets are open; try again later")
             }
             ProxyError::Upstream(_, UpstreamError::Late(_)) => {
-                (StatusCode::GATEWAY_TIMEOUT, "The server behind this address takes too long to answer")
+                (StatusCode::GATEWAY_TIMEOUT, "The upstream server timed out")
             }
-            ProxyError::Upstream(..) => {
-                (StatusCode::BAD_GATEWAY, "The server behind this address doesn't answer")
-            }
+            ProxyError::Upstream(..) => (StatusCode::BAD_GATEWAY, "The upstream server is not responding"),
         };
         let cause = error_chain(&self);
         tracing::debug!(cause, "failed to proxy a request");

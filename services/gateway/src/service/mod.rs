@@ -46,7 +46,7 @@ pub enum GatewayError {
     #[error(transparent)]
     Ingress(#[from] IngressError),
     /// A background task exited unexpectedly.
-    #[error("a part of the gateway stopped unexpectedly; restart this process")]
+    #[error("a component of the gateway stopped unexpectedly; restart this process")]
     Ended,
 }
 

@@ -83,15 +83,15 @@ impl FileStore {
         // Mesos writes an absolute path.
         if target.is_absolute() || name.is_some_and(|name| self.is_of_mesos(name)) {
             warn(format!(
-                "{} leads to a Mesos agent, whose checkpoints are not read: this agent registers as a new one. The files of \
-                 the Mesos agent stay; delete them when you no longer need a way back",
+                "{} points to a Mesos agent, whose checkpoints are not read: this agent registers as a new \
+                 one. The files of the Mesos agent stay; delete them when you no longer need to roll back",
                 link.display()
             ));
             return Ok(None);
         }
         let name = name.and_then(decode);
         let Some(id) = name.map(AgentId::new) else {
-            return Err(damaged(&link, "it does not lead to the directory of an agent"));
+            return Err(damaged(&link, "it does not point to an agent directory"));
         };
         let file = self.paths.meta_agent(&id).join(SLAVE_INFO);
         let info: v1::AgentInfo = match read_file(&file) {
@@ -106,7 +106,7 @@ impl FileStore {
             read => read?,
         };
         if info.id.as_ref().map(AgentId::from).as_ref() != Some(&id) {
-            return Err(damaged(&file, "it names another agent"));
+            return Err(damaged(&file, "it belongs to another agent"));
         }
         Ok(Some((id, Some(info))))
     }
@@ -128,7 +128,7 @@ impl FileStore {
             // If there are no runs, a crash came between creating the directory and writing the file: nothing was launched
             // yet.
             if !file_names(&directory.join("executors"))?.is_empty() {
-                warn(format!("{} is gone: tasks of its framework that still run are killed", file.display()));
+                warn(format!("{} is gone: its framework's running tasks will be killed", file.display()));
             }
             return Ok(None);
         }

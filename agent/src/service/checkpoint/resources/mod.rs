@@ -128,7 +128,7 @@ impl ResourcesFile {
         if self.record.departures.iter().any(is_there) {
             let why =
                 io::Error::other("the files of an earlier volume can't be removed; see the agent's log");
-            return Err(failed("have a volume in", &directory.path, why));
+            return Err(failed("store a volume in", &directory.path, why));
         }
         Ok(directory)
     }

@@ -234,7 +234,7 @@ impl Work {
         }
         match item.action {
             FileAction::Nothing | FileAction::MakeExecutable => {}
-            FileAction::NoArchive => self.log.write("It is not unpacked: its name is not that of an archive"),
+            FileAction::NoArchive => self.log.write("It is not unpacked: its name has no archive extension"),
             FileAction::Unpack => self.unpack(file, size)?,
             FileAction::Gunzip => self.gunzip(item, file, size, staged)?,
         }

@@ -22,7 +22,8 @@ pub(super) fn open(path: &Path, dirs: &[PathBuf], user: Option<&HostUser>) -> Re
     let found = find(path, dirs).map_err(|error| match error {
         HostPathError::Failed(error) => failed(error),
         HostPathError::Forbidden => format!(
-            "{} lies outside of what this agent lets tasks fetch; allow its directory by --fetcher_local_dirs",
+            "{} is outside the directories that tasks may fetch from; add its directory to \
+             --fetcher_local_dirs",
             path.display()
         ),
     })?;

@@ -41,7 +41,7 @@ impl FileFetcher {
         let settings = config.fetcher.clone();
         for (flag, dir) in settings.missing_dirs() {
             tracing::warn!(
-                "--{flag}: {} is not there; tasks can't fetch files from it until it is",
+                "--{flag}: {} does not exist; tasks can't fetch files from it until it is created",
                 dir.display()
             );
         }

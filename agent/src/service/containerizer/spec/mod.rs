@@ -208,8 +208,8 @@ fn may_share(config: &Config, allowed: bool, what: &str, flag: &str) -> Result<(
     let asks = format!("The task asks for {what}, which this agent");
     if config.user_namespace.is_some() {
         return Err(format!(
-            "{asks} can't give: its tasks have user namespaces (namespaces/user in --isolation), and those can't \
-             share the host's"
+            "{asks} can't provide: its tasks have user namespaces (namespaces/user in --isolation), and \
+             those can't share the host's"
         ));
     }
     if allowed {
@@ -261,7 +261,7 @@ fn add_user_namespace(config: &Config, spec: &mut ContainerSpec) -> Result<(), S
     if spec.kind == ContainerKind::Command {
         return Err(
             "The task has no image, and this agent runs tasks in user namespaces (namespaces/user in \
-            --isolation), in which the host's files belong to nobody: give it an image"
+            --isolation), in which the owners of host files are unmapped: give it an image"
                 .to_owned(),
         );
     }

@@ -115,7 +115,7 @@ fn shared_dir(sandbox: &Path, path: &Path) -> Result<PathBuf, String> {
     let share = || {
         let real = real_path(&opened)?;
         if real != canonicalize(sandbox)?.join(path) {
-            return Err(io::Error::other("there is a link in the path"));
+            return Err(io::Error::other("the path contains a symlink"));
         }
         // By its descriptor, since a task may replace the directory at any time.
         let by_descriptor = format!("/proc/self/fd/{}", opened.as_raw_fd());
@@ -181,13 +181,13 @@ fn refusal(path: &Path, error: HostPathError, launch: &Launch) -> LaunchFailure 
                 "refused a volume outside of --host_path_volume_dirs"
             );
             invalid(format!(
-                "{path} lies outside of what this agent lets tasks mount; allow its directory by \
+                "{path} is outside the directories that tasks may mount; add its directory to \
                  --host_path_volume_dirs"
             ))
         }
         HostPathError::Failed(error) if error.kind() == io::ErrorKind::NotFound => failed(format!(
-            "Can't mount {path}: it is not there on the agent's host; create it, or have agents create it by \
-             --host_path_volume_force_creation"
+            "Can't mount {path}: it does not exist on the agent's host; create it, or have agents create \
+             it with --host_path_volume_force_creation"
         )),
         HostPathError::Failed(error) => failed(format!("Can't mount {path} of the agent's host: {error}")),
     }

@@ -82,7 +82,7 @@ fn read(volume: &v1::Volume) -> Result<WantedVolume, String> {
 
 fn of_source(source: &v1::volume::Source) -> Result<VolumeSource, String> {
     let kind = source.r#type();
-    let lacking = || format!("A volume of the type {} lacks the field for it", kind.as_str_name());
+    let lacking = || format!("A volume of type {} is missing the matching source field", kind.as_str_name());
     match kind {
         Type::HostPath => {
             let host = source.host_path.as_ref().ok_or_else(lacking)?;

@@ -143,5 +143,5 @@ fn dir_below(volume: &Path, inner: &Path) -> Result<PathBuf, String> {
     }
     let opened = open_dir_below(volume, inner).map_err(|error| model::error_chain(&error))?;
     let real = real_path(&opened).map_err(|error| error.to_string())?;
-    if real == volume.join(inner) { Ok(real) } else { Err("there is a link or .. in the path".to_owned()) }
+    if real == volume.join(inner) { Ok(real) } else { Err("the path contains a symlink or ..".to_owned()) }
 }

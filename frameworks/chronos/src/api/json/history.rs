@@ -73,13 +73,15 @@ fn mismatch_text(mismatch: Mismatch, job: &JobState) -> String {
     let quota = job.spec.role.as_ref().map(|role| format!(" within the quota of {role}")).unwrap_or_default();
     match mismatch {
         Mismatch::Constraint(place) => match task.constraints.get(place) {
-            Some(constraint) => format!("no agent with room meets {}", constraint.items().join(" ")),
-            None => "no agent with room meets its constraints".to_owned(),
+            Some(constraint) => {
+                format!("no agent with enough resources meets {}", constraint.items().join(" "))
+            }
+            None => "no agent with enough resources meets its constraints".to_owned(),
         },
-        Mismatch::Maintenance => "agents with room are in maintenance".to_owned(),
+        Mismatch::Maintenance => "agents with enough resources are in maintenance".to_owned(),
         Mismatch::Cpus => format!("no agent has {} CPUs free{quota}", task.cpus),
         Mismatch::Mem => format!("no agent has {} MB of memory free{quota}", task.mem),
         Mismatch::Disk => format!("no agent has {} MB of disk free{quota}", task.disk),
-        Mismatch::Ports => "no agent has the ports free that it maps".to_owned(),
+        Mismatch::Ports => "no agent has the required host ports free".to_owned(),
     }
 }

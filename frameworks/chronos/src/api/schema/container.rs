@@ -37,7 +37,7 @@ pub(super) fn read(field: &Field<'_>) -> Option<Container> {
         container.networks.extend(name.map(|name| OverlayNetwork { name, ..OverlayNetwork::default() }));
     }
     if !container.docker && !container.parameters.is_empty() {
-        field.refuse_at("/parameters", "only containers of type DOCKER have parameters");
+        field.refuse_at("/parameters", "only containers of type DOCKER can have parameters");
     }
     Some(container)
 }

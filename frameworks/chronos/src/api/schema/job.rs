@@ -130,7 +130,7 @@ fn trigger(job: &Field<'_>, now: Time) -> Option<Trigger> {
             Some(Trigger::Parents(parents.into_iter().filter_map(read).collect()))
         }
         (_, false) => {
-            job.refuse("a job has a 'schedule' or 'parents', not both");
+            job.refuse("a job can have a 'schedule' or 'parents', not both");
             None
         }
         ("", true) => {
@@ -163,7 +163,7 @@ fn task(job: &Field<'_>, defaults: &Defaults) -> TaskSpec {
         // Chronos: 0 means the default.
         let amount = Milli::from_f64(number).filter(|amount| *amount >= Milli::ZERO);
         if amount.is_none() {
-            field.refuse("must be a number, and not below 0");
+            field.refuse("must be a non-negative number");
         }
         amount.map(|amount| if amount == Milli::ZERO { default } else { amount })
     };

@@ -39,7 +39,7 @@ pub fn read_body(bytes: &[u8]) -> Result<Value, Refusal> {
 /// Reads a job. A schedule without a start begins `now`. The error names each invalid part.
 pub fn read_job(body: &Value, defaults: &Defaults, now: Time) -> Result<(JobName, Definition), Refusal> {
     json::validate(body, |field| job::read(field, defaults, now))?
-        .ok_or_else(|| Refusal::bad("a job is an object in JSON"))
+        .ok_or_else(|| Refusal::bad("a job must be a JSON object"))
 }
 
 /// The name in a job's definition, if it has a valid one.

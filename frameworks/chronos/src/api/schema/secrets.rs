@@ -12,7 +12,7 @@ pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) 
     let mut targets = BTreeSet::new();
     let secret = |item: &Field<'_>| {
         let source =
-            item.get("source").required("the path of the secret is needed, such as /shop/db-password");
+            item.get("source").required("the path of the secret is required, such as /shop/db-password");
         let secret = JobSecret {
             source: source.text()?,
             variable: item.get("variable").filled_text(),
@@ -25,13 +25,13 @@ pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) 
         }
         let given = [secret.variable.is_some(), secret.file.is_some(), secret.pull_config];
         if given.into_iter().filter(|is_given| *is_given).count() != 1 {
-            item.refuse("a secret has exactly one of 'variable', 'file' and 'pullConfig'");
+            item.refuse("a secret must have exactly one of 'variable', 'file' and 'pullConfig'");
         } else if secret.variable.as_ref().is_some_and(|name| name.contains('=')) {
             item.refuse_at("/variable", "the name of a variable must not contain '='");
         } else if secret.pull_config && container.is_none_or(|one| one.image.is_empty()) {
             item.refuse_at("/pullConfig", "needs a container with an image");
         } else if secret.file_mode.is_some() && secret.file.is_none() {
-            item.refuse_at("/fileMode", "only a file has a fileMode");
+            item.refuse_at("/fileMode", "only a file secret can have a fileMode");
         } else if !targets.insert((secret.variable.clone(), secret.file.clone())) {
             item.refuse("another secret has the same target");
         }

@@ -62,7 +62,7 @@ fn read_health(item: &Field<'_>, spec: &Spec) -> HealthCheck {
         let why = format!("there is no port {index}: the app has {ports}, counted from 0");
         if index as usize >= ports && by_agent {
             // Marathon: only checks that Marathon itself runs need a port.
-            item.ignore(&format!("{why}, so this check isn't made"));
+            item.ignore(&format!("{why}, so this check is skipped"));
         } else if index as usize >= ports {
             item.refuse_because(
                 "Health check port indices must address an element of the ports array or container port \
@@ -94,7 +94,7 @@ fn check_protocol(item: &Field<'_>, check: &HealthCheck, spec: &Spec) {
     // Marathon answers these with status 500.
     if is_command != check.command.is_some() || is_command && check.path.is_some() {
         item.refuse(
-            "a check has either the protocol COMMAND and a command, or another protocol and no command",
+            "a check must have either the protocol COMMAND and a command, or another protocol and no command",
         );
     }
     let is_docker = spec.container.as_ref().is_some_and(|c| c.r#type == ContainerType::Docker);

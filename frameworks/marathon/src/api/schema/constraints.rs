@@ -23,7 +23,7 @@ fn read_one(field: &Field<'_>) -> Option<Constraint> {
 /// Reads the constraints of a pod: `[{"fieldName": "hostname", "operator": "UNIQUE"}]`.
 pub(super) fn read_objects(field: &Field<'_>) -> Vec<Constraint> {
     let read = |item: &Field<'_>| {
-        let needed = |name| item.get(name).required("a constraint has a fieldName and an operator").text();
+        let needed = |name| item.get(name).required("a constraint needs a fieldName and an operator").text();
         let (name, operator) = needed("fieldName").zip(needed("operator"))?;
         let value = item.get("value").loose_text();
         if name.is_empty() {

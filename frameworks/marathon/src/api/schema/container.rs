@@ -47,7 +47,7 @@ fn oldest_form(container: &Field<'_>) -> Option<Docker> {
     let image = field.filled_text()?;
     let image = image.strip_prefix("docker://").unwrap_or(&image).trim_start_matches('/');
     if image.is_empty() {
-        field.invalid("error.minLength", "names no image");
+        field.invalid("error.minLength", "does not specify an image");
     }
     Some(Docker { image: image.to_owned(), ..Docker::default() })
 }
@@ -65,7 +65,7 @@ fn read_docker(docker: &Field<'_>, kind: ContainerType) -> Option<Docker> {
     for old in of_docker.iter().filter(|old| kind == ContainerType::Mesos && old.is_given()) {
         old.refuse_because(
             "must be empty",
-            "containers of type MESOS have networks and container.portMappings",
+            "containers of type MESOS use networks and container.portMappings",
         );
     }
     Some(Docker {
@@ -80,10 +80,10 @@ fn read_docker(docker: &Field<'_>, kind: ContainerType) -> Option<Docker> {
 fn read_parameters(field: &Field<'_>, kind: ContainerType) -> Vec<Parameter> {
     let items = field.objects();
     if !items.is_empty() && kind == ContainerType::Mesos {
-        field.refuse_because("must be empty", "only containers of type DOCKER have parameters");
+        field.refuse_because("must be empty", "only containers of type DOCKER can have parameters");
     }
     let parameter = |item: &Field<'_>| {
-        let key = item.get("key").required("the name of an option of docker run is needed");
+        let key = item.get("key").required("a docker run option name is required");
         let text = |field: &Field<'_>| field.loose_text().unwrap_or_default();
         let parameter = Parameter { key: text(&key), value: text(&item.get("value")) };
         item.check_docker_option(&parameter.key, &parameter.value);
@@ -103,7 +103,7 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
     if field.get("secret").is_given() {
         field.refuse_given(
             &["hostPath", "persistent", "image"],
-            "a secret volume has only containerPath, secret and fileMode",
+            "a secret volume can have only containerPath, secret and fileMode",
         );
         let secret = Some(super::secrets::name(field)?.secret);
         return Some(Volume {
@@ -117,11 +117,11 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
             file_mode: field.get("fileMode").file_mode(),
         });
     }
-    field.refuse_given(&["fileMode"], "only a secret volume has a fileMode");
+    field.refuse_given(&["fileMode"], "only a secret volume can have a fileMode");
     let persistent = volumes::read(&field.get("persistent"));
     let image = field.get("image").filled_text();
     if image.is_some() {
-        let why = "an image volume has only containerPath, image and mode";
+        let why = "an image volume can have only containerPath, image and mode";
         field.refuse_given(&["hostPath", "persistent", "external"], why);
     }
     let host_path =

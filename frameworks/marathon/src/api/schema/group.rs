@@ -76,7 +76,7 @@ fn read_inner(field: &Field<'_>, parent: &PathId, cluster: &Cluster) -> GroupDef
 fn read(field: &Field<'_>, id: PathId, cluster: &Cluster) -> GroupDefinition {
     let enforce_role = field.get("enforceRole").boolean();
     if enforce_role == Some(true) && id.parent().is_none_or(|parent| !parent.is_root()) {
-        field.refuse_at("/enforceRole", "only a group directly in the root group can have this");
+        field.refuse_at("/enforceRole", "only a top-level group can set this");
     }
     let app = |item: &Field<'_>| {
         let app = definition(&item.as_app(), &id, cluster);

@@ -98,7 +98,8 @@ impl KnownNetworks {
             let Some(network) = self.find(name) else { continue };
             let Ok(subnet) = network.subnet.parse::<Subnet>() else { continue };
             let (wanted, end) = (addresses(first, count), subnet.last());
-            let needed = || format!("{count} instances need the {count} addresses from {first} on");
+            let needed =
+                || format!("{count} instances need {count} consecutive addresses starting at {first}");
             if *wanted.end() > end {
                 return Err(format!("{}, but the last one in the network {name} is {end}", needed()));
             }

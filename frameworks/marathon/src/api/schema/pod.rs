@@ -94,7 +94,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     let instances = instances(pod, &count, &mut spec.labels);
     check_length(&pod.get("id"), &id, &spec);
     if [spec.cpus, spec.mem, spec.disk].iter().any(|sum| Milli::from_f64(sum.as_f64()).is_none()) {
-        pod.get("containers").invalid("error.max", "their resources are too large together");
+        pod.get("containers").invalid("error.max", "the containers' total resources are too large");
     }
     rules::check_labels(pod, &spec);
     rules::check_roles(pod, &placement.get("acceptedResourceRoles"), &id, &spec, cluster);
@@ -169,11 +169,11 @@ fn executor_resources(field: &Field<'_>) -> PodResources {
 fn read_volume(field: &Field<'_>) -> Option<PodVolume> {
     let secret = field.get("secret").filled_text();
     if secret.is_some() {
-        field.refuse_given(&["host", "persistent"], "a secret volume has only name and secret");
+        field.refuse_given(&["host", "persistent"], "a secret volume can have only name and secret");
     }
     let persistent = volumes::read(&field.get("persistent"));
     if persistent.is_some() {
-        field.refuse_given(&["host"], "a persistent volume has no path on the host");
+        field.refuse_given(&["host"], "a persistent volume can't have a host path");
     }
     Some(PodVolume {
         name: name(&field.get("name")),

@@ -103,7 +103,7 @@ fn read_command(field: &Field<'_>) -> Option<PodCommand> {
             Some(PodCommand::Argv(arguments))
         }
         _ => {
-            field.refuse("a command has either 'shell' or 'argv'");
+            field.refuse("a command must have either 'shell' or 'argv'");
             None
         }
     }
@@ -157,7 +157,7 @@ fn endpoint(field: &Field<'_>, context: &PodContext<'_>) -> Endpoint {
     } else if context.networks.is_empty() && endpoint.container_port.is_some() {
         field
             .get("containerPort")
-            .ignore("has no effect in the host's network, which a pod without networks has");
+            .ignore("has no effect in the host's network, the default for a pod without networks");
     }
     let protocols: BTreeSet<&String> = endpoint.protocol.iter().collect();
     if protocols.len() < endpoint.protocol.len() {

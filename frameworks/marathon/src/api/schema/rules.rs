@@ -55,7 +55,7 @@ pub(super) fn check(app: &Field<'_>, id: &PathId, spec: &Spec, instances: Count,
     if !matches!(spec.executor.as_str(), "" | "//cmd") {
         app.refuse_at("/executor", "only the command executor ('//cmd') is supported");
     }
-    app.refuse_given(&["check"], "checks of agents are not supported yet; use healthChecks");
+    app.refuse_given(&["check"], "Mesos checks are not supported yet; use healthChecks");
     app.refuse_given(&["storeUrls"], "there is no artifact store; use fetch");
     app.refuse_given(&["tty"], "terminals are not supported yet");
     app.refuse_given(

@@ -15,7 +15,7 @@ pub(super) fn read(definition: &Field<'_>, id: &PathId) -> BTreeMap<String, Secr
     for (name, entry) in definition.get("secrets").entries() {
         let field = entry.get("source");
         if entry.expect_object() && !field.is_given() {
-            field.missing("the path of the secret is needed, such as /shop/db-password");
+            field.missing("the path of the secret is required, such as /shop/db-password");
         }
         let source = field.text();
         let checked = source.as_ref().map(|source| source.parse::<SecretPath>()?.check_use(id.as_str()));

@@ -64,7 +64,7 @@ pub(super) fn check_mount(volume: &Field<'_>, path: &str, mode: VolumeMode) {
     if mode != VolumeMode::Rw {
         volume.refuse_at("/mode", "does not equal RW");
     }
-    volume.refuse_given(&["hostPath"], "a persistent volume has no hostPath");
+    volume.refuse_given(&["hostPath"], "a persistent volume can't have a hostPath");
 }
 
 /// The fields of a definition that differ between apps and pods.
@@ -115,7 +115,7 @@ pub(super) fn check_resident(
     }
     if spec.role.as_deref() == Some("*") {
         let rule = format!("Resident {kind}s cannot have the role *");
-        app.below("/role").refuse_because(&rule, "nothing can be reserved for it; leave the role out");
+        app.below("/role").refuse_because(&rule, "resources can't be reserved for this role; omit the role");
     }
     if count == Count::All {
         fields.instances.refuse(&format!("a resident {kind} needs a number of instances"));

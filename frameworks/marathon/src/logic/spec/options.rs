@@ -73,7 +73,7 @@ impl Options {
                 PULL_FIRST => boolean(value).map(|is_on| options.pull_first = Some(is_on)),
                 // Jobs have it, too, so `scheduling` reads it.
                 PORT_VARIABLES_LABEL => Ok(()),
-                _ => Err(format!("there is no such option; there are {}", NAMES.join(", "))),
+                _ => Err(format!("there is no such option; valid options are {}", NAMES.join(", "))),
             };
             read.map_err(|why| (name.clone(), why))?;
         }
@@ -136,7 +136,11 @@ mod tests {
             (DEPLOYMENT_FAILURES, "few", "not a whole number"),
             (ON_FAILURE, "stop", "must be 'rollback' or 'pause', not 'stop'"),
             (PULL_FIRST, "no", "must be 'true' or 'false', not 'no'"),
-            ("TEPUI_DRAIN", "1", "there is no such option; there are TEPUI_INSTANCES, TEPUI_DRAIN_DELAY"),
+            (
+                "TEPUI_DRAIN",
+                "1",
+                "there is no such option; valid options are TEPUI_INSTANCES, TEPUI_DRAIN_DELAY",
+            ),
         ] {
             let (label, why) = read(name, value).unwrap_err();
             assert!(label == name && why.contains(expect), "{name}={value}: {why}");

@@ -231,7 +231,7 @@ impl View {
     fn reason(&self, spec: &Spec, last: &LastOffer, unfit: Unfit) -> String {
         let Unfit::Mismatch(why) = unfit else { return unfit.text().to_owned() };
         let free = accepted_amounts(&self.settings, spec, &last.offer);
-        let lack = |free: Milli, unit: &str, needed: Milli| format!("{free} {unit} free, {needed} asked for");
+        let lack = |free: Milli, unit: &str, needed: Milli| format!("{free} {unit} free, {needed} requested");
         match why {
             Mismatch::Cpus => lack(free.cpus, "cpus", spec.cpus),
             Mismatch::Mem => lack(free.mem, "MiB of memory", spec.mem),

@@ -40,14 +40,13 @@ impl View {
         } else if let Some(constraint) = self.pinning_constraint(spec, instance) {
             (STUCK, format!("only this agent meets its constraint {constraint}; change that, or {stop}"))
         } else if self.required_hosts(app, goal).is_some_and(|hosts| hosts.len() <= count as usize) {
-            let how =
-                "to move it, copy their data and give it a constraint on hostname that excludes this one";
+            let how = "to move it, copy their data and add a hostname constraint that excludes this agent";
             (STUCK, format!("its named volumes are on this agent; {how}, or {stop}"))
         } else if stops_first(spec, count) && floor >= count {
             let why = "it must stop before its replacement starts, which minimumHealthCapacity forbids";
             (STUCK, format!("{why}; lower that, or {stop}"))
         } else if !instance.is_leaving {
-            (WAITING, "the master has not yet requested that it leaves".to_owned())
+            (WAITING, "the master has not yet asked for it to be moved".to_owned())
         } else if known.missing.is_some() {
             let why = self.explanation(now, app, false).headline;
             (WAITING, format!("{why}; `tepui app explain {app}` says more"))

@@ -33,7 +33,7 @@ impl Absence {
             Absence::OfferDue => "it starts with the agent's next offer",
             Absence::NoRoom => "the agent has the volumes, but too few other free resources",
             Absence::NoOfferToRole => {
-                "the agent is active, but the master offers nothing of it to the app's role"
+                "the agent is active, but the master offers none of its resources to the app's role"
             }
             Absence::NoOffer => "the agent sends no offer; it may be down, deactivated or drained",
             Absence::Unreachable => "the agent is lost; the instance may still run",
@@ -51,7 +51,7 @@ impl Absence {
     fn remedy(self, app: &PathId, instance: &str) -> Option<String> {
         Some(match self {
             Absence::OfferDue => return None,
-            Absence::NoRoom => format!("Stop other tasks on that agent, or let {app} ask for less."),
+            Absence::NoRoom => format!("Stop other tasks on that agent, or lower the resources of {app}."),
             Absence::NoOfferToRole => "`tepui explain ROLE` says why a role gets no offers.".to_owned(),
             Absence::NoOffer | Absence::Unreachable => {
                 "An instance runs only where its data is: `tepui agents list` shows whether the agent is there and active.".to_owned()

@@ -214,8 +214,7 @@ fn readiness_check(instance: &InstanceState, check: &ReadinessCheck) -> Check {
 /// The address of an instance's port on its host. Agents check ports that the host doesn't have.
 fn address(instance: &InstanceState, index: usize) -> Result<(String, u16), String> {
     let on_host = instance.record.ports.get(index).copied().filter(|port| *port > 0);
-    let port =
-        on_host.ok_or_else(|| format!("port number {index} of the instance has no port on its host"))?;
+    let port = on_host.ok_or_else(|| format!("port number {index} of the instance has no host port"))?;
     Ok((instance.record.agent.host.clone(), port))
 }
 

@@ -73,7 +73,7 @@ fn returns(cluster: &ChaosCluster, masters: &[Vec<Line>]) -> usize {
         };
         if line.contains(" marking it unreachable ") {
             away.insert(agent);
-        } else if line.contains(" agent came back ") && away.remove(agent) {
+        } else if line.contains(" agent reregistered ") && away.remove(agent) {
             returns += 1;
         }
     }
@@ -141,7 +141,7 @@ fn check_agent_epochs(agents: &[Vec<Line>], ordered: &BTreeSet<(String, u64)>) {
     for log in agents {
         let (mut last_epoch, mut latest) = (0, 0);
         for line in log {
-            if line.contains(" obeying another leading master ") {
+            if line.contains(" following a new leading master ") {
                 let epoch = line.number("epoch");
                 assert!(
                     epoch > last_epoch,
@@ -180,7 +180,7 @@ fn checker_detects_invariant_violations() {
         .is_ok()
     };
     let (follows, runs) =
-        ((2, "obeying another leading master epoch=5"), (4, "launching task=t framework=F epoch=5"));
+        ((2, "following a new leading master epoch=5"), (4, "launching task=t framework=F epoch=5"));
     let launch = |at| (at, "task launched framework_id=F task_id=t epoch=5");
     let write = |text| [(3, text)];
     assert!(check(&[launch(3)], &[], &[follows, runs]));
@@ -190,7 +190,7 @@ fn checker_detects_invariant_violations() {
     assert!(!check(&[], &[], &[follows, runs]), "a launch without a leader's order");
     assert!(!check(&[launch(3)], &[], &[follows, runs, runs]), "a task that runs twice");
     assert!(
-        !check(&[launch(3)], &[], &[(2, "obeying another leading master epoch=6"), follows]),
+        !check(&[launch(3)], &[], &[(2, "following a new leading master epoch=6"), follows]),
         "a lower epoch"
     );
 }

@@ -37,9 +37,9 @@ const EVENT_LOOP: &str = "loop";
 /// Log messages of masters and agents. They must be the same as in the product.
 const LEADING: &str = " leading epoch=";
 const TAKEN_OVER: &str = " registry taken over ";
-const FOLLOWING: &str = " obeying another leading master ";
-const LEASE_RAN_OUT: &str = "its lease ran out";
-const REFUSED: &str = "the agent has obeyed epoch";
+const FOLLOWING: &str = " following a new leading master ";
+const LEASE_RAN_OUT: &str = "its lease expired";
+const REFUSED: &str = "the agent has seen epoch";
 const IGNORED: &str = "Ignoring a master of epoch";
 
 /// A drill, named for what happens in it.

@@ -114,7 +114,7 @@ impl ZooKeeperStore {
             self.head = Some(head);
             return Ok(StoreContents { epoch, records });
         }
-        Err(self.fenced("others write all the time"))
+        Err(self.fenced("too many concurrent writes"))
     }
 
     /// Restricts the records to this session's users. Returns whether they are restricted.
@@ -131,8 +131,8 @@ impl ZooKeeperStore {
         changes.iter().try_for_each(RecordChange::check)?;
         // Without a head, the store refuses writes after an error, or after this future was dropped half-way.
         let head = self.head.take();
-        let mut head =
-            head.ok_or_else(|| self.fenced("it was not taken over, or the write before this one failed"))?;
+        let mut head = head
+            .ok_or_else(|| self.fenced("this process has not acquired it, or the previous write failed"))?;
         let mut rest = changes;
         while !rest.is_empty() {
             let (now, later) = rest.split_at(self.batch_len(rest));

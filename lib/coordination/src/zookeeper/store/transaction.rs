@@ -11,7 +11,7 @@ use crate::zookeeper::Session;
 
 /// Why a write was refused permanently.
 pub(super) const TAKEN_OVER: &str = "another leader has taken over";
-pub(super) const SESSION_OVER: &str = "the ZooKeeper session is over";
+pub(super) const SESSION_OVER: &str = "the ZooKeeper session has expired";
 const NO_CANDIDATE: &str = "this process is no longer a candidate";
 
 /// The existing nodes of the store.
@@ -203,9 +203,9 @@ impl<'a> Transaction<'a> {
                 Some(MultiWriteResult::Create { stat, .. }) => {
                     Ok(HeadVersion { version: 0, zxid: stat.mzxid.max(0) })
                 }
-                _ => Err(TransactionError::Failed(Error::UnexpectedError(
-                    "an answer that doesn't fit".to_owned(),
-                ))),
+                _ => {
+                    Err(TransactionError::Failed(Error::UnexpectedError("an unexpected response".to_owned())))
+                }
             },
             Err(MultiWriteError::OperationFailed { index, source }) => Err(match source {
                 Error::NoNode if index < own => TransactionError::Fenced(NO_CANDIDATE),

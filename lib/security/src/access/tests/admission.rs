@@ -194,7 +194,7 @@ fn invalid_policies_are_refused() {
         (json!({"path": "/shop"}), "missing field `policy`"),
         (json!({"path": "/shop", "policy": null}), "No workload policy"),
         (json!({"path": "/shop", "policy": {"allow": ["root"]}}), "not a rule"),
-        (json!({"path": "/shop", "policy": {"networks": ["mesos-bridge"]}}), "another meaning"),
+        (json!({"path": "/shop", "policy": {"networks": ["mesos-bridge"]}}), "is reserved"),
         (json!({"path": "/shop", "policy": {"networks": ["a", "a"]}}), "twice"),
         (json!({"path": "/shop", "policy": {"networks": many}}), "at most 16"),
         (json!({"path": "/shop", "policy": {"role": "*"}}), "quota"),

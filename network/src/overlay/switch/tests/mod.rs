@@ -168,7 +168,7 @@ fn agents_on_one_host_need_different_ports() {
         assert!(containers[0].reaches(&containers[1]).is_some());
         let third = Site::new(&host, 7, ["127.0.0.3:4789", endpoints[1]]);
         let why = third.maintain(&[]).unwrap_err().to_string();
-        assert!(why.contains("network number 7") && why.contains("--vxlan_port"), "{why}");
+        assert!(why.contains("VNI 7") && why.contains("--vxlan_port"), "{why}");
         let server = host.run(|| socket(4791)).unwrap();
         let fourth = Site::new(&host, 7, ["127.0.0.4:4791", endpoints[0]]);
         let why = fourth.maintain(&[]).unwrap_err().to_string();

@@ -23,7 +23,7 @@ pub const SECTIONS: &[Section] = &[
             &[Field::new("id", "Path", Kind::Name)
                 .hint("Lower-case letters, digits and dashes, such as /shop/web. /shop is its group.")],
             &[Field::line("image", "Image").hint("Leave empty to run the command without an image.")],
-            &[Field::new("cmd", "Command", Kind::Lines(2)).hint("Leave empty to use that of the image.")],
+            &[Field::new("cmd", "Command", Kind::Lines(2)).hint("Leave empty to use the image's default.")],
         ],
         list: None,
     },
@@ -48,8 +48,9 @@ pub const SECTIONS: &[Section] = &[
     },
     Section {
         legend: "Ports",
-        hint: "A server that listens on a port of its own, such as 80, needs a port in the container. Others find theirs in \
-               $PORT0, $PORT1 and so on. Without a port on the host, any free one is taken, but in overlay networks none.",
+        hint: "A server that listens on a port of its own, such as 80, needs a port in the container. \
+               Other servers read their ports from $PORT0, $PORT1 and so on. Without a port on the host, a \
+               free one is assigned, except in overlay networks.",
         rows: &[&[
             Field::line("name", "Name"),
             Field::line("inside", "Port in the container"),
@@ -76,7 +77,7 @@ pub const SECTIONS: &[Section] = &[
             Field::new("check", "Protocol", PROTOCOLS),
             Field::line("target", "Path or command"),
             Field::line("interval", "Every, s"),
-            Field::line("grace", "Failures count after, s"),
+            Field::line("grace", "Grace period, s"),
         ]],
         list: None,
     },

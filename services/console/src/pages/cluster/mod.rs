@@ -229,7 +229,7 @@ fn agents_away(cluster: &Cluster) -> Vec<(Urgency, Row)> {
     });
     let counts = &cluster.agents;
     let lists = [
-        (counts.recovered, "have not come back since the master failover"),
+        (counts.recovered, "have not reregistered since the master failover"),
         (counts.unreachable, "are unreachable; their tasks are replaced"),
     ];
     let lists = lists.into_iter().filter(|(number, _)| *number > 0).map(|(number, what)| Row {

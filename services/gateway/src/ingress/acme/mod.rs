@@ -186,7 +186,7 @@ impl AcmeClient {
             ordering.await.unwrap_or_else(|_| Err(OrderError::Server("the order timed out".to_owned())));
         let retry_at = self.http.as_ref().map_or(0, AcmeHttp::take_retry_time);
         let Err(error) = result else {
-            tracing::info!(name, "there is a new certificate");
+            tracing::info!(name, "obtained a new certificate");
             return self.schedule.succeeded(now(), name);
         };
         let pause = match &error {

@@ -20,7 +20,7 @@ pub(super) enum OrderError {
     /// The server rejected this host name, usually because it doesn't resolve to this gateway.
     #[error("the server refused it: {0}")]
     Refused(String),
-    #[error("the server limits orders: {0}")]
+    #[error("the server's rate limit was reached: {0}")]
     Limited(String),
     #[error("the server doesn't know this account")]
     UnknownAccount,
@@ -114,7 +114,7 @@ async fn answer_challenges(
             status => return Err(OrderError::Refused(format!("its authorization is {status:?}"))),
         }
         let missing =
-            || OrderError::Refused(format!("it has no challenge of the type {kind:?} for this name"));
+            || OrderError::Refused(format!("it offers no challenge of type {kind:?} for this name"));
         let mut challenge = authorization.challenge(kind.clone()).ok_or_else(missing)?;
         let answer = Challenge {
             name: wanted.name.to_owned(),

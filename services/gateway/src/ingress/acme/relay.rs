@@ -29,7 +29,7 @@ pub(crate) struct ChallengeRelay {
 impl ChallengeRelay {
     async fn send(&self, request: &HttpRequest) -> Result<HttpResponse, String> {
         let master = self.leader.borrow().as_ref().map(|leader| leader.address.clone());
-        let master = master.ok_or("no master leads")?;
+        let master = master.ok_or("there is no leading master")?;
         self.client.send_request(&master, request).await.map_err(|error| model::error_chain(&error))
     }
 
