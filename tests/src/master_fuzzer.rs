@@ -8,7 +8,7 @@ use master::logic::{
     OperatorAction, ReportedExecutor, ReportedTask, SchedulerAction, SchedulerEvent, State, StreamId,
     Subscription, WriteId,
 };
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 use model::random::{SeededRng, uuid_text};
 use model::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId, TaskState, Timestamp};
 use wire::link::{NetworkNeed, NetworkNeeds};
@@ -305,7 +305,7 @@ impl MasterFuzzer {
             return NetworkAction::Remove(name);
         }
         let subnet = if self.chance(80) { "10.0.0.0/28" } else { "10.0.0.0/24" }.to_owned();
-        let network = NamedNetwork { name, subnet, ..Default::default() };
+        let network = OverlayNetwork { name, subnet, ..Default::default() };
         NetworkAction::Create(Box::new(NewNetwork::parse(&network).expect("a valid network")))
     }
 

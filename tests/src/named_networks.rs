@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 
 use agent::logic::Event as AgentEvent;
 use master::logic::{CallId, Event, NetworkAction, NewNetwork, OperatorAction, RegistryState};
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 use model::{AgentId, ContainerId, Timestamp};
 use wire::link::{NetworkAssignment, NetworkAssignments, NetworkNeed, NetworkNeeds};
 
@@ -254,7 +254,7 @@ impl World {
         let (name, subnet) = NETWORKS[self.pick(NETWORKS.len())];
         let action = if self.percent(85) {
             let network =
-                NamedNetwork { name: name.to_owned(), subnet: subnet.to_owned(), ..Default::default() };
+                OverlayNetwork { name: name.to_owned(), subnet: subnet.to_owned(), ..Default::default() };
             NetworkAction::Create(Box::new(NewNetwork::parse(&network).expect("a valid network")))
         } else {
             NetworkAction::Remove(name.to_owned())

@@ -15,7 +15,7 @@ use std::time::Duration;
 use master::logic::{
     Caller, Event, NetworkAction, NewNetwork, OperatorAction, SchedulerAction, StreamId, Subscription,
 };
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 use model::time::parse_duration;
 use model::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId};
 use wire::v1;
@@ -61,13 +61,13 @@ impl Scenario {
             }
             ["operator", "creates", "network", name, subnet, options @ ..] => {
                 let text = |name| option(options, name).unwrap_or_default().to_owned();
-                let network = NamedNetwork {
+                let network = OverlayNetwork {
                     name: (*name).to_owned(),
                     subnet: (*subnet).to_owned(),
                     gateway: text("gateway"),
                     range: text("range"),
                     vni: option(options, "vni").map_or(0, |vni| vni.parse().expect("a number")),
-                    ..NamedNetwork::default()
+                    ..OverlayNetwork::default()
                 };
                 let new = Box::new(NewNetwork::parse(&network).expect("a valid network"));
                 self.operator(OperatorAction::Network(NetworkAction::Create(new)));

@@ -109,14 +109,14 @@ fn serve(listener: TcpListener, tls: Option<ServerTls>, api: Arc<Api>) -> HttpSe
 /// Loads TLS and credentials for the link to the master.
 fn link_options(config: &Config) -> Result<ConnectOptions, AgentError> {
     let tls = config.tls.clone().map(ClientTls::load).transpose()?;
-    let login = config.credential.clone().map(|path| AuthHeader::of_credential("credential", path));
-    let login = login.transpose().map_err(GuardError::Secret)?;
-    if login.is_some() && tls.is_none() {
+    let auth_header = config.credential.clone().map(|path| AuthHeader::of_credential("credential", path));
+    let auth_header = auth_header.transpose().map_err(GuardError::Secret)?;
+    if auth_header.is_some() && tls.is_none() {
         tracing::warn!("--credential without --ssl_enabled: the secret is sent to the master in plain text");
     }
     Ok(ConnectOptions {
         tls,
-        login,
+        auth_header,
         spread: config.registration_backoff,
         tunnels: None,
         tracker: None,
@@ -132,6 +132,6 @@ fn watch_files(
 ) -> Vec<Background> {
     let port = port.map(|tls| Background::spawn(tls.watch_files()));
     let link = link_options.tls.as_ref().map(|tls| Background::spawn(tls.watch_files()));
-    let credentials = link_options.login.as_ref().map(|header| Background::spawn(header.watch_files()));
+    let credentials = link_options.auth_header.as_ref().map(|header| Background::spawn(header.watch_files()));
     [Some(Background::spawn(guard.watch_files())), port, link, credentials].into_iter().flatten().collect()
 }

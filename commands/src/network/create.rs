@@ -10,7 +10,7 @@ use command_line::invocation::{CommandError, CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use model::flags::{BadFlag, Setting};
 use model::networks::{AddressRange, Subnet};
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 use serde_json::{Value, json};
 
 use super::network_of;
@@ -80,7 +80,7 @@ fn parsed<T: FromStr>(flag: &Setting<Option<String>>, expected: &str) -> Result<
     }
 }
 
-fn summary(network: &NamedNetwork) -> String {
+fn summary(network: &OverlayNetwork) -> String {
     let [name, subnet, gateway, range] =
         [&network.name, &network.subnet, &network.gateway, &network.range].map(|text| visible(text));
     format!(

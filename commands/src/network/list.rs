@@ -6,7 +6,7 @@ use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
-use model::overview::{NamedNetwork, Networks};
+use model::overview::{Networks, OverlayNetwork};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
 
@@ -26,7 +26,8 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
 
 fn table(networks: &Networks) -> TextTable {
     let mut table = TextTable::new(&["NAME", "SUBNET", "GATEWAY", "RANGE", "VNI", "AGENTS"]);
-    for NamedNetwork { name, subnet, gateway, range, vni, agents, .. } in networks.networks.iter().cloned() {
+    for OverlayNetwork { name, subnet, gateway, range, vni, agents, .. } in networks.networks.iter().cloned()
+    {
         table.row([name, subnet, gateway, range, vni.to_string(), agents.len().to_string()]);
     }
     for name in &networks.cni {

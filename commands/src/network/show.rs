@@ -7,7 +7,7 @@ use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 
 use super::{network_argument, network_of};
 
@@ -33,7 +33,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(if as_json { print::json(&network.json) } else { show(&network) })
 }
 
-fn show(network: &NamedNetwork) -> std::io::Result<()> {
+fn show(network: &OverlayNetwork) -> std::io::Result<()> {
     let rows = [
         ("subnet", network.subnet.clone()),
         ("gateway", network.gateway.clone()),
@@ -48,7 +48,7 @@ fn show(network: &NamedNetwork) -> std::io::Result<()> {
     agents(network).print()
 }
 
-fn agents(network: &NamedNetwork) -> TextTable {
+fn agents(network: &OverlayNetwork) -> TextTable {
     let mut table = TextTable::new(&["AGENT", "BLOCKS", "CHOSEN"]);
     for agent in &network.agents {
         let addresses = |all: &[String]| if all.is_empty() { "-".to_owned() } else { all.join(", ") };

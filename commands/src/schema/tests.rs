@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use api::PathId;
 use chronos::api::schema::{Defaults, read_job};
 use marathon::api::schema::{Cluster, read_app, read_pod};
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 
 use super::*;
 
@@ -125,7 +125,7 @@ fn schema_tables_cover_every_parsed_field() {
         }
         assert!(count > 50, "only {count} fields of {scheduler} were found");
     }
-    let network = NamedNetwork { labels: [(String::new(), String::new())].into(), ..Default::default() };
+    let network = OverlayNetwork { labels: [(String::new(), String::new())].into(), ..Default::default() };
     let network = json!(network);
     let keys: BTreeSet<&str> = network.as_object().unwrap().keys().map(String::as_str).collect();
     assert_eq!(keys, NETWORK.fields.iter().map(|field| field.name).collect());

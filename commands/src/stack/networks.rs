@@ -3,7 +3,7 @@
 use api::networks::NewNetwork;
 use compose::stack::{Kind, Object, Stack};
 use model::networks::Subnet;
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 use serde_json::json;
 
 use super::Findings;
@@ -50,7 +50,7 @@ pub(super) fn complete(
             taken.push(subnet);
             network.definition["subnet"] = json!(subnet.to_string());
         }
-        let parsed = serde_json::from_value::<NamedNetwork>(network.definition.clone());
+        let parsed = serde_json::from_value::<OverlayNetwork>(network.definition.clone());
         let checked = parsed
             .map_err(|error| error.to_string())
             .and_then(|parsed| NewNetwork::parse(&parsed).map_err(|error| error.to_string()));
@@ -60,7 +60,7 @@ pub(super) fn complete(
 
 /// Describes the first given setting that the existing network doesn't have.
 fn difference(network: &Object, deployed: &Deployed) -> Option<String> {
-    let mut wanted: NamedNetwork = match serde_json::from_value(network.definition.clone()) {
+    let mut wanted: OverlayNetwork = match serde_json::from_value(network.definition.clone()) {
         Ok(wanted) => wanted,
         Err(error) => return Some(error.to_string()),
     };

@@ -91,7 +91,7 @@ impl<'a> Resolver<'a> {
         digest: Digest,
         root: Option<RawDocument>,
     ) -> PeerSource {
-        let login = registry.used_login().await.map(|login| self.fingerprint(&login));
+        let login = registry.used_credentials().await.map(|login| self.fingerprint(&login));
         let resolution = Resolution {
             tag: tag_of(&registry),
             login: login.unwrap_or_default(),
@@ -102,7 +102,7 @@ impl<'a> Resolver<'a> {
 
     /// The image to which another agent has resolved the name.
     async fn look_up(&self, registry: &RegistrySource, outage: &RegistryError) -> Option<PeerSource> {
-        let logins = registry.available_logins().await;
+        let logins = registry.available_credentials().await;
         let lookup = NameLookup {
             repository: repository_of(registry.name()),
             tag: tag_of(registry),

@@ -122,7 +122,7 @@ impl RegistrySource {
     }
 
     /// The credential that the registry or else a mirror has required, if any. Holds the secret.
-    pub(crate) async fn used_login(&self) -> Option<String> {
+    pub(crate) async fn used_credentials(&self) -> Option<String> {
         for endpoint in self.endpoints.iter().rev() {
             if let Some(credential) = endpoint.tokens.used_credential(&endpoint.reference).await {
                 return Some(endpoint.login(&credential));
@@ -132,7 +132,7 @@ impl RegistrySource {
     }
 
     /// The credentials that the registry and its mirrors would get, in the same form.
-    pub(crate) async fn available_logins(&self) -> Vec<String> {
+    pub(crate) async fn available_credentials(&self) -> Vec<String> {
         let mut logins = Vec::new();
         for endpoint in self.endpoints.iter().rev() {
             let credential = endpoint.tokens.credential(&endpoint.reference).await.ok().flatten();

@@ -19,8 +19,8 @@ pub(crate) fn error_message(body: &[u8]) {
 
 /// Output of a credential helper; accepted credentials are valid in a header.
 pub(crate) fn helper(output: &[u8]) {
-    if let Ok(login) = helper::parse_credential(output)
-        && let Some(header) = login.header()
+    if let Ok(credentials) = helper::parse_credential(output)
+        && let Some(header) = credentials.header()
     {
         assert!(header.starts_with("Basic ") && !header.contains(char::is_control));
     }

@@ -76,12 +76,12 @@ async fn run(program: &OsStr, registry: &str, time: Duration) -> Result<Option<C
 
 /// Parses the credentials in a helper's output.
 pub(super) fn parse_credential(output: &[u8]) -> Result<Credential, &'static str> {
-    let login: HelperOutput =
+    let credentials: HelperOutput =
         serde_json::from_slice(output).map_err(|_| "its answer is not JSON with Username and Secret")?;
-    Ok(match login.username.as_str() {
+    Ok(match credentials.username.as_str() {
         // Docker's convention for an OAuth2 refresh token.
-        "<token>" => Credential::IdentityToken(login.secret),
-        _ => Credential::Password { user: login.username, password: login.secret },
+        "<token>" => Credential::IdentityToken(credentials.secret),
+        _ => Credential::Password { user: credentials.username, password: credentials.secret },
     })
 }
 

@@ -4,7 +4,7 @@ use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 
 use model::networks::{AddressRange, Subnet, check_name};
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 
 /// Maximum number of labels of a network, and bytes of each key and value.
 const MAX_LABELS: usize = 16;
@@ -56,7 +56,7 @@ pub struct NewNetwork {
 impl NewNetwork {
     /// Validates a request. Empty settings get their default: the first usable address is the gateway, and agents get
     /// blocks of the whole subnet.
-    pub fn parse(request: &NamedNetwork) -> Result<NewNetwork, NetworkError> {
+    pub fn parse(request: &OverlayNetwork) -> Result<NewNetwork, NetworkError> {
         check_name(&request.name)?;
         if request.subnet.is_empty() {
             return Err(NetworkError::NoSubnet);

@@ -4,7 +4,7 @@ use coordination::{HostPort, MasterLocator};
 use http::{Method, StatusCode};
 use http_client::operator::OperatorClient;
 use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 use serde_json::Value;
 use wire::v1::master::call::Type;
 use wire::v1::master::response::GetState;
@@ -97,7 +97,7 @@ impl Master {
         self.send_to_networks(&HttpRequest::get("/networks")).await
     }
 
-    pub async fn create_network(&self, definition: &Value) -> Result<WithJson<NamedNetwork>> {
+    pub async fn create_network(&self, definition: &Value) -> Result<WithJson<OverlayNetwork>> {
         self.send_to_networks(&json_request("/networks", definition)).await
     }
 

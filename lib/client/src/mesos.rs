@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use api::responses::{NameOnly, WithJson};
 use coordination::HostPort;
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 use security::access::{self, Path, PathPolicy};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -109,7 +109,7 @@ api::responses! {
     }
     struct NewToken { token: String }
 
-    struct NetworkList { networks: Vec<WithJson<NamedNetwork>> }
+    struct NetworkList { networks: Vec<WithJson<OverlayNetwork>> }
     /// `/virtual_addresses`.
     struct Vips { range: String }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use wire::InvalidInput;
 
 use crate::messages::{Text, decode, message, short_name};
-use crate::{Login, Logins, Message, Peer, Pid};
+use crate::{AuthenticatedPrincipal, CramMd5Credentials, Message, Peer, Pid};
 
 /// Id of the process with which helpers exchange their messages. Mesos numbers them; here the sender tells them apart.
 pub const AUTHENTICATOR: &str = "crammd5-authenticator-session(1)";
@@ -35,7 +35,7 @@ pub struct Authentications {
     /// By helper process.
     attempts: BTreeMap<Peer, Attempt>,
     /// By driver.
-    logins: BTreeMap<Peer, (Login, Instant)>,
+    logins: BTreeMap<Peer, (AuthenticatedPrincipal, Instant)>,
 }
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Authentications {
     pub fn step(
         &mut self,
         (now, nonce): (Instant, u128),
-        logins: &Logins,
+        logins: &CramMd5Credentials,
         helper: &Peer,
         (name, body): (&str, Bytes),
     ) -> Result<Reply, InvalidInput> {
@@ -130,7 +130,7 @@ impl Authentications {
     }
 
     /// The recent authentication of a driver. It is kept for longer, since the driver may have to repeat its SUBSCRIBE.
-    pub fn login(&mut self, now: Instant, driver: &Peer) -> Option<Login> {
+    pub fn login(&mut self, now: Instant, driver: &Peer) -> Option<AuthenticatedPrincipal> {
         let (login, since) = self.logins.get_mut(driver).filter(|(_, since)| now - *since < LOGIN_TIMEOUT)?;
         *since = now;
         Some(login.clone())

@@ -32,6 +32,6 @@ mod warnings;
 
 pub use envelope::{Envelope, Peer};
 pub use link::{Connector, Link, Message};
-pub use logins::{Login, Logins};
+pub use logins::{AuthenticatedPrincipal, CramMd5Credentials};
 pub use pid::Pid;
 pub use warnings::Warnings;

@@ -15,44 +15,45 @@ type Key = Hmac<Md5>;
 
 /// Known principals with their keys.
 #[derive(Clone, Default)]
-pub struct Logins(Arc<BTreeMap<String, Vec<Key>>>);
+pub struct CramMd5Credentials(Arc<BTreeMap<String, Vec<Key>>>);
 
 /// A successful authentication.
 #[derive(Clone)]
-pub struct Login {
+pub struct AuthenticatedPrincipal {
     pub principal: String,
     /// The driver's response and its challenge, with which it is verified again after the credentials have changed.
     proof: (String, Vec<u8>),
 }
 
-impl Logins {
-    pub fn new(credentials: &[Credential]) -> Logins {
+impl CramMd5Credentials {
+    pub fn new(credentials: &[Credential]) -> CramMd5Credentials {
         let mut all: BTreeMap<String, Vec<Key>> = BTreeMap::new();
         let with_secret = |one: &Credential| split_login(one.basic().strip_prefix("Basic ")?);
         for (principal, secret) in credentials.iter().filter_map(with_secret) {
             // HMAC takes keys of any length.
             all.entry(principal).or_default().extend(Key::new_from_slice(secret.as_bytes()));
         }
-        Logins(all.into())
+        CramMd5Credentials(all.into())
     }
 
     /// Reads the file of `--credentials`.
-    pub fn load(path: PathBuf) -> Result<HotReload<Logins>, SecretError> {
+    pub fn load(path: PathBuf) -> Result<HotReload<CramMd5Credentials>, SecretError> {
         let files = vec![path.clone()];
-        let read = move || read_list("credentials", &path).map(|all| Logins::new(&all));
+        let read = move || read_list("credentials", &path).map(|all| CramMd5Credentials::new(&all));
         HotReload::load("credentials for libmesos", move || files.clone(), read)
     }
 
     /// Checks the response to a challenge. RFC 2195: the principal, a blank, and the digest in hexadecimal.
-    pub fn verify(&self, challenge: &str, response: &str) -> Option<Login> {
+    pub fn verify(&self, challenge: &str, response: &str) -> Option<AuthenticatedPrincipal> {
         let (principal, digest) = response.rsplit_once(' ')?;
         let digest = hex::decode(digest).ok()?;
-        let login = Login { principal: principal.to_owned(), proof: (challenge.to_owned(), digest) };
+        let login =
+            AuthenticatedPrincipal { principal: principal.to_owned(), proof: (challenge.to_owned(), digest) };
         self.accepts(&login).then_some(login)
     }
 
     /// Whether an authentication is valid with these credentials. An unknown principal takes as long as a wrong secret.
-    pub fn accepts(&self, login: &Login) -> bool {
+    pub fn accepts(&self, login: &AuthenticatedPrincipal) -> bool {
         let (challenge, digest) = &login.proof;
         let known = self.0.get(&login.principal);
         let keys = known.or_else(|| self.0.values().next()).into_iter().flatten();
@@ -61,16 +62,16 @@ impl Logins {
     }
 }
 
-impl fmt::Debug for Logins {
+impl fmt::Debug for CramMd5Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Logins({})", self.0.len())
+        write!(f, "CramMd5Credentials({})", self.0.len())
     }
 }
 
 /// Hides the proof, from which a weak secret could be guessed.
-impl fmt::Debug for Login {
+impl fmt::Debug for AuthenticatedPrincipal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Login({})", self.principal)
+        write!(f, "AuthenticatedPrincipal({})", self.principal)
     }
 }
 
@@ -84,8 +85,8 @@ pub(crate) mod tests {
     const CHALLENGE: &str = "<1896.697170952@postoffice.reston.mci.net>";
     const RESPONSE: &str = "tim b913a602c7eda7a495b4e6e7334d3890";
 
-    pub(crate) fn logins(list: &str) -> Logins {
-        Logins::new(&parse_list(list).unwrap())
+    pub(crate) fn logins(list: &str) -> CramMd5Credentials {
+        CramMd5Credentials::new(&parse_list(list).unwrap())
     }
 
     pub(crate) fn response(principal: &str, secret: &str, challenge: &str) -> String {

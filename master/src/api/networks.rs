@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use http::{Method, StatusCode};
 use model::AgentId;
-use model::overview::{NamedNetwork, NetworkAgent, Networks};
+use model::overview::{NetworkAgent, Networks, OverlayNetwork};
 use security::Caller;
 use serde_json::json;
 use serving::routes::NoRoute;
@@ -38,7 +38,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
 /// Creates a network. The request has the fields of the response; omitted ones get defaults.
 async fn create(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     let body = api.bodies.read(request).await?;
-    let wanted: NamedNetwork = serde_json::from_slice(&body)
+    let wanted: OverlayNetwork = serde_json::from_slice(&body)
         .map_err(|why| bad_request(format!("Expecting a network in JSON, such as {EXAMPLE}: {why}")))?;
     let new = NewNetwork::parse(&wanted).map_err(|error| bad_request(error.to_string()))?;
     let name = new.name.clone();
@@ -63,14 +63,14 @@ fn list(view: &View) -> Networks {
     }
 }
 
-fn describe(name: &str, network: &Network, view: &View) -> NamedNetwork {
+fn describe(name: &str, network: &Network, view: &View) -> OverlayNetwork {
     let agents = network.agents.iter().map(|(agent, member)| NetworkAgent {
         id: agent.to_string(),
         hostname: hostname(agent, view),
         blocks: member.blocks.iter().map(ToString::to_string).collect(),
         chosen: member.chosen.iter().map(ToString::to_string).collect(),
     });
-    NamedNetwork { agents: agents.collect(), ..network.overview(name) }
+    OverlayNetwork { agents: agents.collect(), ..network.overview(name) }
 }
 
 /// Hostname of an agent, even if it is disconnected.

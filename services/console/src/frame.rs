@@ -186,7 +186,7 @@ pub fn sign_in(request: &PageRequest, nav_item: NavItem) -> Response {
 /// Returns an error page when required data is missing.
 pub fn error_page(request: &PageRequest, nav_item: NavItem, what: &str, why: &RequestError) -> Response {
     let heading = match why {
-        RequestError::Login => return sign_in(request, nav_item),
+        RequestError::Unauthorized => return sign_in(request, nav_item),
         RequestError::NoLeader => "Electing a leader".to_owned(),
         RequestError::Refused(StatusCode::NOT_FOUND, _) => format!("There is no such {what}"),
         RequestError::Refused(..) => format!("The {what} can't be shown"),
@@ -213,7 +213,7 @@ pub fn session_ended(request: &PageRequest) -> Response {
 
 /// Returns an error page when a change has failed.
 pub fn change_error(request: &PageRequest, nav_item: NavItem, why: &RequestError) -> Response {
-    if matches!(why, RequestError::Login) {
+    if matches!(why, RequestError::Unauthorized) {
         return sign_in(request, nav_item);
     }
     let frame = Frame { is_live: false, ..Frame::new(request, nav_item, "Nothing was changed") };

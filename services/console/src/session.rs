@@ -19,7 +19,7 @@ use crate::frame::{NavItem, plain_error, session_ended, sign_in};
 
 /// A user's `Authorization` headers. Each server may need different credentials.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub struct Logins {
+pub struct SessionCredentials {
     pub master: Option<String>,
     pub marathon: Option<String>,
     pub chronos: Option<String>,
@@ -27,10 +27,15 @@ pub struct Logins {
     pub name: String,
 }
 
-impl Logins {
-    pub fn for_all_servers(header: &str, name: &str) -> Logins {
+impl SessionCredentials {
+    pub fn for_all_servers(header: &str, name: &str) -> SessionCredentials {
         let header = Some(header.to_owned());
-        Logins { master: header.clone(), marathon: header.clone(), chronos: header, name: name.to_owned() }
+        SessionCredentials {
+            master: header.clone(),
+            marathon: header.clone(),
+            chronos: header,
+            name: name.to_owned(),
+        }
     }
 }
 
@@ -45,7 +50,7 @@ pub struct PageRequest {
     pub uri: Uri,
     pub query: Query,
     pub connection: ConnectionHandle,
-    pub logins: Logins,
+    pub logins: SessionCredentials,
 }
 
 /// A request to the console that may lack valid credentials.
@@ -92,7 +97,7 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
         let headers = parts.headers.clone();
         let uri = parts.uri.clone();
         let logins = match headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok()) {
-            Some(header) => Logins::for_all_servers(header, ""),
+            Some(header) => SessionCredentials::for_all_servers(header, ""),
             None => {
                 let login = console.sessions.login(&headers, connection.peer().ip());
                 login.and_then(|login| serde_json::from_slice(&login).ok()).unwrap_or_default()
@@ -106,15 +111,15 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
 
 impl PageRequest {
     /// Whether the server that hosts the console accepts these credentials.
-    pub fn is_known_by(&self, logins: &Logins) -> bool {
+    pub fn is_known_by(&self, logins: &SessionCredentials) -> bool {
         let own = if self.console.settings.begins_with_apps { &logins.marathon } else { &logins.master };
         self.guard.knows(own.as_deref())
     }
 
     /// The logins for a token that the server that hosts the console accepts.
-    pub fn logins_of_token(&self, token: &str) -> Option<Logins> {
+    pub fn logins_of_token(&self, token: &str) -> Option<SessionCredentials> {
         let name = self.guard.authenticator().token_name(token)?;
-        Some(Logins::for_all_servers(&format!("Bearer {token}"), &name))
+        Some(SessionCredentials::for_all_servers(&format!("Bearer {token}"), &name))
     }
 
     fn as_user(&self, server: &Server, header: Option<&str>) -> Server {

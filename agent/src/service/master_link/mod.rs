@@ -60,7 +60,7 @@ pub(crate) enum LinkCommand {
 /// TLS, credentials and other options of the connection to the master.
 pub(crate) struct ConnectOptions {
     pub(crate) tls: Option<ClientTls>,
-    pub(crate) login: Option<AuthHeader>,
+    pub(crate) auth_header: Option<AuthHeader>,
     /// Each try waits for a random time in [0, this]. Mesos: `--registration_backoff_factor`, so that a new master is
     /// not overloaded. The wait comes before the connection, because a master waits only seconds for the first message
     /// on a link. The first try after a working link broke doesn't wait, unless another master leads.
@@ -347,7 +347,7 @@ impl MasterLink {
     /// The request that opens a link, with the agent's credentials and the stream of its messages.
     fn attach_request(&self, outgoing: mpsc::Receiver<FromAgent>) -> Request<ReceiverStream<FromAgent>> {
         let mut request = Request::new(ReceiverStream::new(outgoing));
-        let header = self.options.login.as_ref().map(AuthHeader::header);
+        let header = self.options.auth_header.as_ref().map(AuthHeader::header);
         if let Some(Ok(mut value)) = header.map(|header| AsciiMetadataValue::try_from(header.as_bytes())) {
             value.set_sensitive(true);
             request.metadata_mut().insert("authorization", value);

@@ -75,7 +75,7 @@ impl TestLink {
         let (to_loop, events) = mpsc::channel(8);
         let options = ConnectOptions {
             tls: None,
-            login: None,
+            auth_header: None,
             spread: Duration::ZERO,
             tunnels: None,
             tracker: None,
@@ -139,7 +139,7 @@ async fn a_new_leader_is_tried_while_the_former_one_does_not_answer() {
     let (events, _heard) = mpsc::channel(1);
     let nowhere = ConnectOptions {
         tls: None,
-        login: None,
+        auth_header: None,
         spread: Duration::ZERO,
         tunnels: None,
         tracker: None,
@@ -185,7 +185,7 @@ fn only_an_immediate_retry_of_the_same_leader_skips_jitter() {
     let leaders = watch::Sender::new(one.clone());
     let options = ConnectOptions {
         tls: None,
-        login: None,
+        auth_header: None,
         spread: Duration::from_secs(3600),
         tunnels: None,
         tracker: None,

@@ -134,7 +134,7 @@ fn check_networks(view: &View, change: &Change, networks: &KnownNetworks) -> Res
 
 #[cfg(test)]
 mod tests {
-    use model::overview::NamedNetwork;
+    use model::overview::OverlayNetwork;
     use serde_json::json;
 
     use super::*;
@@ -164,11 +164,11 @@ mod tests {
         let view = state.view();
         assert!(!uses_overlay_networks(&view, &change), "it has the same definition already");
 
-        let blue = NamedNetwork {
+        let blue = OverlayNetwork {
             name: "blue".to_owned(),
             subnet: "10.0.0.0/24".to_owned(),
             gateway: "10.0.0.1".to_owned(),
-            ..NamedNetwork::default()
+            ..OverlayNetwork::default()
         };
         let networks = Networks { networks: vec![blue], ..Networks::default() };
         let networks = KnownNetworks::new(networks, view.clone());

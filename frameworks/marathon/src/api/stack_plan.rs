@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use model::networks::Subnet;
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 use scheduling::json::ObjectNames;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -23,14 +23,14 @@ use crate::logic::{Change, PathId, View};
 struct Stack {
     apps: Vec<Value>,
     pods: Vec<Value>,
-    networks: Vec<NamedNetwork>,
+    networks: Vec<OverlayNetwork>,
     secrets: Vec<String>,
 }
 
 /// What the client will create before it makes a change. The checks treat it as existing.
 #[derive(Default)]
 pub(super) struct Planned {
-    pub networks: Vec<NamedNetwork>,
+    pub networks: Vec<OverlayNetwork>,
     /// The paths of secrets.
     pub secrets: Vec<String>,
 }

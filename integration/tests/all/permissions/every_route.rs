@@ -156,12 +156,12 @@ fn snapshot(shop: &Shop) -> BTreeMap<String, Value> {
 }
 
 /// Sends requests as `vera`, and collects the responses that show or allow too much.
-struct Visitor<'a> {
+struct RouteProbe<'a> {
     shop: &'a Shop,
     wrong: Vec<String>,
 }
 
-impl Visitor<'_> {
+impl RouteProbe<'_> {
     /// Sends a request. The response may repeat the ids in it, but must have no other.
     fn try_request(&mut self, to: SocketAddr, what: &str, request: Request<'_>) -> u16 {
         let request = request.header("Authorization", self.shop.login("vera"));
@@ -274,30 +274,30 @@ fn a_viewer_of_one_path_sees_nothing_of_others_and_changes_nothing() {
     assert!(has_shell("ed") && !has_shell("vera"));
 
     let before = snapshot(&shop);
-    let mut visitor = Visitor { shop: &shop, wrong: Vec::new() };
+    let mut probe = RouteProbe { shop: &shop, wrong: Vec::new() };
     for (to, prefix, server) in [(master, "", "master"), (agent, "", "agent"), (master, &tunnel, "agent")] {
         for path in routes::paths_of(server) {
             // This page answers only two requests a second.
             if path == "/monitor/statistics" {
-                visitor.try_request(to, &path, Request::new("GET", &format!("{prefix}{path}")));
+                probe.try_request(to, &path, Request::new("GET", &format!("{prefix}{path}")));
             } else {
-                visitor.try_path(to, &format!("{prefix}{path}"));
+                probe.try_path(to, &format!("{prefix}{path}"));
             }
         }
-        visitor.try_calls(to, prefix, server);
+        probe.try_calls(to, prefix, server);
     }
     for (method, path, body) in refused_changes(&shop) {
-        visitor.expect_refusal(
+        probe.expect_refusal(
             master,
             &format!("{method} {path} {body}"),
             Request::new(method, path).body(body),
         );
     }
-    visitor.try_console();
+    probe.try_console();
     let page = format!("/ui/agent/{}", shop.agent);
-    visitor.expect_refusal(master, &page, Request::new("POST", &page).body("action=deactivate"));
+    probe.expect_refusal(master, &page, Request::new("POST", &page).body("action=deactivate"));
     let shell = format!("/ui/terminal/{}/{}/0123456789abcdef", shop.agent, shop.containers[0]);
-    visitor.expect_refusal(master, &shell, Request::new("PUT", &shell));
-    assert!(visitor.wrong.is_empty(), "{}", visitor.wrong.join("\n"));
+    probe.expect_refusal(master, &shell, Request::new("PUT", &shell));
+    assert!(probe.wrong.is_empty(), "{}", probe.wrong.join("\n"));
     assert_eq!(snapshot(&shop), before);
 }

@@ -266,7 +266,7 @@ impl<'a> Group<'a> {
     async fn make_path(&mut self) -> Result<(), Error> {
         let session = self.session.clone();
         session.make_node().await?;
-        if !session.has_login() {
+        if !session.has_credentials() {
             return Ok(());
         }
         let (acls, _) = session.client.get_acl(session.path()).await?;
@@ -297,7 +297,7 @@ impl<'a> Group<'a> {
         let own = format!("{}/{name}", self.session.path());
         // Set first: if the session expires now, the next one removes the node.
         *self.former_node = Some(own.clone());
-        if self.session.has_login() {
+        if self.session.has_credentials() {
             self.session.share_path(&own).await?;
         }
         self.election.set_own(&name);

@@ -146,8 +146,9 @@ async fn connect(url: &ZooKeeperUrl, timeout: Duration) -> Result<Client, Error>
     let connector = Client::connector().with_session_timeout(timeout).with_fail_eagerly();
     let connector = connector.with_connection_timeout(connection_timeout(timeout));
     let connector = connector.with_server_version(OLDEST_SERVER.0, OLDEST_SERVER.1, OLDEST_SERVER.2);
-    let with_login = |connector: Connector, login: &String| connector.with_auth("digest", login.as_bytes());
-    let connector = url.logins().iter().fold(connector, with_login);
+    let with_credentials =
+        |connector: Connector, login: &String| connector.with_auth("digest", login.as_bytes());
+    let connector = url.logins().iter().fold(connector, with_credentials);
     connector.connect(&url.servers()).await
 }
 

@@ -21,15 +21,15 @@ const OPEN_ACL: &[Acl] = &[Acl::new_const(Permission::ALL, "world", "anyone")];
 impl Session {
     /// ACL for nodes of the election. Mesos: the same; without credentials, all clients have all rights.
     pub(super) fn election_acls(&self) -> Acls<'static> {
-        Acls::new(if self.has_login() { ELECTION_ACL } else { OPEN_ACL })
+        Acls::new(if self.has_credentials() { ELECTION_ACL } else { OPEN_ACL })
     }
 
     /// ACL for nodes of a store.
     pub(super) fn record_acls(&self) -> Acls<'static> {
-        Acls::new(if self.has_login() { RECORD_ACL } else { OPEN_ACL })
+        Acls::new(if self.has_credentials() { RECORD_ACL } else { OPEN_ACL })
     }
 
-    pub(super) fn has_login(&self) -> bool {
+    pub(super) fn has_credentials(&self) -> bool {
         self.url.login().is_some()
     }
 
@@ -66,7 +66,7 @@ impl Session {
     /// record below was ever left readable; then the ACL of the node itself shows whether there is anything to do,
     /// because it is set last. Returns whether the nodes are private now.
     pub(super) async fn protect(&self, root: &str, all_private: bool) -> Result<bool, Error> {
-        if !self.has_login() {
+        if !self.has_credentials() {
             return Ok(false);
         }
         let before = match self.client.get_acl(root).await {

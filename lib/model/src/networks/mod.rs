@@ -12,7 +12,7 @@ use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
 pub use address::{AddressRange, Subnet};
 
-use crate::overview::{NamedNetwork, Networks};
+use crate::overview::{Networks, OverlayNetwork};
 
 /// Label of a NetworkInfo with the name of the interface in the container.
 pub const INTERFACE_NAME: &str = "interfaceName";
@@ -177,7 +177,7 @@ fn check_interfaces(names: &[String]) -> Result<(), String> {
 }
 
 /// Checks that a container of the network can have an address.
-fn check_address(text: &str, network: &NamedNetwork, subnet: Subnet) -> Result<(), String> {
+fn check_address(text: &str, network: &OverlayNetwork, subnet: Subnet) -> Result<(), String> {
     let name = &network.name;
     let address: Ipv4Addr = text.parse().map_err(|_| {
         format!(

@@ -65,7 +65,7 @@ fn all_forms_of_overlay_network_requests_are_recognized() {
 }
 
 fn known() -> Networks {
-    let network = |name: &str, subnet: &str, gateway: &str| NamedNetwork {
+    let network = |name: &str, subnet: &str, gateway: &str| OverlayNetwork {
         name: name.to_owned(),
         subnet: subnet.to_owned(),
         gateway: gateway.to_owned(),

@@ -8,13 +8,13 @@ answers! {
     /// All overlay and CNI networks of a cluster.
     struct Networks {
         /// Networks that operators created, by name.
-        networks: Vec<NamedNetwork>,
+        networks: Vec<OverlayNetwork>,
         /// Names of the networks in the CNI configuration of agents.
         cni: Vec<String>,
     }
 
     /// An overlay network across agents.
-    struct NamedNetwork {
+    struct OverlayNetwork {
         name: String,
         /// Such as `10.0.0.0/24`.
         subnet: String,

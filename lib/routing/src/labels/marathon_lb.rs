@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::haproxy_template::{self, asks_for_certificate, is_any_address};
 use super::{
-    AllowedNetwork, EntryPoints, Exposure, HostPattern, Login, MAX_ROUTES, PathPattern, PortChoice, Problem,
-    Reader, RouteOptions, TcpExposure, UpstreamOptions, is_true, parts, with_prefix,
+    AllowedNetwork, BasicAuth, EntryPoints, Exposure, HostPattern, MAX_ROUTES, PathPattern, PortChoice,
+    Problem, Reader, RouteOptions, TcpExposure, UpstreamOptions, is_true, parts, with_prefix,
 };
 
 pub(super) const PREFIX: &str = "HAPROXY_";
@@ -204,7 +204,7 @@ fn redirect_target(text: &str) -> Result<String, String> {
 }
 
 /// Reads `realm:user:hash`. The hash is a secret, and not in the error.
-fn login(text: &str) -> Result<Login, String> {
+fn login(text: &str) -> Result<BasicAuth, String> {
     let mut fields = text.split(':');
     let (Some(realm), Some(user), Some(hash), None) =
         (fields.next(), fields.next(), fields.next(), fields.next())
@@ -224,5 +224,5 @@ fn login(text: &str) -> Result<Login, String> {
         );
     }
     let password_hash = hash.to_owned();
-    Ok(Login { realm: realm.to_owned(), user: user.to_owned(), password_hash })
+    Ok(BasicAuth { realm: realm.to_owned(), user: user.to_owned(), password_hash })
 }

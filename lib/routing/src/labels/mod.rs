@@ -69,7 +69,7 @@ pub struct RouteOptions {
     pub redirects_to_https: bool,
     /// Whether sessions are sticky: a client stays with one instance while that is healthy.
     pub is_sticky: bool,
-    pub login: Option<Login>,
+    pub login: Option<BasicAuth>,
     /// Clients that may send requests; empty for all.
     pub allowed: Vec<AllowedNetwork>,
     /// Path prefixes that are stripped before the request is forwarded.
@@ -151,16 +151,16 @@ pub struct UpstreamOptions {
 
 /// The basic-auth credentials of a route.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Login {
+pub struct BasicAuth {
     pub realm: String,
     pub user: String,
     /// In the format of crypt(3).
     pub password_hash: String,
 }
 
-impl std::fmt::Debug for Login {
+impl std::fmt::Debug for BasicAuth {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Login({} in {})", self.user, self.realm)
+        write!(f, "BasicAuth({} in {})", self.user, self.realm)
     }
 }
 

@@ -75,7 +75,7 @@ fn labels_of_marathon_lb_are_read() {
         options: RouteOptions {
             redirects_to_https: true,
             is_sticky: true,
-            login: Some(Login {
+            login: Some(BasicAuth {
                 realm: "Shop".to_owned(),
                 user: "ann".to_owned(),
                 password_hash: "$6$salt$hash".to_owned(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use libmesos::scheduler::{Context, error, from_event};
-use libmesos::{Link, Login, Message, Peer};
+use libmesos::{AuthenticatedPrincipal, Link, Message, Peer};
 use model::FrameworkId;
 use serving::server::ConnectionHandle;
 use tokio::task::JoinHandle;
@@ -30,7 +30,7 @@ pub(super) struct SessionStart {
     pub(super) framework: FrameworkId,
     /// The stream id, which the driver never sees.
     pub(super) token: String,
-    pub(super) login: Option<Login>,
+    pub(super) login: Option<AuthenticatedPrincipal>,
     pub(super) epoch: u64,
     /// The framework's principal, which selects its rate limit.
     pub(super) principal: Option<String>,

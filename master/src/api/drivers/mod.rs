@@ -12,7 +12,9 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use libmesos::authentication::{AUTHENTICATOR, Authentications, is_authentication};
 use libmesos::scheduler::{FromScheduler, error, is_subscribe};
-use libmesos::{Connector, Envelope, Link, Login, Logins, Message, Peer, Warnings};
+use libmesos::{
+    AuthenticatedPrincipal, Connector, CramMd5Credentials, Envelope, Link, Message, Peer, Warnings,
+};
 use model::FrameworkId;
 use security::{Caller, GuardError, HotReload, await_optional};
 use serving::body::BodyReader;
@@ -43,7 +45,7 @@ struct DriverCall {
 pub struct Drivers {
     api: Arc<Api>,
     connector: Connector,
-    logins: Option<Arc<HotReload<Logins>>>,
+    logins: Option<Arc<HotReload<CramMd5Credentials>>>,
     authentications: Mutex<Authentications>,
     sessions: Mutex<BTreeMap<Peer, Arc<Session>>>,
     /// Drivers whose SUBSCRIBE is being handled.
@@ -58,7 +60,7 @@ impl Drivers {
     pub fn load(api: Arc<Api>) -> Result<Drivers, MasterError> {
         let config = &api.about.config;
         let credentials = config.libmesos.credentials.clone().filter(|_| config.libmesos.is_enabled);
-        let logins = credentials.map(Logins::load).transpose().map_err(GuardError::Secret)?;
+        let logins = credentials.map(CramMd5Credentials::load).transpose().map_err(GuardError::Secret)?;
         Ok(Drivers {
             connector: Connector::load(config.tls.as_ref().filter(|_| config.libmesos.is_enabled))?,
             logins: logins.map(Arc::new),
@@ -149,7 +151,7 @@ impl Drivers {
             .ok_or_else(|| "this master is not the leader; give the driver the masters' zk:// URL".to_owned())
     }
 
-    fn logins(&self) -> Logins {
+    fn logins(&self) -> CramMd5Credentials {
         self.logins.as_ref().map(|logins| logins.now()).unwrap_or_default()
     }
 
@@ -297,7 +299,7 @@ fn not_authenticated(peer: &Peer) -> String {
     format!("Framework at {} is not authenticated", peer.pid)
 }
 
-fn caller(peer: &Peer, login: Option<&Login>) -> Caller {
+fn caller(peer: &Peer, login: Option<&AuthenticatedPrincipal>) -> Caller {
     Caller::new(login.map(|login| login.principal.clone()), peer.source)
 }
 

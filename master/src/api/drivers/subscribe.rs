@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::StreamExt as _;
 use http::Response;
 use libmesos::scheduler::{error, registered, rescind};
-use libmesos::{Login, Message, Peer};
+use libmesos::{AuthenticatedPrincipal, Message, Peer};
 use model::FrameworkId;
 use serving::server::ConnectionHandle;
 
@@ -103,10 +103,10 @@ fn check_credentials(
     peer: &Peer,
     earlier: Option<&Session>,
     subscription: &mut Subscription,
-) -> Result<Option<Login>, String> {
+) -> Result<Option<AuthenticatedPrincipal>, String> {
     let recent = lock(&drivers.authentications).login(std::time::Instant::now(), peer);
     let login = recent.or_else(|| earlier?.login.clone()).filter(|login| drivers.logins().accepts(login));
-    let Some(Login { principal, .. }) = &login else {
+    let Some(AuthenticatedPrincipal { principal, .. }) = &login else {
         return if drivers.is_authentication_required() { Err(not_authenticated(peer)) } else { Ok(None) };
     };
     scheduler::check_principal(Some(principal.clone()), &mut subscription.info).map_err(|_| {
@@ -142,7 +142,7 @@ async fn known(drivers: &Drivers, framework: Option<&FrameworkId>) -> Result<Kno
 async fn open_stream(
     drivers: &Drivers,
     peer: &Peer,
-    login: Option<&Login>,
+    login: Option<&AuthenticatedPrincipal>,
     outgoing: ConnectionHandle,
     audit: &SubscriptionAudit,
     subscription: Subscription,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use model::AgentId;
 use model::networks::{AddressRange, Subnet};
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 use wire::link::{AddressBlock, NetworkAssignment};
 
 /// All overlay networks by name.
@@ -59,8 +59,8 @@ impl NetworkMember {
 
 impl Network {
     /// Describes the network without its agents.
-    pub fn overview(&self, name: &str) -> NamedNetwork {
-        NamedNetwork {
+    pub fn overview(&self, name: &str) -> OverlayNetwork {
+        OverlayNetwork {
             name: name.to_owned(),
             subnet: self.subnet.to_string(),
             gateway: self.gateway.to_string(),

@@ -1,7 +1,7 @@
 //! Tests of overlay networks with a whole master, its registry, and agents that state their needs.
 
 use model::Timestamp;
-use model::overview::NamedNetwork;
+use model::overview::OverlayNetwork;
 use security::Caller;
 use wire::link::{NetworkNeed, NetworkNeeds};
 
@@ -33,8 +33,8 @@ fn need(network: &str, addresses: u32, chosen: &[&str]) -> NetworkNeed {
     NetworkNeed { network: network.to_owned(), addresses, chosen }
 }
 
-fn new_network(name: &str, subnet: &str) -> NamedNetwork {
-    NamedNetwork { name: name.to_owned(), subnet: subnet.to_owned(), ..Default::default() }
+fn new_network(name: &str, subnet: &str) -> OverlayNetwork {
+    OverlayNetwork { name: name.to_owned(), subnet: subnet.to_owned(), ..Default::default() }
 }
 
 impl Cluster {
@@ -96,7 +96,7 @@ impl Cluster {
         self.answers.pop().expect("an answer")
     }
 
-    fn create(&mut self, network: &NamedNetwork) -> Result<(), CallError> {
+    fn create(&mut self, network: &OverlayNetwork) -> Result<(), CallError> {
         let new = Box::new(NewNetwork::parse(network).unwrap());
         self.call(OperatorAction::Network(NetworkAction::Create(new)))
     }
@@ -315,7 +315,7 @@ fn operators_create_and_remove_networks() {
         cluster.create(&new_network("vnet1", "10.0.1.0/24")),
         "exists with other settings: subnet 10.0.0.0/24",
     );
-    let taken = NamedNetwork { vni: 7_700_001, ..new_network("vnet3", "10.0.0.0/24") };
+    let taken = OverlayNetwork { vni: 7_700_001, ..new_network("vnet3", "10.0.0.0/24") };
     conflict(cluster.create(&taken), "network 'vnet2' has the vni 7700001");
     // The smallest free number.
     assert_eq!(cluster.remove("vnet1"), Ok(()));
@@ -352,7 +352,7 @@ fn new_network_settings_are_defaulted_and_validated() {
     assert_eq!(valid.range.to_string(), "10.0.0.1-10.0.0.254");
     let with = |gateway: &str, range: &str, vni| {
         let (gateway, range) = (gateway.to_owned(), range.to_owned());
-        NewNetwork::parse(&NamedNetwork { gateway, range, vni, ..new_network("vnet1", "10.0.0.0/24") })
+        NewNetwork::parse(&OverlayNetwork { gateway, range, vni, ..new_network("vnet1", "10.0.0.0/24") })
     };
     let valid = with("10.0.0.254", "10.0.0.128/25", 5).unwrap();
     assert_eq!((valid.range.to_string().as_str(), valid.vni), ("10.0.0.128-10.0.0.254", Some(5)));
@@ -363,7 +363,10 @@ fn new_network_settings_are_defaulted_and_validated() {
         (with("", "10.0.1.0-10.0.1.9", 0), "is not within the subnet 10.0.0.0/24"),
         (with("", "10.0.0.1-10.0.0.1", 0), "the range has no address for containers"),
         (with("", "10.0.0.0-10.0.0.0", 0), "the range has no address for containers"),
-        (NewNetwork::parse(&NamedNetwork { labels, ..new_network("a", "10.0.0.0/24") }), "at most 256 bytes"),
+        (
+            NewNetwork::parse(&OverlayNetwork { labels, ..new_network("a", "10.0.0.0/24") }),
+            "at most 256 bytes",
+        ),
         (with("", "", 1 << 24), "the vni 16777216 is larger"),
         (NewNetwork::parse(&new_network("a/b", "10.0.0.0/24")), "is not a valid network name"),
         (NewNetwork::parse(&new_network("a", "")), "the subnet is missing"),

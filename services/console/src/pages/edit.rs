@@ -189,7 +189,8 @@ struct Refusal {
 impl Refusal {
     fn new(subject: Subject, why: &RequestError) -> Refusal {
         let scheduler = if subject == Subject::App { "marathon" } else { "chronos" };
-        let sign_in = matches!(why, RequestError::Login).then(|| link("/ui/sign-in", &[("for", scheduler)]));
+        let sign_in =
+            matches!(why, RequestError::Unauthorized).then(|| link("/ui/sign-in", &[("for", scheduler)]));
         Refusal { errors: vec![why.text()], sign_in }
     }
 }

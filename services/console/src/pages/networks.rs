@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
-use model::overview::{NamedNetwork, NetworkAgent, Networks};
+use model::overview::{NetworkAgent, Networks, OverlayNetwork};
 
 use super::agent_link;
 use crate::frame::{Frame, NavItem, error_page, page};
@@ -32,7 +32,7 @@ pub async fn show(request: PageRequest) -> Response {
 
 impl NetworksPage {
     /// Each network with each agent that has addresses in it.
-    fn shares(&self) -> impl Iterator<Item = (&NamedNetwork, &NetworkAgent)> {
+    fn shares(&self) -> impl Iterator<Item = (&OverlayNetwork, &NetworkAgent)> {
         self.all.networks.iter().flat_map(|network| network.agents.iter().map(move |agent| (network, agent)))
     }
 }

@@ -14,7 +14,7 @@ use sso::{BrowserSignIn, Redirect, SIGN_IN_PATH};
 use wire::query::{Query, encode};
 
 use crate::frame::{Frame, NavItem, go_to, page};
-use crate::session::{Logins, PageRequest, UncheckedRequest};
+use crate::session::{PageRequest, SessionCredentials, UncheckedRequest};
 
 #[derive(Template)]
 #[template(path = "sign-in.html")]
@@ -71,7 +71,7 @@ async fn accepts(server: &Server, path: &str, login: &str) -> Result<bool, Reque
     match server.with_login(Some(login)).get::<Value>(path).await {
         // The user is known, but has no role there.
         Ok(_) | Err(RequestError::Refused(StatusCode::FORBIDDEN, _)) => Ok(true),
-        Err(RequestError::Login) => Ok(false),
+        Err(RequestError::Unauthorized) => Ok(false),
         Err(why) => Err(why),
     }
 }
@@ -89,7 +89,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
         return refused("A name without a colon and a secret are needed, or a valid token.").await;
     };
     let settings = &request.console.settings;
-    let mut logins = Logins { name: name.to_owned(), ..request.logins.clone() };
+    let mut logins = SessionCredentials { name: name.to_owned(), ..request.logins.clone() };
     let wanted = scheduler(&request, &given);
     let mut is_known = false;
     if wanted.is_empty() || !request.is_known_by(&request.logins) {
@@ -132,7 +132,7 @@ pub async fn single_sign_on(UncheckedRequest(request): UncheckedRequest) -> Resp
     let error = match step.await {
         Ok(Redirect::Provider { url, cookie }) => return with_cookie(go_to(&url), Some(cookie)),
         Ok(Redirect::Back { next, signed_in }) => {
-            let logins = Logins::for_all_servers(&signed_in.header(), &signed_in.name);
+            let logins = SessionCredentials::for_all_servers(&signed_in.header(), &signed_in.name);
             if request.is_known_by(&logins) {
                 return begin_session(&request, &logins, Some(&next));
             }
@@ -145,7 +145,7 @@ pub async fn single_sign_on(UncheckedRequest(request): UncheckedRequest) -> Resp
     form(&request, &request.query, StatusCode::FORBIDDEN, error).await
 }
 
-fn begin_session(request: &PageRequest, logins: &Logins, next: Option<&str>) -> Response {
+fn begin_session(request: &PageRequest, logins: &SessionCredentials, next: Option<&str>) -> Response {
     audit::set_sign_in(Some(&logins.name), true);
     let session = serde_json::to_vec(logins).ok();
     let address = request.connection.peer().ip();

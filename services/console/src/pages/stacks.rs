@@ -7,7 +7,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use client::delegated::RequestError;
 use http::StatusCode;
-use model::overview::{ALL_STACKS, Apps, Jobs, NamedNetwork, Networks, STACK_LABEL, StackCounts};
+use model::overview::{ALL_STACKS, Apps, Jobs, Networks, OverlayNetwork, STACK_LABEL, StackCounts};
 
 use super::app_state::{self, ticks};
 use super::{Pager, ROWS, app_link, job_link, jobs, link, stack_link};
@@ -107,7 +107,7 @@ struct StackPage {
     frame: Frame,
     summary: Summary,
     members: Members,
-    networks: Vec<NamedNetwork>,
+    networks: Vec<OverlayNetwork>,
     now: f64,
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::acme::Challenges;
 use super::labels::HeaderEdit;
-use super::login::LoginChecker;
+use super::login::BasicAuthChecker;
 use super::routes::{Route, RoutingTable, without_port};
 use super::sticky;
 use crate::paths;
@@ -39,7 +39,7 @@ pub(super) struct Handler {
     pub(super) routes: watch::Receiver<Arc<RoutingTable>>,
     pub(super) proxy: ReverseProxy,
     pub(super) challenges: Challenges,
-    pub(super) logins: LoginChecker,
+    pub(super) logins: BasicAuthChecker,
     /// The HTTPS port, if there is one.
     pub(super) https_port: Option<u16>,
     pub(super) counters: Arc<Counters>,

@@ -10,7 +10,7 @@ use http::header::AUTHORIZATION;
 use sha_crypt::{PasswordVerifier as _, ShaCrypt};
 use tokio::sync::Semaphore;
 
-use super::labels::Login;
+use super::labels::BasicAuth;
 use crate::lock;
 
 /// Maximum concurrent password checks. Each takes a few milliseconds of CPU.
@@ -23,19 +23,19 @@ const MAX_ACCEPTED: usize = 10_000;
 
 /// Verifies passwords, and caches the correct ones.
 #[derive(Debug)]
-pub(super) struct LoginChecker {
+pub(super) struct BasicAuthChecker {
     /// Hashes of a route's credentials together with an accepted header.
     accepted: Mutex<BTreeSet<[u8; 32]>>,
     permits: Semaphore,
 }
 
-impl LoginChecker {
-    pub(super) fn new() -> LoginChecker {
-        LoginChecker { accepted: Mutex::default(), permits: Semaphore::new(MAX_CHECKS) }
+impl BasicAuthChecker {
+    pub(super) fn new() -> BasicAuthChecker {
+        BasicAuthChecker { accepted: Mutex::default(), permits: Semaphore::new(MAX_CHECKS) }
     }
 
     /// Whether a request has the route's credentials.
-    pub(super) async fn is_accepted(&self, login: &Login, headers: &HeaderMap) -> bool {
+    pub(super) async fn is_accepted(&self, login: &BasicAuth, headers: &HeaderMap) -> bool {
         let Some(header) = headers.get(AUTHORIZATION) else { return false };
         let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
         for part in [login.user.as_bytes(), login.password_hash.as_bytes(), header.as_bytes()] {
@@ -88,9 +88,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_right_password_is_accepted() {
-        let checker = LoginChecker::new();
+        let checker = BasicAuthChecker::new();
         let login =
-            Login { realm: "Shop".to_owned(), user: "ann".to_owned(), password_hash: HASH.to_owned() };
+            BasicAuth { realm: "Shop".to_owned(), user: "ann".to_owned(), password_hash: HASH.to_owned() };
         let is_accepted = async |text: &str| {
             let value = HeaderValue::from_str(&format!("Basic {}", STANDARD.encode(text))).unwrap();
             checker.is_accepted(&login, &HeaderMap::from_iter([(AUTHORIZATION, value)])).await
@@ -102,7 +102,7 @@ mod tests {
             assert!(!is_accepted(wrong).await, "{wrong}");
         }
         assert!(!checker.is_accepted(&login, &HeaderMap::new()).await);
-        let other = Login { password_hash: HASH.replace("salt", "Salt"), ..login.clone() };
+        let other = BasicAuth { password_hash: HASH.replace("salt", "Salt"), ..login.clone() };
         let header =
             HeaderValue::from_str(&format!("Basic {}", STANDARD.encode("ann:Hello world!"))).unwrap();
         assert!(!checker.is_accepted(&other, &HeaderMap::from_iter([(AUTHORIZATION, header)])).await);

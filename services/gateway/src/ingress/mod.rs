@@ -48,7 +48,7 @@ use crate::proxy::ReverseProxy;
 use acme::{AcmeClient, AcmeSettings, Challenges};
 use certificates::{CertificateStore, DirError, Issuer, server_config};
 use handler::{Counters, Handler};
-use login::LoginChecker;
+use login::BasicAuthChecker;
 use routes::{RoutingTable, TableBuilder};
 use servers::Servers;
 use tcp::TcpPorts;
@@ -155,7 +155,7 @@ impl Ingress {
             routes: routes.clone(),
             proxy: proxy.clone(),
             challenges: tls.as_ref().map(|tls| tls.challenges.clone()).unwrap_or_default(),
-            logins: LoginChecker::new(),
+            logins: BasicAuthChecker::new(),
             https_port: addresses[1].map(|address| address.port()),
             counters: counters.clone(),
         });

@@ -5,7 +5,7 @@ use std::time::Instant;
 use libmesos::authentication::Authentications;
 use libmesos::executor::FromExecutor;
 use libmesos::scheduler::FromScheduler;
-use libmesos::{Envelope, Logins, Peer, Pid};
+use libmesos::{CramMd5Credentials, Envelope, Peer, Pid};
 use security::credentials::parse_list;
 use wire::V1Message;
 
@@ -29,7 +29,7 @@ const NAMES: [&str; 10] = [
 pub(crate) fn messages(mut data: &[u8]) {
     let pid = "driver@127.0.0.1:1".parse().expect("a PID");
     let peer = Peer { pid, source: [127, 0, 0, 1].into(), is_encrypted: false };
-    let logins = Logins::new(&parse_list("fw not-in-any-seed").expect("a login"));
+    let logins = CramMd5Credentials::new(&parse_list("fw not-in-any-seed").expect("a login"));
     let (mut authentications, now) = (Authentications::default(), Instant::now());
     while let Some((kind, rest)) = choice(data) {
         let (length, rest) = choice(rest).unwrap_or_default();

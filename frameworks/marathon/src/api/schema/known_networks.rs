@@ -4,7 +4,7 @@ use core::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use model::networks::{Subnet, WantedInterface, check};
-use model::overview::{NamedNetwork, Networks};
+use model::overview::{Networks, OverlayNetwork};
 
 use crate::logic::spec::{BRIDGE_NAME, Network};
 use crate::logic::{Count, PathId, Spec, View};
@@ -22,7 +22,7 @@ impl KnownNetworks {
         KnownNetworks { networks, view }
     }
 
-    fn find(&self, name: &str) -> Option<&NamedNetwork> {
+    fn find(&self, name: &str) -> Option<&OverlayNetwork> {
         self.networks.networks.iter().find(|network| network.name == name)
     }
 
@@ -61,7 +61,7 @@ impl KnownNetworks {
     fn check_holders(
         &self,
         app: &PathId,
-        network: &NamedNetwork,
+        network: &OverlayNetwork,
         wanted: &RangeInclusive<Ipv4Addr>,
     ) -> Result<(), String> {
         let current = self.view.run_spec(app).and_then(|(_, goal)| {

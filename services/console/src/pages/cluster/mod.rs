@@ -194,7 +194,9 @@ impl<'a> ClusterPage<'a> {
 /// Why the apps or jobs of a scheduler are missing.
 fn missing_list(scheduler: &str, page: &str, why: &RequestError) -> String {
     match why {
-        RequestError::Login => format!("{scheduler} needs other credentials: open {page} to sign in there."),
+        RequestError::Unauthorized => {
+            format!("{scheduler} needs other credentials: open {page} to sign in there.")
+        }
         why => format!("The {} can't be shown. {}", page.to_lowercase(), why.text()),
     }
 }
