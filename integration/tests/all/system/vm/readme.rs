@@ -152,6 +152,9 @@ impl Trial {
                     self.wait_for(&line, &step.expected.join("\n"));
                 } else {
                     let output = self.on_laptop(&line);
+                    // A slow start adds notes about its progress.
+                    let lines = output.split_inclusive('\n').filter(|line| !line.starts_with("tepui: "));
+                    let output: String = lines.collect();
                     assert!(matches(&step.expected, &output), "README.md:{}: got:\n{output}", step.line);
                 }
             }
