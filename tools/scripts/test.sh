@@ -38,6 +38,7 @@ if [ "$tier" = default ] && [ -z "${ONLY:-}" ]; then
     # Many tests wait for other processes, which leaves CPU time for these.
     {
         nice tools/scripts/lint_scripts.sh
+        nice cargo check --locked --quiet --package tepui --no-default-features
         nice mdbook build docs --dest-dir "$(target_dir)/book"
         nice cargo deny --log-level error check bans licenses sources
         nice cargo test --workspace --locked --doc --quiet
@@ -48,7 +49,7 @@ share_ensemble
 tools/scripts/nextest.sh "$tier" "${ONLY:-}" || die "tests failed"
 
 if [ -n "${checking:-}" ]; then
-    step "lints of scripts, the manual, licences of dependencies, examples in doc comments"
+    step "lints of scripts, the client-only build, the manual, licences of dependencies, examples in doc comments"
     wait "$checking" || die "$(cat target/checks.log)"
 fi
 step "all passed"
