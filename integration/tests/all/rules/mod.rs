@@ -268,7 +268,7 @@ fn unsafe_code_is_only_in_allowed_directories() {
             let code = line.split("//").next().unwrap_or(line);
             let uses =
                 ["unsafe {", "unsafe fn", "unsafe impl", "unsafe extern"].iter().any(|t| code.contains(t));
-            if uses && !is_allowed && !name.ends_with("integration/tests/all/rules.rs") {
+            if uses && !is_allowed && !name.ends_with("integration/tests/all/rules/mod.rs") {
                 violations.push(format!("{name}:{}", number + 1));
             }
         }
@@ -339,7 +339,7 @@ fn functions(lines: &[(usize, &str)]) -> Vec<(String, usize)> {
 fn the_sources_have_no_stubs() {
     let mut violations = Vec::new();
     for (name, text) in sources() {
-        if name == "integration/tests/all/rules.rs" {
+        if name == "integration/tests/all/rules/mod.rs" {
             continue;
         }
         for (number, line) in text.lines().enumerate() {
@@ -357,7 +357,7 @@ fn the_sources_have_no_stubs() {
 #[test]
 fn tests_neither_skip_themselves_nor_read_files_beside_the_repository() {
     let mut violations = Vec::new();
-    for (name, text) in sources().into_iter().filter(|(name, _)| name != "integration/tests/all/rules.rs") {
+    for (name, text) in sources().into_iter().filter(|(name, _)| name != "integration/tests/all/rules/mod.rs") {
         for (number, line) in (1..).zip(text.lines()) {
             if ["SKIPPED:", "../shared"].iter().any(|token| line.contains(token)) {
                 violations.push(format!("{name}:{number}: {}", line.trim()));
