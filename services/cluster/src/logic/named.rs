@@ -131,7 +131,7 @@ impl Ledger {
         self.tokens.rows().values().filter(|token| token.is_usable(now)).filter_map(OpenToken::of).collect()
     }
 
-    /// The same key may repeat the request, in case the response was lost, until it is revoked.
+    /// The same key may repeat the request, in case the response was lost, until the token expires or the key is revoked.
     pub(crate) fn join_named(
         &mut self,
         hash: &str,
@@ -139,7 +139,9 @@ impl Ledger {
         until: u64,
         now: u64,
     ) -> Result<Member, Refusal> {
-        let is_repeated = self.is_spent_on(hash, &key.0) && !self.removed.rows().contains_key(&key.hash());
+        let is_current = self.tokens.rows().get(hash).is_some_and(|token| now < token.info.until);
+        let is_repeated =
+            is_current && self.is_spent_on(hash, &key.0) && !self.removed.rows().contains_key(&key.hash());
         let token = self.valid_token(hash, TokenKind::Certificate, is_repeated, now)?;
         let names = token.names.clone().ok_or_else(|| Reason::Invalid.because("the token has no names"))?;
         self.spend(hash, key.0.clone());

@@ -52,6 +52,7 @@ fn a_token_works_for_one_key_until_it_expires() {
     let restarted = Authority::open(dir.path()).unwrap();
     assert_refused(join(&restarted, &token, &second, now()), "used before");
     join(&restarted, &token, &first, now()).unwrap();
+    assert_refused(join(&restarted, &token, &first, now() + 3601), "used before");
     assert_refused(
         join(&restarted, &JoinToken { secret: "x".repeat(43), ..token }, &first, now()),
         "unknown",
