@@ -108,9 +108,7 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
         workdir.into_iter().chain(["hostname", "cap_add", "tmpfs"].into_iter().flat_map(texts))
     {
         let added = task.options.add(&name.replace('_', "-"), text);
-        added.map_err(|why| {
-            invalid_flag(name, text, why.split_once("; ").map_or(why.as_str(), |(_, expected)| expected))
-        })?;
+        added.map_err(|why| usage(format!("--{name}: {why}")))?;
     }
     for (name, text) in texts("device") {
         DeviceOption::parse(text)
