@@ -109,3 +109,14 @@ fn credentials_and_tls_are_read_from_flag_values() {
     assert!(security::AuthHeader::from_flags(&values).unwrap().is_none());
     assert!(security::tls::TlsSettings::from_flags(&values).unwrap().is_none());
 }
+
+#[test]
+fn credential_constructors_keep_their_released_error_type() {
+    use security::credentials::{Credential, parse_login, parse_one};
+
+    let all: [Result<Credential, String>; 3] =
+        [Credential::new("a", "b"), parse_login("a:b"), parse_one("a b")];
+    for credential in all {
+        assert!(security::AuthHeader::fixed(&credential.unwrap()).is_some());
+    }
+}

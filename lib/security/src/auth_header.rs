@@ -34,8 +34,8 @@ impl AuthHeader {
         let hot_reload = HotReload::of_file("client secrets", path, move |path| {
             let bytes = read_secret(flag, path, "a file with a secret")?;
             let secret = std::str::from_utf8(&bytes).map_err(|_| "expected UTF-8 text".to_owned());
-            let login = secret
-                .and_then(|secret| Ok(Credential::new(&principal, secret.trim_end_matches(['\r', '\n']))?));
+            let login =
+                secret.and_then(|secret| Credential::new(&principal, secret.trim_end_matches(['\r', '\n'])));
             let header = login.and_then(|login| {
                 header(&login.basic()).ok_or("it is not a valid HTTP header value".to_owned())
             });
@@ -69,7 +69,7 @@ impl AuthHeader {
         let Some(secret) = text(SECRET) else { return Ok(None) };
         // The value is a secret, so the error doesn't quote it.
         let refused = |why: String| BadFile::content(SECRET, Path::new("…"), why);
-        let login = Credential::new(principal, secret).map_err(|why| refused(why.into()))?;
+        let login = Credential::new(principal, secret).map_err(refused)?;
         let header = AuthHeader::fixed(&login)
             .ok_or_else(|| refused("these credentials are not a valid HTTP header value".to_owned()))?;
         Ok(Some(header))

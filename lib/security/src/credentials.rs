@@ -6,7 +6,6 @@ use std::path::Path;
 
 use ring::hmac;
 use serde::Deserialize;
-use wire::InvalidInput;
 
 use crate::file::{BadFile, read_secret};
 
@@ -39,7 +38,7 @@ impl Credential {
     ///
     /// # Errors
     /// The reason why it is invalid, without the secret.
-    pub fn new(principal: &str, secret: &str) -> Result<Credential, InvalidInput> {
+    pub fn new(principal: &str, secret: &str) -> Result<Credential, String> {
         let one = Credential { principal: principal.to_owned(), secret: secret.to_owned() };
         check(&one)?;
         Ok(one)
@@ -68,7 +67,7 @@ impl fmt::Debug for Credential {
 ///
 /// # Errors
 /// A description of the problem, without any secret.
-pub fn parse_list(text: &str) -> Result<Vec<Credential>, InvalidInput> {
+pub fn parse_list(text: &str) -> Result<Vec<Credential>, String> {
     let all = if text.trim_start().starts_with('{') {
         from_json::<Credentials>(text, r#"{"credentials": [{"principal": …, "secret": …}]}"#)?.credentials
     } else {
@@ -79,7 +78,7 @@ pub fn parse_list(text: &str) -> Result<Vec<Credential>, InvalidInput> {
 }
 
 /// Parses one credential: `{"principal": …, "secret": …}`, or a line of both.
-pub fn parse_one(text: &str) -> Result<Credential, InvalidInput> {
+pub fn parse_one(text: &str) -> Result<Credential, String> {
     let one = if text.trim_start().starts_with('{') {
         from_json::<Credential>(text, r#"{"principal": …, "secret": …}"#)?
     } else {
@@ -100,7 +99,7 @@ fn from_json<T: serde::de::DeserializeOwned>(text: &str, expected: &str) -> Resu
 }
 
 /// Parses `user:password`.
-pub fn parse_login(text: &str) -> Result<Credential, InvalidInput> {
+pub fn parse_login(text: &str) -> Result<Credential, String> {
     let (principal, secret) = text.split_once(':').ok_or("expected user:password, or the path of a file")?;
     Credential::new(principal, secret)
 }
@@ -134,12 +133,12 @@ fn check(one: &Credential) -> Result<(), String> {
 fn read_text<T>(
     flag: &'static str,
     path: &Path,
-    parse: impl FnOnce(&str) -> Result<T, InvalidInput>,
+    parse: impl FnOnce(&str) -> Result<T, String>,
 ) -> Result<T, SecretError> {
     let content = |why| BadFile::content(flag, path, why);
     let bytes = read_secret(flag, path, "a file of principals and secrets")?;
     let text = std::str::from_utf8(&bytes).map_err(|_| content("expected UTF-8 text".to_owned()))?;
-    Ok(parse(text).map_err(|why| content(why.into()))?)
+    Ok(parse(text).map_err(content)?)
 }
 
 /// Reads a file with a list of credentials.
@@ -233,10 +232,10 @@ mod tests {
             "{",
         ] {
             let why = parse_list(bad).unwrap_err();
-            assert!(!why.to_string().contains("hush") && !why.to_string().is_empty(), "{bad}: {why}");
+            assert!(!why.contains("hush") && !why.is_empty(), "{bad}: {why}");
         }
         for bad in ["", "a b\nc d", r#"{"credentials": []}"#, r#"{"principal": "", "secret": "hush"}"#] {
-            assert!(!parse_one(bad).unwrap_err().to_string().contains("hush"), "{bad}");
+            assert!(!parse_one(bad).unwrap_err().contains("hush"), "{bad}");
         }
     }
 

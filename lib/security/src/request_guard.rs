@@ -119,7 +119,7 @@ impl GuardSettings {
             Some(login) => {
                 // The value is a secret, so the error doesn't quote it.
                 let refused = |why: String| credentials.invalid_value("…", why);
-                Some(CredentialSource::Given(parse_login(login).map_err(|why| refused(why.into()))?))
+                Some(CredentialSource::Given(parse_login(login).map_err(refused)?))
             }
         };
         Ok(GuardSettings {

@@ -63,8 +63,7 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
         }
         (None, secret) => {
             let refused = |why: String| secret_flag.invalid_value("…", why);
-            let login = Credential::new(&principal, secret.unwrap_or_default())
-                .map_err(|why| refused(why.to_string()))?;
+            let login = Credential::new(&principal, secret.unwrap_or_default()).map_err(refused)?;
             AuthHeader::fixed(&login)
                 .ok_or_else(|| refused("these credentials are not valid in an HTTP header".to_owned()))?
         }

@@ -77,7 +77,7 @@ fn signed_token(text: &str) {
 fn header(bytes: &[u8]) {
     let Ok(value) = HeaderValue::from_bytes(bytes) else { return };
     let logins =
-        parse_list("me secret").and_then(|all| Ok(CredentialStore::new(all).map_err(|why| why.to_string())?));
+        parse_list("me secret").and_then(|all| CredentialStore::new(all).map_err(|why| why.to_string()));
     let authenticator = Authenticator::new(logins.ok(), Key::new(KEY));
     let headers = HeaderMap::from_iter([(AUTHORIZATION, value)]);
     match authenticator.authenticate("realm", &headers) {
