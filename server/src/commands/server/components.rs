@@ -49,9 +49,12 @@ impl Records<'_> {
 pub fn validate(flags: &ServerFlags, server: &FlagValues) -> Result<(), BadFlag> {
     // The components repeat their warnings when they start.
     let _quiet = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::default());
+    // The server accepts a relative path, but the agent doesn't.
+    let work_dir = std::path::absolute(flags.work_dir.non_empty())
+        .map_err(|why| flags.work_dir.invalid(why.to_string()))?;
     let check = |part: &Part, parse: fn(&FlagValues) -> Option<BadFlag>| {
         let mut values = part.values(server, Defaults::Legacy);
-        values.set(flags.work_dir.name(), flags.work_dir.non_empty());
+        values.set(flags.work_dir.name(), work_dir.display().to_string());
         parse(&values).map_or(Ok(()), |error| Err(part.rename(server, error)))
     };
     check(&MASTER, |values| master::Config::from_flags(values).err())?;
@@ -258,4 +261,17 @@ fn on_same_host(mut master: watch::Receiver<Option<Leader>>, port: u16) -> watch
         }
     });
     receiver
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FlagValues, ServerFlags, validate};
+
+    #[test]
+    fn a_server_with_an_agent_accepts_a_relative_work_dir() {
+        let mut values = FlagValues::default();
+        values.set("agent", "true");
+        values.set("work_dir", "data");
+        validate(&ServerFlags::from(&values), &values).unwrap();
+    }
 }
