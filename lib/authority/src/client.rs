@@ -97,7 +97,11 @@ impl Servers {
             async move {
                 let request =
                     HttpRequest { limit: MAX_CA_SIZE, timeout: CONTACT_TIMEOUT, ..HttpRequest::get(path) };
-                let response = send(&client, &to, &request).await?;
+                let response = send(&client, &to, &request).await.map_err(|error| match error {
+                    // The CA certificate is public, and no credentials were sent.
+                    ClusterError::Unauthenticated => unreachable(&to, "this port belongs to another service"),
+                    other => other,
+                })?;
                 let pem = String::from_utf8_lossy(&response.body).into_owned();
                 if crate::fingerprint(&pem) != Some(fingerprint) {
                     return Err(ClusterError::WrongCa(to));

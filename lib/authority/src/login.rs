@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::{CONTACT_TIMEOUT, Servers, exchange};
 use crate::messages::{LOGIN_PATH, LoginRequest, USER_VIEW_PATH};
-use crate::{ClusterError, ClusterView, JoinToken, TokenKind, files, random_secret};
+use crate::{ClusterError, ClusterView, GATEWAY_PORT, JoinToken, TokenKind, files, random_secret};
 
 /// Time for finding out why no gateway has answered.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,7 +37,9 @@ pub async fn login(token: &JoinToken, ca_file: &Path) -> Result<Login, ClusterEr
     token.require_kind(TokenKind::User)?;
     let mut servers = Servers::of_cluster(token.endpoints());
     let ca = servers.fetch_ca(&token.fingerprint).await;
-    let ca = ca.map_err(|error| error.suggest_address("add --server=HOST[:PORT]"))?;
+    let remedy =
+        format!("add --server=HOST[:PORT]; it must lead to the gateway, by default port {GATEWAY_PORT}");
+    let ca = ca.map_err(|error| error.suggest_address(&remedy))?;
     files::replace(ca_file, &ca, files::PUBLIC)?;
     let request = LoginRequest { secret: token.secret.clone(), attempt: random_secret()? };
     servers.post(ca_file, LOGIN_PATH, &request).await

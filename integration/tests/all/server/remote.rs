@@ -56,9 +56,12 @@ fn client_commands_work_through_one_forwarded_port() {
     let image = write_image(&server);
     let mut nat = Nat::new(&site);
     nat.forward(18000, &server, 8000);
+    nat.forward(18080, &server, 8080);
     let laptop = &mut nat.outside;
 
     assert_fails(laptop, &printed.login, "add --server=HOST[:PORT]");
+    let at_marathon = format!("{} --server=cluster.example:18080", printed.login);
+    assert_fails(laptop, &at_marathon, "the gateway, by default port 8000");
     laptop.run(&format!("{} --server=Cluster.Example:18000", printed.login));
     assert!(laptop.run("tepui context list").contains("cluster.example:18000"));
     assert_eq!(laptop.run(&format!("echo hello | tepui run -i {image} cat")), "hello");
