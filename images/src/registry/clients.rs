@@ -144,7 +144,8 @@ impl Clients {
 
     fn detected_url(&self, peer: &RegistryHost) -> Option<Url> {
         let schemes = lock(&self.schemes);
-        schemes.get(&peer.registry).map(|scheme| with_scheme(&peer.base, scheme))
+        // The same host may allow HTTP as a mirror, but not as the registry in an image's name.
+        schemes.get(&peer.registry).filter(|_| peer.allows_http).map(|scheme| with_scheme(&peer.base, scheme))
     }
 }
 
@@ -188,6 +189,19 @@ fn proxy_host(address: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::registry::host::TrustedHosts;
+
+    #[test]
+    fn a_detected_scheme_applies_only_where_http_is_allowed() {
+        let name = "r.example:5000";
+        let trust = TrustedHosts { insecure: vec![name.to_owned()], ..TrustedHosts::default() };
+        let mirror = RegistryHost::new(name, &trust).unwrap();
+        let registry = RegistryHost::new(name, &TrustedHosts::default()).unwrap();
+        let clients = Clients::new(CertificateFiles { dir: "/none".into(), authorities: None }, None);
+        clients.remember(&mirror, "http");
+        assert_eq!(clients.detected_url(&mirror).unwrap().scheme(), "http");
+        assert_eq!(clients.detected_url(&registry), None);
+    }
 
     #[test]
     fn addresses_of_proxies_and_registries_are_read() {
