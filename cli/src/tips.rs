@@ -32,6 +32,7 @@ const EQUIVALENTS: &[(&str, &str)] = &[
         "list",
         "`tepui ps`, `tepui app list`, `tepui job list` and `tepui agents list` list the cluster's objects",
     ),
+    ("logout", "`tepui context delete NAME` removes a login from this machine"),
     ("nodes", "`tepui agents list`"),
     ("pods", "`tepui ps`"),
     ("proxy", "`tepui gateway`"),
@@ -88,6 +89,22 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("compose up", "`tepui apply`"),
 ];
 
+/// The tip for an argument that belongs to another command, or that lacks its flag.
+fn misplaced(path: &str, argument: &str) -> Option<&'static str> {
+    match (path, argument) {
+        ("agent" | "server", "--server") => {
+            Some("the join token has the address: `tepui token create KIND --server=HOST[:PORT]`")
+        }
+        ("task list" | "app list" | "status" | "apply" | "run", "--server") => {
+            Some("`tepui login --join=TOKEN --server=HOST[:PORT]` stores the address for all commands")
+        }
+        _ if argument.starts_with('-') => None,
+        ("apply" | "diff", _) => Some("give a file or directory with -f"),
+        ("delete", _) => Some("`tepui delete -p STACK`, `tepui app delete APP`, or `tepui job delete JOB`"),
+        _ => None,
+    }
+}
+
 /// Replaces clap's suggestions, which only look similar, by tips that lead to the right command.
 pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> clap::Error {
     let unknown = |kind| error.get(kind).map(ToString::to_string);
@@ -95,10 +112,13 @@ pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> c
     let tip = match error.kind() {
         ErrorKind::UnknownArgument => {
             let Some(flag) = unknown(ContextKind::InvalidArg) else { return error };
-            let known =
-                command.get_arguments().filter(|arg| !arg.is_hide_set()).filter_map(|arg| arg.get_long());
+            // Names with a component's prefix are hidden aliases.
+            let is_candidate = |arg: &&clap::Arg| !arg.is_hide_set() || flag.contains('.');
+            let known = command.get_arguments().filter(is_candidate).filter_map(|arg| arg.get_long());
             let typed = flag.trim_start_matches('-');
-            if !flag.starts_with('-') {
+            if let Some(tip) = misplaced(&path, &flag) {
+                Some(tip.to_owned())
+            } else if !flag.starts_with('-') {
                 None
             } else if path.is_empty() {
                 Some(format!("flags go after the command, as in `tepui ps {flag}`"))
@@ -124,6 +144,11 @@ pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> c
         }
         _ => return error,
     };
+    // clap also writes the flag that it suggests into the usage line.
+    if error.get(ContextKind::SuggestedArg).is_some() {
+        let usage = command.clone().bin_name(format!("tepui {path}").trim_end().to_owned()).render_usage();
+        error.insert(ContextKind::Usage, ContextValue::StyledStr(usage));
+    }
     for kind in [ContextKind::SuggestedArg, ContextKind::SuggestedSubcommand, ContextKind::Suggested] {
         error.remove(kind);
     }
@@ -150,11 +175,15 @@ mod tests {
     use super::*;
     use crate::dispatch::tepui;
 
-    fn tip(line: &str) -> String {
+    fn message(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let error =
             tepui().try_get_matches_from(std::iter::once("tepui").chain(line.split(' '))).unwrap_err();
-        let text = improve(error, &tepui(), &words).to_string();
+        improve(error, &tepui(), &words).to_string()
+    }
+
+    fn tip(line: &str) -> String {
+        let text = message(line);
         text.lines().find_map(|line| line.trim().strip_prefix("tip: ")).unwrap_or_default().to_owned()
     }
 
@@ -173,9 +202,18 @@ mod tests {
                 "`tepui app scale APP 0` stops all instances, `tepui app delete APP` also removes the app",
             ),
             ("zzzzzz", ""),
+            ("server --chronos.slak_url=x", "a similar flag exists: '--chronos.slack_url'"),
+            ("apply shop", "give a file or directory with -f"),
         ] {
             assert_eq!(tip(line), expected, "{line}");
         }
+    }
+
+    #[test]
+    fn the_usage_line_has_no_unrelated_flag() {
+        let text = message("agent --server=x");
+        assert!(text.contains("Usage: tepui agent") && !text.contains("--recover"), "{text}");
+        assert!(text.contains("tepui token create"), "{text}");
     }
 
     #[test]

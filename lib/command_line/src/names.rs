@@ -78,6 +78,13 @@ pub fn resolve(arguments: &mut Vec<OsString>) {
     {
         // `tepui agent` alone starts an agent.
         arguments[1] = "agents".into();
+    } else if command == "server" && ["list", "ls", "remove"].contains(&next) {
+        arguments[1] = "servers".into();
+    } else if command == "help"
+        && let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| *short == next)
+    {
+        arguments[2] = "task".into();
+        arguments.insert(3, subcommand.into());
     } else if LISTED.contains(&command) && is_alone {
         arguments.insert(2, "list".into());
     }
@@ -98,6 +105,8 @@ mod tests {
             ("tepui agent list --json", "tepui agents list --json"),
             ("tepui agent ls", "tepui agents ls"),
             ("tepui agent --master=list", "tepui agent --master=list"),
+            ("tepui server list", "tepui servers list"),
+            ("tepui help ps", "tepui help task list"),
             ("tepui agent", "tepui agent"),
             ("tepui agents", "tepui agents list"),
             ("tepui tasks --all", "tepui tasks list --all"),
