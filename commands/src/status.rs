@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use authority::{Ensemble, Storage};
 use clap::{ArgMatches, Command};
 use client::status::{STATUS_PATH, Status, is_serving, span};
-use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
+use command_line::cluster_api::{ClusterApi, ClusterApiFlags, Forbidden};
 use command_line::flags::FlagSet;
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
@@ -26,9 +26,18 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
     let as_json = flags.json()?;
     let cluster = ClusterApi::connect(&flags)?;
-    let status: Status = block_on(async { cluster.get(STATUS_PATH).await.map_err(failed) })?;
+    let status: Status =
+        block_on(async { cluster.get(STATUS_PATH).await.map_err(with_alternative).map_err(failed) })?;
     print::result(as_json, &json!(status), &screen(&status)).map_err(failed)?;
     Ok(if status.attention.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn with_alternative(error: anyhow::Error) -> anyhow::Error {
+    if error.is::<Forbidden>() {
+        anyhow::anyhow!("{error}; for your own workloads, use `tepui app list` and `tepui app explain APP`")
+    } else {
+        error
+    }
 }
 
 pub fn screen(status: &Status) -> String {
