@@ -78,6 +78,8 @@ fn offsets_and_timestamps_survive_rotations_and_agent_restarts() {
     let part = get(cluster.master(), &format!("{page}/log?offset=0")).expect(200).json();
     let notice = format!("\n[log rotation removed {} bytes]\n{first}\n", numbers(1..=first - 1).len());
     assert!(part["data"].as_str().unwrap().starts_with(&notice));
+    assert!(get(cluster.agent(), &path.replace("/read?", "/download?")).expect(200).text() == kept);
+    assert!(get(cluster.master(), &format!("{page}/download?file=stdout")).expect(200).text() == kept);
 }
 
 #[test]

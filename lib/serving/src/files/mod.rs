@@ -7,9 +7,7 @@ mod names;
 mod resolved_path;
 mod rotated;
 
-use std::fs::File;
 use std::io::{self, Read as _};
-use std::sync::Arc;
 use std::time::Duration;
 
 use http::Response;
@@ -20,6 +18,7 @@ use wire::query::Query;
 use wire::v1;
 
 use crate::body::Body;
+use rotated::KeptOutput;
 
 pub use names::AccountNames;
 pub use resolved_path::{
@@ -165,7 +164,7 @@ impl Download {
 }
 
 /// `/files/download?path=`: opens the file and reads it as fast as the client receives it. `cut` must close the
-/// client's connection, so that an aborted download doesn't look complete.
+/// client's connection, so that an aborted download doesn't look complete. Rotated output is sent as one file.
 pub async fn download(
     attached: AttachedPaths,
     query: Query,
@@ -173,12 +172,13 @@ pub async fn download(
 ) -> Result<Download, FilesError> {
     let opening = tokio::task::spawn_blocking(move || {
         let path = resolve(&attached, &query)?;
-        path.file().map(|(file, size)| (file, size, path.name()))
+        let name = path.name();
+        path.into_kept().map(|file| (file, name))
     });
     let opened = opening.await.unwrap_or_else(|_| Err(FilesError::Bad("The file can't be read".to_owned())));
-    let (file, size, name) = opened?;
+    let (file, name) = opened?;
     let (sender, parts) = mpsc::channel(1);
-    tokio::spawn(send(file, size, sender, STALL_TIMEOUT, cut));
+    tokio::spawn(send(file, sender, STALL_TIMEOUT, cut));
     let plain = |c: char| if c == '"' || c == '\\' || !(' '..='~').contains(&c) { '_' } else { c };
     let disposition = format!("attachment; filename=\"{}\"", name.chars().map(plain).collect::<String>());
     Ok(Download { content_type: content_type(&name), disposition, parts })
@@ -186,14 +186,12 @@ pub async fn download(
 
 /// Reads a chunk whenever the client can receive one. No thread waits for the client, since their number is limited.
 async fn send(
-    file: File,
-    mut left: u64,
+    mut file: KeptOutput,
     parts: mpsc::Sender<io::Result<Vec<u8>>>,
     stall_timeout: Duration,
     cut: impl FnOnce(),
 ) {
-    let file = Arc::new(file);
-    while left > 0 {
+    loop {
         let permit = match tokio::time::timeout(stall_timeout, parts.reserve()).await {
             Ok(Ok(permit)) => permit,
             // The client has disconnected.
@@ -203,13 +201,11 @@ async fn send(
                 return parts.closed().await;
             }
         };
-        let (file, length) = (file.clone(), CHUNK_SIZE.min(usize::try_from(left).unwrap_or(CHUNK_SIZE)));
+        let reading = tokio::task::spawn_blocking(move || (read_part(&mut file), file));
         // This fails only when the server shuts down.
-        let Ok(part) = tokio::task::spawn_blocking(move || read_part(&file, length)).await else { return };
-        let read = part.as_ref().map_or(0, Vec::len);
-        left = left.saturating_sub(u64::try_from(read).unwrap_or(left));
+        let Ok((part, rest)) = reading.await else { return };
+        file = rest;
         match part {
-            // The file has been truncated meanwhile.
             Ok(part) if part.is_empty() => return,
             Ok(part) => permit.send(Ok(part)),
             Err(error) => return permit.send(Err(error)),
@@ -217,8 +213,8 @@ async fn send(
     }
 }
 
-fn read_part(mut file: &File, length: usize) -> io::Result<Vec<u8>> {
-    let mut part = vec![0; length];
+fn read_part(file: &mut KeptOutput) -> io::Result<Vec<u8>> {
+    let mut part = vec![0; CHUNK_SIZE];
     let read = file.read(&mut part)?;
     part.truncate(read);
     Ok(part)

@@ -4,7 +4,7 @@
 //! can change all of these files, so they are opened like any other file of its sandbox.
 
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io::{self, Read, Seek as _, SeekFrom, Take};
 use std::ops::Range;
 
 use model::sandbox::{FILES, OUTPUT_TIMES};
@@ -28,6 +28,35 @@ struct Snapshot {
     current: Option<File>,
     /// Offsets of the current file.
     range: Range<u64>,
+}
+
+/// Reads the segments of a snapshot and then its current file. A task can create any number of segments, so only one is
+/// open at a time.
+pub(super) struct KeptOutput {
+    path: ResolvedPath,
+    unopened: std::vec::IntoIter<Segment>,
+    segment: Option<Take<File>>,
+    current: Option<Take<File>>,
+}
+
+impl Read for KeptOutput {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let read = self.segment.as_mut().map_or(Ok(0), |file| file.read(buffer))?;
+            if read > 0 || buffer.is_empty() {
+                return Ok(read);
+            }
+            let Some(next) = self.unopened.next() else {
+                return self.current.as_mut().map_or(Ok(0), |file| file.read(buffer));
+            };
+            match self.path.sibling(&next.path).file() {
+                Ok((file, size)) => self.segment = Some(file.take(size)),
+                // The oldest segments may have been removed since the listing. A later one would leave a gap.
+                Err(FilesError::Missing(_)) if self.segment.is_none() => {}
+                Err(error) => return Err(io::Error::other(error)),
+            }
+        }
+    }
 }
 
 fn end_of(segments: &[Segment]) -> u64 {
@@ -68,6 +97,13 @@ impl ResolvedPath {
             }
         }
         Ok(chunk)
+    }
+
+    /// Opens the file, preceded by all that rotation has kept of it. Later output is left out.
+    pub(super) fn into_kept(self) -> Result<KeptOutput, FilesError> {
+        let Snapshot { segments, current, range } = self.snapshot()?;
+        let current = current.map(|file| file.take(range.end - range.start));
+        Ok(KeptOutput { path: self, unopened: segments.into_iter(), segment: None, current })
     }
 
     fn snapshot(&self) -> Result<Snapshot, FilesError> {

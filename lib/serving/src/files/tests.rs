@@ -109,10 +109,10 @@ async fn download_returns_the_whole_file() {
 #[tokio::test]
 async fn stalled_download_is_aborted_without_a_clean_eof() {
     let shown = shown();
-    let (file, size) = find(&shown.attached, "/box/sub/big").unwrap().file().unwrap();
+    let file = find(&shown.attached, "/box/sub/big").unwrap().into_kept().unwrap();
     let (sender, mut parts) = mpsc::channel(1);
     let (cut, notified) = tokio::sync::oneshot::channel();
-    let sending = tokio::spawn(send(file, size, sender, Duration::from_millis(50), || cut.send(()).unwrap()));
+    let sending = tokio::spawn(send(file, sender, Duration::from_millis(50), || cut.send(()).unwrap()));
     notified.await.unwrap();
     // The client has received a chunk, but no end of the body: its connection is closed instead.
     assert_eq!(parts.recv().await.unwrap().unwrap().len(), CHUNK_SIZE);

@@ -148,6 +148,12 @@ async fn read(
     Ok((chunk, end))
 }
 
+/// The offset of the oldest output that rotation has kept, where a download starts; 0 if it is unknown.
+async fn first_offset(request: &PageRequest, task: &Task, file: &str) -> u64 {
+    let path = format!("{}&offset=0&length=1&skip_removed=true", sandbox_path(task, "read", file));
+    request.master().get::<Chunk>(&path).await.map_or(0, |chunk| chunk.offset)
+}
+
 /// Reads the end of a file. A missing file counts as empty.
 pub async fn end(request: &PageRequest, task: &Task, file: &str) -> Result<Chunk, RequestError> {
     match read(request, task, file, None).await {
@@ -167,7 +173,8 @@ fn end_in_file(chunk: &Chunk, length: u64) -> u64 {
 pub async fn logs(request: &PageRequest, task: &Task, file: &str) -> Result<Vec<Log>, RequestError> {
     let end_of = async |file: &str| {
         let (chunk, end) = read(request, task, file, None).await?;
-        Ok(Log::new(task, file, &chunk, end))
+        let start = if chunk.offset > 0 { first_offset(request, task, file).await } else { 0 };
+        Ok(Log { size: bytes(end.saturating_sub(start) as f64), ..Log::new(task, file, &chunk, end) })
     };
     if !file.is_empty() {
         return Ok(vec![end_of(file).await?]);
