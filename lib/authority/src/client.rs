@@ -44,22 +44,25 @@ async fn send(
         HttpError::Connect { source, .. } | HttpError::Broken { source, .. } => unreachable(to, source),
         _ => unreachable(to, &error),
     })?;
-    if response.status.is_success() {
-        return Ok(response);
+    if response.status.is_success() { Ok(response) } else { Err(response_error(to, &response)) }
+}
+
+fn response_error(to: &HostPort, response: &HttpResponse) -> ClusterError {
+    if let Ok(refusal) = serde_json::from_slice::<Refusal>(&response.body) {
+        return refusal.into();
     }
-    // Older versions of `tepui ca` send no reason.
     let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
-    if response.status == StatusCode::FORBIDDEN
-        && body["reason"].is_null()
-        && let Some(message) = body["message"].as_str()
-    {
-        return Err(Reason::Denied.because(message).into());
+    match (response.status, body["message"].as_str()) {
+        // Older versions of `tepui ca` send no reason.
+        (StatusCode::FORBIDDEN, Some(message)) if body["reason"].is_null() => {
+            Reason::Denied.because(message).into()
+        }
+        (StatusCode::TOO_MANY_REQUESTS, Some(message)) => {
+            ClusterError::RateLimited(message.replace(char::is_control, " "))
+        }
+        (StatusCode::UNAUTHORIZED, _) => ClusterError::Unauthenticated,
+        (status, _) => unreachable(to, format!("HTTP {status} {}", response.message().escape_debug())),
     }
-    Err(match serde_json::from_slice::<Refusal>(&response.body) {
-        Ok(refusal) => refusal.into(),
-        Err(_) if response.status == StatusCode::UNAUTHORIZED => ClusterError::Unauthenticated,
-        Err(_) => unreachable(to, format!("HTTP {} {}", response.status, response.message().escape_debug())),
-    })
 }
 
 /// Sends a request and parses its JSON response.
@@ -201,6 +204,18 @@ pub async fn check_in(member: &Membership, addresses: Vec<HostPort>) -> Result<A
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rate_limit_is_not_reported_as_an_outage() {
+        let response = HttpResponse {
+            status: StatusCode::TOO_MANY_REQUESTS,
+            headers: http::HeaderMap::new(),
+            body: r#"{"message": "Try again in 3 s"}"#.into(),
+            from: HostPort { host: "server".to_owned(), port: 8000 },
+        };
+        let error = response_error(&response.from, &response).suggest_address("add --server");
+        assert_eq!(error.to_string(), "Try again in 3 s");
+    }
 
     #[test]
     fn a_skewed_clock_is_reported_with_its_direction() {

@@ -41,6 +41,9 @@ pub enum ClusterError {
          token from `tepui token create user`, or `tepui login` for single sign-on"
     )]
     Unauthenticated,
+    /// The server's message names the limit and the time to wait.
+    #[error("{0}")]
+    RateLimited(String),
     #[error("{} belongs to another cluster than the join token; use another --work_dir, or leave --join out", .0.display())]
     OtherCluster(PathBuf),
     #[error("{} is the work directory of `tepui {role}`; use another --work_dir", .dir.display())]
