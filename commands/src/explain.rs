@@ -66,7 +66,8 @@ fn query(name: &str, roles: &[&str], frameworks: &[(&str, &str)]) -> anyhow::Res
             let hint = nearest(name, names).map(|near| format!("did you mean {}? ", visible(near)));
             let hint = hint.unwrap_or_default();
             bail!(
-                "no role or framework is named '{shown}'; {hint}see `tepui role list` and `tepui frameworks list`"
+                "no role or framework is named '{shown}'; {hint}see `tepui role list` and `tepui frameworks list`, \
+                 or for an app `tepui app explain APP`"
             )
         }
         ids => bail!(
