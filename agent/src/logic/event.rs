@@ -183,6 +183,8 @@ pub enum LaunchFailureKind {
     Program,
     /// Like `Failed`, because the user or a group is unknown or not allowed.
     User,
+    /// Like `Failed`, because an image can't be pulled.
+    Pull,
     /// The task was killed during its launch: TASK_KILLED.
     Killed,
 }

@@ -1,5 +1,6 @@
 //! Translates the exit of a command to a task state, with Mesos' reasons, sources and messages.
 
+use api::labels::{PULL_FAILED_LABEL, SHORTAGE_LABEL};
 use model::{Resources, TaskState};
 use wire::v1;
 use wire::v1::task_status::{Reason, Source};
@@ -80,13 +81,14 @@ pub(super) fn of_exit(exit: ContainerExit, task: &v1::TaskInfo, resources: &Reso
         None => {}
     }
     let failed = |why: String| StatusDraft::executor(TaskState::Failed).message(why);
+    let starved = |why: String| StatusDraft { cause_label: Some(SHORTAGE_LABEL), ..failed(why) };
     match (exit.status, exit.shortage) {
         (ExitStatus::Code(0), _) => StatusDraft::executor(TaskState::Finished).message(message),
         (_, Some(Shortage::Memory(limit))) => out_of_memory(&message, limit, task, resources),
-        (_, Some(Shortage::HostMemory)) => failed(format!(
+        (_, Some(Shortage::HostMemory)) => starved(format!(
             "{message}: the host ran out of memory, while the container was within its own limit"
         )),
-        (_, Some(Shortage::Threads(limit))) => failed(format!(
+        (_, Some(Shortage::Threads(limit))) => starved(format!(
             "{message}: the container reached its limit of {limit} processes and threads (--container_pids_max of \
              the agent)"
         )),
@@ -104,6 +106,10 @@ pub(super) fn of_failure(failure: &LaunchFailure) -> StatusDraft {
         }
         LaunchFailureKind::User => StatusDraft {
             cause_label: Some(model::user::UNUSABLE_USER_LABEL),
+            ..StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, message)
+        },
+        LaunchFailureKind::Pull => StatusDraft {
+            cause_label: Some(PULL_FAILED_LABEL),
             ..StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, message)
         },
         LaunchFailureKind::Killed => {

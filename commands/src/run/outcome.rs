@@ -1,5 +1,6 @@
 //! Turns the last status of a task into the exit code of `tepui run`.
 
+use api::labels::SHORTAGE_LABEL;
 use model::TaskState;
 use wire::v1::TaskStatus;
 
@@ -25,12 +26,15 @@ pub fn from_status(status: &TaskStatus) -> RunOutcome {
     }
     let plain = code.filter(|_| state == TaskState::Failed && status.reason.is_none());
     match plain {
-        // After a colon the agent explains the failure.
-        Some(code) if code < SIGNAL_BASE && !message.contains(": ") => {
+        Some(code) if code < SIGNAL_BASE && !has_label(status, SHORTAGE_LABEL) => {
             RunOutcome { code: exit_code(code), message: None }
         }
         _ => RunOutcome { code: exit_code(code.unwrap_or(1)), message: Some(describe(state, status)) },
     }
+}
+
+pub(super) fn has_label(status: &TaskStatus, key: &str) -> bool {
+    status.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == key)
 }
 
 fn describe(state: TaskState, status: &TaskStatus) -> String {
@@ -104,6 +108,19 @@ mod tests {
     use wire::v1::task_status::Reason;
 
     use super::*;
+
+    #[test]
+    fn shortage_is_shown_with_an_ordinary_exit_code() {
+        let label = wire::v1::Label { key: SHORTAGE_LABEL.to_owned(), value: None };
+        let mut status = TaskStatus {
+            message: Some("Command exited with status 2, out of threads".to_owned()),
+            labels: Some(wire::v1::Labels { labels: vec![label] }),
+            ..Default::default()
+        };
+        status.state = State::TaskFailed.into();
+        let message = Some(format!("TASK_FAILED: {}", status.message()));
+        assert_eq!(from_status(&status), RunOutcome { code: 2, message });
+    }
 
     #[test]
     fn task_status_maps_to_exit_code_and_message() {

@@ -38,8 +38,7 @@ pub(super) async fn of_apps(http: &HttpClient) -> String {
 
 /// Whether the agent didn't start the command because of its user.
 pub(super) fn is_unusable(status: &TaskStatus) -> bool {
-    let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
-    status.source() == Source::Agent && labels.any(|label| label.key == UNUSABLE_USER_LABEL)
+    status.source() == Source::Agent && super::outcome::has_label(status, UNUSABLE_USER_LABEL)
 }
 
 /// Whether the command never started, and might as another user.

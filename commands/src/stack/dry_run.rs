@@ -40,15 +40,14 @@ impl Located<'_> {
         }
     }
 
-    /// Locates an error of Marathon by its path, such as `/apps(3)/mem`, or else by the first app that its text names.
-    fn locate(self, path: &str, text: &str) -> Problem {
+    /// Locates an error of Marathon by its path, such as `/apps(3)/mem`, or else by the id of its app or pod.
+    fn locate(self, path: &str, id: &str, text: &str) -> Problem {
         let in_list = [("/apps(", Kind::App), ("/pods(", Kind::Pod)].into_iter().find_map(|(list, kind)| {
             let (position, rest) = path.strip_prefix(list)?.split_once(')')?;
             Some(self.problem(*self.indexes(kind).get(position.parse::<usize>().ok()?)?, rest, text))
         });
         in_list.unwrap_or_else(|| {
-            let mut words = text.split([' ', ':', ',', ';', '\'']).filter(|word| word.starts_with('/'));
-            let named = words.find_map(|word| self.stack.objects.iter().position(|object| object.id == word));
+            let named = self.stack.objects.iter().position(|object| !id.is_empty() && object.id == id);
             let at = named.map(|index| self.problem(index, path, text).at);
             at.unwrap_or_else(Location::default).problem(text)
         })
@@ -108,12 +107,14 @@ pub(super) async fn compare(
             Err(errors) => {
                 // Marathon's message about persistent volumes names no app.
                 let resident = stack.objects.iter().position(|object| changes_volumes(object, snapshot));
-                findings.errors.extend(errors.iter().map(|Rejected { path, text, code }| match resident {
-                    Some(index) if *code == Some(ErrorCode::VolumesChanged) => {
-                        located.problem(index, "", text)
-                    }
-                    _ => located.locate(path, text),
-                }));
+                findings.errors.extend(errors.iter().map(
+                    |Rejected { path, id, text, code }| match resident {
+                        Some(index) if *code == Some(ErrorCode::VolumesChanged) => {
+                            located.problem(index, "", text)
+                        }
+                        _ => located.locate(path, id, text),
+                    },
+                ));
             }
         }
     }
@@ -171,13 +172,16 @@ mod tests {
         let text = "- name: job\n- id: web\n- id: web2\n  container:\n    docker:\n      image: 7\n";
         let native = native::read("shop".to_owned(), &compose::parse("a.yaml", text.as_bytes()).unwrap());
         let located = Located { stack: &native.stack, nodes: &native.nodes };
-        let shown = |path, text| located.locate(path, text).to_string();
+        let shown = |path, text| located.locate(path, "", text).to_string();
         assert_eq!(
             shown("/apps(1)/container/docker/image", "expected a string"),
             "a.yaml:6: app /web2: container/docker/image: expected a string"
         );
         assert_eq!(shown("/apps(0)", "no command"), "a.yaml:2: app /web: no command");
-        assert_eq!(shown("/", "/web2: forbidden"), "a.yaml:3: /web2: forbidden");
+        assert_eq!(
+            located.locate("/", "/web2", "/web has this name").to_string(),
+            "a.yaml:3: /web has this name"
+        );
         assert_eq!(shown("/", "no service port"), "no service port");
     }
 }

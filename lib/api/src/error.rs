@@ -44,7 +44,8 @@ impl ErrorCode {
 
 crate::responses! {
     /// An error of Marathon, Chronos or the gateway. `details` is a text or a list of [`ErrorDetail`].
-    struct ErrorBody { message: String, deployments: Vec<IdOnly>, details: Value }
+    /// `id` is the app or pod that the dry run of a stack refuses.
+    struct ErrorBody { message: String, id: String, deployments: Vec<IdOnly>, details: Value }
     struct ErrorDetail { path: String, errors: Vec<String> }
 }
 

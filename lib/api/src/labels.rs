@@ -1,4 +1,4 @@
-//! Labels that both Marathon and its clients read.
+//! Labels that both servers and their clients read.
 
 /// Marks an app with an instance on each agent. It isn't stored with the other labels, but as the instance count.
 pub const INSTANCES_LABEL: &str = "TEPUI_INSTANCES";
@@ -6,3 +6,7 @@ pub const INSTANCES_LABEL: &str = "TEPUI_INSTANCES";
 pub const FRAMEWORK_LABEL: &str = "marathon_framework_id";
 /// Marathon's label with the id of a reservation.
 pub const RESERVATION_LABEL: &str = "marathon_task_id";
+/// In the last status of a task whose image couldn't be pulled.
+pub const PULL_FAILED_LABEL: &str = "tepui.pull_failed";
+/// In the last status of a task that failed for lack of host memory or of processes. Mesos has no reason for these.
+pub const SHORTAGE_LABEL: &str = "tepui.shortage";

@@ -39,6 +39,8 @@ api::responses! {
 pub struct Rejected {
     /// The path of the field in the request; empty or `/` if the reason isn't about one.
     pub path: String,
+    /// The id of the app or pod; empty if the scheduler names none.
+    pub id: String,
     pub text: String,
     pub code: Option<ErrorCode>,
 }
@@ -47,13 +49,19 @@ impl Rejected {
     /// The reasons in an error response; only `message` if it has none by field.
     pub(super) fn all(response: &HttpResponse, message: String) -> Vec<Rejected> {
         let code = error_code(response);
-        let details = parse::<ErrorBody>(&response.body).unwrap_or_default().by_field();
+        let body = parse::<ErrorBody>(&response.body).unwrap_or_default();
+        let details = body.by_field();
         if details.is_empty() {
-            return vec![Rejected { path: String::new(), text: message, code }];
+            return vec![Rejected { path: String::new(), id: body.id, text: message, code }];
         }
         details
             .into_iter()
-            .map(|one| Rejected { text: visible(&one.texts().join("; ")), path: one.path, code })
+            .map(|one| Rejected {
+                text: visible(&one.texts().join("; ")),
+                path: one.path,
+                id: body.id.clone(),
+                code,
+            })
             .collect()
     }
 }

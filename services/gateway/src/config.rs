@@ -197,18 +197,17 @@ fn server(
 
 /// Converts an unusable credentials file to an error about its flag.
 fn unusable_secret(error: SecretError) -> BadFlag {
-    match &error {
-        SecretError::File(
-            BadFile::Read { flag, path, .. }
-            | BadFile::Write { flag, path, .. }
-            | BadFile::Content { flag, path, .. },
-        ) => {
-            let text = model::error_chain(&error);
-            let why = text.split_once(": ").map_or(text.as_str(), |(_, why)| why);
-            invalid_flag(flag, &path.display().to_string(), why)
+    let (flag, path, why) = match error {
+        SecretError::File(BadFile::Read { flag, path, source }) => {
+            (flag, path, format!("can't be read: {source}"))
         }
-        SecretError::Random => invalid_flag("credential", "…", &error.to_string()),
-    }
+        SecretError::File(BadFile::Write { flag, path, source }) => {
+            (flag, path, format!("can't be written: {source}"))
+        }
+        SecretError::File(BadFile::Content { flag, path, why }) => (flag, path, why),
+        SecretError::Random => return invalid_flag("credential", "…", &error.to_string()),
+    };
+    invalid_flag(flag, &path.display().to_string(), &why)
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use super::pulls::{PullProgress, Pulls};
 use super::start::Start;
 use crate::config::{Config, ImageCollection, Images};
 use crate::containerizer::{ImageCache, ImagePull, Pending};
-use crate::logic::LaunchFailure;
+use crate::logic::{LaunchFailure, LaunchFailureKind};
 use crate::service::Confinement;
 use crate::service::paths::Paths;
 use crate::sync::lock;
@@ -143,7 +143,8 @@ impl Provisioner {
         let image = self.pull_or_make_room(&name, options, progress).await;
         lock(&self.metrics).record_pull(self.created.elapsed(), began.elapsed());
         image.inspect(|_| self.inventory.note_use(&name)).map_err(|error| {
-            failed(format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error)))
+            let message = format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error));
+            LaunchFailure { kind: LaunchFailureKind::Pull, message }
         })
     }
 

@@ -66,8 +66,7 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
     }
     let is_complete = run.drain().await;
     let warning = run.leave().await;
-    let lacks_image = outcome.message.as_ref().is_some_and(|why| why.contains("Can't pull the image"));
-    let hint = run.options.hint.take().filter(|_| lacks_image);
+    let hint = run.hint.take().filter(|_| outcome.message.is_some());
     for message in outcome.message.into_iter().chain(hint).chain(warning) {
         print::note(format_args!("tepui: {message}"));
     }
@@ -87,6 +86,8 @@ struct Run {
     may_change_user: bool,
     /// Set if the task must be launched again as this user.
     next_user: Option<String>,
+    /// Advice that follows the message about the task's failure.
+    hint: Option<String>,
     /// Set while no master is connected.
     outage: Option<MasterOutage>,
     /// The paths of the task's named volumes, until the agents were asked for them.
@@ -131,6 +132,7 @@ impl Run {
             user,
             may_change_user: false,
             next_user: None,
+            hint: None,
             outage: Some(MasterOutage::since(now)),
             unlocated_volumes,
             volume_agents: None,

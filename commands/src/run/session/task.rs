@@ -250,6 +250,9 @@ impl Run {
         if self.next_user.is_none() && matches!(&self.phase, Phase::Launched(launched) if launched.seen) {
             self.connect_streams(None);
         }
+        if outcome::has_label(status, api::labels::PULL_FAILED_LABEL) {
+            self.hint = self.options.hint.take();
+        }
         let mut outcome = outcome::from_status(status);
         if user::is_unusable(status) && self.options.task.base.user.is_none() {
             outcome.message = outcome.message.map(|message| format!("{message}; choose a user with --user"));

@@ -45,8 +45,8 @@ impl Admission<'_> {
                 continue;
             }
             check_policy(self.view, self.grants, id, &target.spec)
-                .map_err(|forbidden| Refusal::new(403, format!("{id}: {forbidden}")))?;
-            self.check_role(id, &target.spec)?;
+                .map_err(|forbidden| Refusal::new(403, format!("{id}: {forbidden}")).about(id))?;
+            self.check_role(id, &target.spec).map_err(|refusal| refusal.about(id))?;
             growing.push(id);
         }
         for (id, group) in &change.groups {

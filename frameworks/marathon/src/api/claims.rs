@@ -33,7 +33,7 @@ impl Api {
                 continue;
             };
             if let Some(excess) = target.spec.label_claims(framework).excess {
-                return Err(Refusal::rule("/labels", format!("{id}: {excess}")));
+                return Err(Refusal::rule("/labels", format!("{id}: {excess}")).about(id));
             }
             if is_active {
                 let held = before.map(|spec| spec.claims(id, framework)).unwrap_or_default();
@@ -45,7 +45,17 @@ impl Api {
             return Ok(());
         }
         request.check_change(change)?;
-        client.refusal(&added).await.map_or(Ok(()), |why| Err(Refusal::rule("/", why)))
+        let Some(why) = client.refusal(&added).await else { return Ok(()) };
+        if request.is_dry_run() {
+            // The master's objection is only a text, so the app is found by asking for each one.
+            for (id, claims) in added {
+                let one = AppClaims::from([(id.clone(), claims)]);
+                if let Some(why) = client.refusal(&one).await {
+                    return Err(Refusal::rule("/", why).about(&id));
+                }
+            }
+        }
+        Err(Refusal::rule("/", why))
     }
 }
 

@@ -125,7 +125,7 @@ fn changed_targets<'a>(view: &'a View, change: &'a Change) -> impl Iterator<Item
 /// Checks apps that a change scales or returns to an earlier version. Definitions were checked when they were read.
 fn check_networks(view: &View, change: &Change, networks: &KnownNetworks) -> Result<(), Refusal> {
     for (id, target) in changed_targets(view, change) {
-        let refuse = |path| move |why: String| Refusal::rule(path, format!("{id}: {why}"));
+        let refuse = |path| move |why: String| Refusal::rule(path, format!("{id}: {why}")).about(id);
         networks.check_networks(id, &target.spec, target.count).map_err(refuse("/networks"))?;
         networks.check_count(&target.spec, target.count).map_err(refuse("/instances"))?;
     }

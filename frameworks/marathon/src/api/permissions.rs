@@ -72,7 +72,7 @@ impl ApiRequest {
         {
             refusal.message = format!("{}; ids that you may edit look like {own}/{name}", refusal.message);
         }
-        Err(refusal.into())
+        Err(Refusal::from(refusal).about(id))
     }
 
     /// Checks the permission for the app in the request's path, whether or not it exists.

@@ -210,7 +210,8 @@ impl Api {
                 return Err(Refusal::rule(
                     "/",
                     format!("{id} is not changed, because a new instance can't start: {why}"),
-                ));
+                )
+                .about(id));
             }
         }
         Ok(())

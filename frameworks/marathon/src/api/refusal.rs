@@ -17,17 +17,23 @@ pub struct Refusal {
     pub status: u16,
     pub body: Value,
     pub code: Option<ErrorCode>,
+    /// The app or pod that is refused. Only the dry run of a stack sends it, since other bodies are Marathon's.
+    pub(super) object: Option<PathId>,
     /// Whether the details are about types and ranges, and not about rules.
     has_type_errors: bool,
 }
 
 impl Refusal {
     pub(super) fn with_body(status: u16, body: Value) -> Refusal {
-        Refusal { status, body, code: None, has_type_errors: false }
+        Refusal { status, body, code: None, object: None, has_type_errors: false }
     }
 
     pub fn new(status: u16, message: impl Into<String>) -> Refusal {
         Refusal::with_body(status, json!({"message": message.into()}))
+    }
+
+    pub(super) fn about(self, id: &PathId) -> Refusal {
+        Refusal { object: Some(id.clone()), ..self }
     }
 
     pub fn no_json(why: &str) -> Refusal {
@@ -129,18 +135,20 @@ impl From<RequestError> for Refusal {
                 Refusal::new(404, format!("Application {id} not found in tasks queue."))
             }
             RequestError::Changed(id) => {
-                Refusal::new(409, format!("{id} was changed concurrently; try again"))
+                Refusal::new(409, format!("{id} was changed concurrently; try again")).about(&id)
             }
             RequestError::PathTaken(id) => {
                 let why = format!(
                     "{id} is already the path of an app, a pod or a group, or is below an app or a pod"
                 );
                 Refusal::rule_because("Groups and Applications may not have the same identifier.", why)
+                    .about(&id)
             }
             RequestError::DependencyCycle(apps) => {
+                let object = apps.first().cloned();
                 let apps: Vec<&str> = apps.iter().map(PathId::as_str).collect();
                 let why = format!("dependency cycle: {}", apps.join(" -> "));
-                Refusal::rule_because("Dependency graph has cyclic dependencies.", why)
+                Refusal { object, ..Refusal::rule_because("Dependency graph has cyclic dependencies.", why) }
             }
             RequestError::WrongRole { role, group } => {
                 Refusal::rule("/role", format!("'{role}' is not the role of all apps in the group {group}"))

@@ -100,7 +100,17 @@ fn details_below(item: &str, refusal: &Refusal) -> Vec<Value> {
 }
 
 impl Api {
+    /// A refusal that is about one app or pod has its `id`.
     pub(super) async fn plan_stack(&self, request: &ApiRequest) -> Result<Response, Refusal> {
+        self.try_stack(request).await.map_err(|mut refusal| {
+            if let Some(id) = refusal.object.take() {
+                refusal.body["id"] = json!(id);
+            }
+            refusal
+        })
+    }
+
+    async fn try_stack(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         let mut stack = Stack::read(request.json()?)?;
         if stack.apps.is_empty() && stack.pods.is_empty() {
             return Ok(dry_run_response(&json!({"steps": [], "apps": [], "pods": []})));

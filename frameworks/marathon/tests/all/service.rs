@@ -154,6 +154,12 @@ async fn stack_dry_run_plans_everything_and_changes_nothing() {
         (status, json!(paths)),
         (422, json!(["/apps(1)/mem", "/apps(2)", "/apps(3)/id", "/pods(0)/id"]))
     );
+    let cycle = json!({"apps": [
+        {"id": "/a", "cmd": "run 1", "dependencies": ["/b"]},
+        {"id": "/b", "cmd": "run 1", "dependencies": ["/a"]},
+    ]});
+    let (_, refusal) = post(path, cycle).await;
+    assert!(matches!(refusal["id"].as_str(), Some("/a" | "/b")), "{refusal}");
     assert_eq!(post(path, new).await.0, 400);
     marathon.stop().await.unwrap();
     std::fs::remove_dir_all(directory).unwrap();
