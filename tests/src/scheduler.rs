@@ -194,7 +194,7 @@ impl World {
             }
             SchedulerEvent::Update(status, _) => self.on_update(index, instance, &status),
             SchedulerEvent::Error(why) if why.to_string().contains("removed") => {
-                self.on_removed(index, instance)
+                self.on_removed(index, instance);
             }
             SchedulerEvent::UpdateOperation(status) => self.on_operation_status(index, &status),
             SchedulerEvent::Error(_)

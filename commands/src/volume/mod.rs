@@ -163,7 +163,7 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
                 }
             }
             Err(error) => {
-                print::note(format_args!("the apps of volumes are unknown: {}", model::error_chain(&error)))
+                print::note(format_args!("the apps of volumes are unknown: {}", model::error_chain(&error)));
             }
         }
     }

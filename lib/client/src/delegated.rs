@@ -43,7 +43,7 @@ pub enum RequestError {
     /// The server is unreachable, or the request timed out.
     Unreachable(HttpError),
     /// The server requires credentials, or rejects the given ones.
-    Login,
+    Unauthorized,
     /// The server refused the request.
     Refused(StatusCode, String),
     /// The response is invalid.
@@ -55,7 +55,7 @@ impl RequestError {
     pub fn status(&self) -> StatusCode {
         match self {
             RequestError::NoLeader => StatusCode::SERVICE_UNAVAILABLE,
-            RequestError::Login => StatusCode::UNAUTHORIZED,
+            RequestError::Unauthorized => StatusCode::UNAUTHORIZED,
             RequestError::Refused(status, _) => *status,
             RequestError::Unreachable(_) | RequestError::InvalidResponse(_) => StatusCode::BAD_GATEWAY,
         }
@@ -72,7 +72,7 @@ impl RequestError {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
                 format!("The cause: {error}{cause}.")
             }
-            RequestError::Login => "It needs other credentials.".to_owned(),
+            RequestError::Unauthorized => "It needs other credentials.".to_owned(),
             RequestError::Refused(status, why) if why.is_empty() => format!("It answered {status}."),
             RequestError::Refused(_, why) => why.clone(),
             RequestError::InvalidResponse(why) => format!("Its response is invalid: {why}."),
@@ -125,7 +125,7 @@ impl Server {
             self.client.send_request(&self.address()?, &request).await.map_err(RequestError::Unreachable)?;
         match answer.status {
             status if status.is_success() => Ok(answer),
-            StatusCode::UNAUTHORIZED => Err(RequestError::Login),
+            StatusCode::UNAUTHORIZED => Err(RequestError::Unauthorized),
             status => Err(RequestError::Refused(status, message(&answer))),
         }
     }
@@ -167,7 +167,7 @@ impl Server {
             self.client.open(&self.address()?, &request).await.map_err(RequestError::Unreachable)?;
         match opening.status {
             status if status.is_success() => Ok(opening),
-            StatusCode::UNAUTHORIZED => Err(RequestError::Login),
+            StatusCode::UNAUTHORIZED => Err(RequestError::Unauthorized),
             status => {
                 let answer = opening.into_whole(64 << 10).await.map_err(RequestError::Unreachable)?;
                 Err(RequestError::Refused(status, message(&answer)))

@@ -80,7 +80,7 @@ impl Master {
                 Effect::Persist { write_id, .. } => self.step(Event::Persisted { write_id, done: true }),
                 Effect::Answer { outcome: Err(error), .. } => self.refusals.push(error.to_string()),
                 Effect::ToFramework { event: SchedulerEvent::Error(why), .. } => {
-                    self.refusals.push(why.to_string())
+                    self.refusals.push(why.to_string());
                 }
                 Effect::ToFramework { event: SchedulerEvent::Update(status, _), .. } => {
                     assert_eq!(status.state(), v1::TaskState::TaskError, "{status:?}");

@@ -153,7 +153,7 @@ impl Ledger {
         let name = member.names.first().to_owned();
         match self.hosts.rows().get(&name) {
             Some(known) if known.key == member.key => {
-                member.until = member.until.max(known.info.certificate_until)
+                member.until = member.until.max(known.info.certificate_until);
             }
             _ => self.revoke_host(&name, 0, now),
         }

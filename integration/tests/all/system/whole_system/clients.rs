@@ -95,7 +95,7 @@ fn send_requests(history: &History, app: App, route: Route, to: SocketAddr) {
             }
             Ok(_) => {}
             Err(error) => {
-                history.failures.lock().or_fail("the history").push(Failure { began, route, error })
+                history.failures.lock().or_fail("the history").push(Failure { began, route, error });
             }
         }
         thread::park_timeout(REQUEST_INTERVAL);
