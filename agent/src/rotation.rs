@@ -13,7 +13,7 @@ use runtime::{RotateBy, Rotation};
 /// Smallest size that can be set. Mesos: a page.
 const MIN_BYTES: u64 = 4096;
 /// Maximum number of old files of one stream.
-const MAX_KEPT: u32 = 10_000;
+pub(crate) const MAX_KEPT: u32 = 10_000;
 
 /// Mesos: 10 MB, and logrotate's default of keeping no old files.
 pub(crate) const DEFAULT: Rotation =

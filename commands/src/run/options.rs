@@ -1,5 +1,6 @@
 //! Reads and checks the flags of `tepui run`.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::ArgMatches;
@@ -203,6 +204,9 @@ impl RunOptions {
         super::volumes::read_images(&mut task, &all_values(matches, "image_volume"), own.pull.get()?)?;
         if as_docker {
             container::use_docker_type(&mut task);
+        }
+        if !detach && !std::io::stdout().is_terminal() {
+            task.labels.push((api::labels::PIPED_OUTPUT_LABEL.to_owned(), "true".to_owned()));
         }
         task.uris = all_values(matches, "uri").into_iter().map(uri).collect();
         let mut options = RunOptions {

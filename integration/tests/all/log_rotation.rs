@@ -105,8 +105,8 @@ fn run_prints_all_output_or_reports_the_gap() {
     };
     let all = numbers(0..=200_000);
     let remedy = "CONTAINER_LOGGER_MAX_STDOUT_SIZE=10GB";
-    let overtaken = run_stalled("overtaken", "A=1").expect(1);
+    let overtaken = run_stalled("overtaken", "CONTAINER_LOGGER_LOGROTATE_STDOUT_OPTIONS=rotate 4").expect(1);
     let missing = format!("{} bytes of stdout are missing", all.len() - overtaken.stdout.len());
     assert!(overtaken.stderr.contains(&missing) && overtaken.stderr.contains(remedy), "{}", overtaken.stderr);
-    assert!(run_stalled("complete", remedy).expect(0).stdout == all);
+    assert!(run_stalled("complete", "A=1").expect(0).stdout == all);
 }

@@ -10,3 +10,5 @@ pub const RESERVATION_LABEL: &str = "marathon_task_id";
 pub const PULL_FAILED_LABEL: &str = "tepui.pull_failed";
 /// In the last status of a task that failed for lack of host memory or of processes. Mesos has no reason for these.
 pub const SHORTAGE_LABEL: &str = "tepui.shortage";
+/// Marks a task whose stdout goes to a client's pipe or file. It is data, which log rotation must not delete unread.
+pub const PIPED_OUTPUT_LABEL: &str = "tepui.piped_output";

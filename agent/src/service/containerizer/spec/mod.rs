@@ -159,7 +159,11 @@ fn add_process(
 
 /// Mesos: the task's environment overrides the rotation of its output.
 fn rotation(logger: &Logger, task: &v1::TaskInfo) -> Result<Option<runtime::Rotation>, String> {
-    let Some(rotation) = logger.rotation else { return Ok(None) };
+    let Some(mut rotation) = logger.rotation else { return Ok(None) };
+    let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
+    if rotation.keeps_offsets && labels.any(|label| label.key == ::api::labels::PIPED_OUTPUT_LABEL) {
+        rotation.stdout.keep = rotation::MAX_KEPT;
+    }
     let own = task.command.as_ref().map(command::environment).transpose()?.unwrap_or_default();
     let (rotation, ignored) = rotation::for_task(rotation, &logger.prefix, &own)?;
     for option in ignored {
