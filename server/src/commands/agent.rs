@@ -71,7 +71,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     };
     block_on(async {
         let detector = master.detector(config.zk_session_timeout);
-        serve(config, detector, std::future::pending()).await
+        Box::pin(serve(config, detector, std::future::pending())).await
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -106,7 +106,7 @@ async fn serve_joined(
         }
         return installer.start(address).await.map_err(failed);
     }
-    serve(config, follower.detector(), follower.ended()).await
+    Box::pin(serve(config, follower.detector(), follower.ended())).await
 }
 
 /// `removal` is ready when the host is no longer a member of the cluster.

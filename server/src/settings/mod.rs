@@ -97,7 +97,7 @@ fn with_server_default(flag: &Flag) -> Flag {
     match flag.name {
         "acme_dir" => shown.default = Some("gateway/acme in --work_dir"),
         "audit_log" => {
-            shown.help = "File for this component's audit log. Default: in its directory in --work_dir."
+            shown.help = "File for this component's audit log. Default: in its directory in --work_dir.";
         }
         "ingress_http_port" => shown.help = "HTTP ingress port, which routes clients to apps by host name.",
         "ingress_https_port" => {
