@@ -106,6 +106,9 @@ impl Poller {
                 Err(error) => {
                     let problem = Some(std::mem::discriminant(&error));
                     if std::mem::replace(&mut last_problem, problem) != problem {
+                        let error = error.suggest_address(
+                            "or if --cluster_port has changed, restart this agent with a new token",
+                        );
                         tracing::warn!("failed to follow the cluster, will retry: {}", error_chain(&error));
                     }
                 }
