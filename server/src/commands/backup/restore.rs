@@ -76,10 +76,12 @@ fn next_steps(member: &Membership) -> String {
     let root = member.layout.root();
     let flag =
         if root == Path::new(SERVER_DIR) { String::new() } else { format!(" --work_dir={}", root.display()) };
+    let agent = if member.layout.agent().is_dir() { " --agent" } else { "" };
     format!(
-        "Make sure that the former servers stay off, then start this one:\n  tepui server{flag}\n\
+        "Make sure that the former servers stay off, then start this one:\n  tepui server{agent}{flag}\n\
+         Add the former server's other flags. Without them, it uses the ports in the backup, such as --cluster_port={}.\n\
          If {} is a new address, restart each agent with a token from `tepui token create agent`. Its tasks keep running.",
-        member.address
+        member.view.settings.ports.cluster, member.address
     )
 }
 
