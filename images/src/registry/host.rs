@@ -38,6 +38,10 @@ impl RegistryHost {
             trust
                 .insecure
                 .iter()
+                // Docker accepts URLs in this list, too.
+                .map(|entry| {
+                    entry.split_once("://").map_or(entry.as_str(), |(_, rest)| rest).trim_end_matches('/')
+                })
                 .any(|entry| entry.eq_ignore_ascii_case(registry) || entry.eq_ignore_ascii_case(host))
         };
         let with = |scheme: &str| Url::parse(&format!("{scheme}://{registry}/")).map_err(|_| refuse());
@@ -93,7 +97,7 @@ mod tests {
     #[test]
     fn plain_http_is_only_for_loopback_and_insecure_registries() {
         let insecure =
-            vec!["r.example:5000".to_owned(), "lan.example".to_owned(), "127.0.0.1:5001".to_owned()];
+            vec!["r.example:5000".to_owned(), "http://lan.example/".to_owned(), "127.0.0.1:5001".to_owned()];
         let listed = TrustedHosts { insecure, ..TrustedHosts::default() };
         let facts = |registry: &str| {
             let host = RegistryHost::new(registry, &listed).unwrap();
