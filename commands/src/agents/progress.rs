@@ -130,7 +130,8 @@ impl Progress {
             match self.moves().await {
                 Ok(found) => moves = found,
                 Err(why) => {
-                    lines.push(format!("{name}: instances are being moved; details are unavailable: {why:#}"));
+                    lines
+                        .push(format!("{name}: instances are being moved; details are unavailable: {why:#}"));
                 }
             }
             lines.extend(moves.iter().map(describe));

@@ -93,7 +93,11 @@ impl HealthChange {
                 Some(check) => check.clear_probe(),
                 // Marathon's defaults of 60 and 15 seconds would make each deployment wait for a minute.
                 None => {
-                    checks.push(HealthCheck { interval: 5.into(), delay: 0.into(), ..HealthCheck::default() });
+                    checks.push(HealthCheck {
+                        interval: 5.into(),
+                        delay: 0.into(),
+                        ..HealthCheck::default()
+                    });
                 }
             }
         }

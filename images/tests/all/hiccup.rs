@@ -172,7 +172,7 @@ async fn truncated_body_without_content_length_is_resumed() {
     let place = tempfile::tempdir().unwrap();
     let store = open(place.path()).await;
     let error = pull_error(&store, &server.image("app")).await;
-    assert!(error.contains(&format!("sends 50000 bytes of {}", sha256(&image.layers[1]))), "{error}");
+    assert!(error.contains(&format!("sent only 50000 bytes of {}", sha256(&image.layers[1]))), "{error}");
     assert_eq!(server.requests().iter().filter(|r| r.range.is_some()).count(), 3, "as often as it may be");
     healed.store(1, Ordering::Relaxed);
     pull(&store, &server.image("app")).await.unwrap();

@@ -59,7 +59,7 @@ async fn blobs_that_mismatch_the_manifest_are_rejected() {
             a.body.truncate(1000);
             a
         }),
-        "sends 1000 bytes of sha256:",
+        "sent 1000 bytes of sha256:",
     )
     .await;
     assert_refused(
@@ -68,7 +68,7 @@ async fn blobs_that_mismatch_the_manifest_are_rejected() {
             a.length = Some(None);
             a
         }),
-        "sends 1000 bytes of",
+        "sent only 1000 bytes of",
     )
     .await;
     assert_refused(
@@ -112,7 +112,7 @@ async fn blobs_that_mismatch_the_manifest_are_rejected() {
             a.length = Some(Some(5));
             a
         }),
-        "sends 5 bytes of",
+        "sent 5 bytes of",
     )
     .await;
     let huge = |_: &Request, mut a: Response| {

@@ -280,7 +280,7 @@ async fn checks_of_the_operator_endpoint_come_in_mesos_order() {
             &[JSON],
             r#"{"type":"LIST_FILES","list_files":{"path":"/none"}}"#,
             404,
-            "not there",
+            "does not exist",
         ),
         (
             "READ_FILE of what is not there is 404",

@@ -435,7 +435,8 @@ fn every_threat_has_its_tests() {
         .collect();
     let numbers: Vec<u32> = rows.iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, (1..=18).chain(20..=25).collect::<Vec<_>>());
-    let sources = sources(Path::new(env!("CARGO_MANIFEST_DIR")));
+    let mut sources = sources(Path::new(env!("CARGO_MANIFEST_DIR")));
+    sources.push(include_str!("../../../lib/file_copy/src/tests.rs").to_owned());
     for (number, tests) in rows {
         assert!(!tests.is_empty(), "K{number} has no test");
         for name in tests {

@@ -46,7 +46,7 @@ impl PortBlock {
     }
 
     fn try_reserve(range: RangeInclusive<u16>) -> Option<PortBlock> {
-        let name = SocketAddr::from_abstract_name(format!("tepui-test-port-{}", range.start())).ok()?;
+        let name = SocketAddr::from_abstract_name(format!("reserved-test-port-{}", range.start())).ok()?;
         let reservation = UnixDatagram::bind_addr(&name).ok()?;
         let is_free = range.clone().all(|port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok());
         is_free.then_some(PortBlock { range, _reservation: reservation })

@@ -85,13 +85,9 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String])
             return Some(why.to_string());
         }
         match listed.iter().find(|secret| secret["path"] == path.as_str()) {
-            Some(secret) => {
-                Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?))
-            }
+            Some(secret) => Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?)),
             None if answer["partial"] == true || planned.contains(&one.source) => None,
-            None => {
-                Some(format!("there is no secret {path}; create it with `tepui secret set {path}`"))
-            }
+            None => Some(format!("there is no secret {path}; create it with `tepui secret set {path}`")),
         }
     })
 }

@@ -357,7 +357,8 @@ fn the_sources_have_no_stubs() {
 #[test]
 fn tests_neither_skip_themselves_nor_read_files_beside_the_repository() {
     let mut violations = Vec::new();
-    for (name, text) in sources().into_iter().filter(|(name, _)| name != "integration/tests/all/rules/mod.rs") {
+    for (name, text) in sources().into_iter().filter(|(name, _)| name != "integration/tests/all/rules/mod.rs")
+    {
         for (number, line) in (1..).zip(text.lines()) {
             if ["SKIPPED:", "../shared"].iter().any(|token| line.contains(token)) {
                 violations.push(format!("{name}:{number}: {}", line.trim()));

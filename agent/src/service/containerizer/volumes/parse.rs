@@ -203,7 +203,7 @@ mod tests {
             (of("SECRET", &format!(r#""secret":{{"type":"VALUE","value":{{"data":"{large}"}}}}"#)), "512 kB"),
             (of("DOCKER_VOLUME", r#""docker_volume":{"driver":"rexray","name":"/db"}"#), "driver 'rexray'"),
             (of("CSI_VOLUME", r#""csi_volume":{"plugin_name":"p"}"#), "CSI"),
-            (of("HOST_PATH", r#""secret":{"type":"VALUE"}"#), "HOST_PATH lacks"),
+            (of("HOST_PATH", r#""secret":{"type":"VALUE"}"#), "HOST_PATH is missing"),
         ] {
             let error = read(&volumes).unwrap_err();
             assert!(error.contains(why), "{volumes}: {error}");
