@@ -51,6 +51,12 @@ fn assert_exit_reason(cluster: &mut Cluster, reason: &str) {
 /// Repairs the disk: the master knows the agents that were registered, and everything works again.
 #[track_caller]
 fn repair_and_check(cluster: &mut Cluster, before: &Outcome) {
+    if let Outcome::Registered(agent) = before {
+        // The master lists an agent before the agent has received its id.
+        eventually("the agent knows its id", || {
+            (cluster.agent_state("/state")["id"] == *agent).then_some(())
+        });
+    }
     cluster.kill_master();
     cluster.start_master();
     if let Outcome::Registered(agent) = before {
