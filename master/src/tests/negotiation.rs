@@ -288,7 +288,7 @@ async fn checks_of_the_operator_endpoint_come_in_mesos_order() {
             &[JSON],
             r#"{"type":"READ_FILE","read_file":{"path":"/none","offset":0}}"#,
             404,
-            "not there",
+            "does not exist",
         ),
         (
             "READ_FILE that leads out is 400",
