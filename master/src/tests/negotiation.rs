@@ -296,7 +296,7 @@ async fn checks_of_the_operator_endpoint_come_in_mesos_order() {
             &[JSON],
             r#"{"type":"READ_FILE","read_file":{"path":"/master/log/../x","offset":0}}"#,
             400,
-            "leads out",
+            "resolves outside",
         ),
         (
             "TEARDOWN of an unknown framework is 400",
