@@ -144,6 +144,7 @@ pub fn message_text(message: &Body) -> String {
         Body::PullImage(m) => format!("PullImage {}", m.image),
         Body::WatchImages(_) => "WatchImages".to_owned(),
         Body::FromTracker(_) => "FromTracker".to_owned(),
+        Body::TeamDiskQuotas(_) => "TeamDiskQuotas".to_owned(),
         Body::TellHistory(_) => "TellHistory".to_owned(),
         Body::OpenTunnel(_) => "OpenTunnel".to_owned(),
     }

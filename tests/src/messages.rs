@@ -74,6 +74,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
         Body::ToTracker(m) => {
             Event::ToTracker { link, message: m.body.expect("a message has a body").into() }
         }
+        Body::TeamDiskUsage(m) => Event::TeamDiskUsage { link, usage: m.into() },
         Body::Unregister(_) => Event::AgentUnregisters { link },
     }
 }

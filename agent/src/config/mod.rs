@@ -148,6 +148,7 @@ pub struct Config {
     pub logger: Logger,
     /// Measuring and enforcement of the tasks' disk usage.
     pub disk_quota: DiskQuota,
+    pub enforces_team_disk_quota: bool,
     /// Free space below which the agent takes no new tasks.
     pub min_free_disk: MinFreeDisk,
     /// First back-off of the registration. Mesos: 1 s.
@@ -249,6 +250,7 @@ impl Config {
             limits_by_flag: by_flag.filter(|one| !one.limits.needed_controllers().is_empty()).collect(),
             overhead: container_limits::overhead(flags)?,
             disk_quota: disk_space::disk_quota(flags, isolators.disk)?,
+            enforces_team_disk_quota: flags.enforce_team_disk_quota.get()?,
             min_free_disk: disk_space::min_free_disk(flags)?,
             privileges: privileges::privileges(flags, &isolators)?,
             isolation: isolators.runtime,

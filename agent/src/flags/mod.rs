@@ -193,6 +193,9 @@ model::flags! {
         environment_variable_prefix: String = "CONTAINER_LOGGER_",
         /// Kill tasks that use more disk space than they requested. Turns on the isolator disk/du.
         enforce_container_disk_quota: bool,
+        /// Kill a task that takes its team's sandboxes, logs, volumes and trash above the team's disk quota. Implied by
+        /// --enforce_container_disk_quota.
+        enforce_team_disk_quota: bool,
         /// Interval between checks of the disk usage of tasks.
         container_disk_watch_interval: Duration = "15secs",
         /// Refuse tasks with linux_info.share_pid_namespace, which can see and signal the host's processes. Default in

@@ -9,6 +9,7 @@ use security::access::{AccessPolicy, Acls, Action, Object, Path, Restrictions, R
 use wire::v1;
 
 use super::containers::{Container, Owner, outer_id, root_of};
+use super::effect::RunId;
 use super::state::{Executor, ExecutorKind, Framework, State, Task};
 use super::view::View;
 
@@ -101,6 +102,15 @@ impl View {
             paths: framework.paths_of(executor),
             framework: framework.info.clone(),
             is_default_executor: root.id == *id && executor.kind.is_default(),
+        })
+    }
+
+    /// The runs of all executors, including completed ones, with the paths of their tasks.
+    pub fn runs_by_path(&self) -> impl Iterator<Item = (Path, Arc<RunId>)> {
+        self.frameworks.values().chain(&self.completed_frameworks).flat_map(|framework| {
+            framework.executors.values().chain(&framework.completed).flat_map(move |executor| {
+                framework.paths_of(executor).into_iter().map(move |path| (path, executor.run.clone()))
+            })
         })
     }
 

@@ -108,6 +108,7 @@ impl State {
             // The link handles these itself.
             Body::Grants(_)
             | Body::FromTracker(_)
+            | Body::TeamDiskQuotas(_)
             | Body::OpenTunnel(_)
             | Body::PullImage(_)
             | Body::WatchImages(_) => {}

@@ -76,7 +76,7 @@ impl NamedVolumes {
         self.paths.work_dir().join("volumes/named")
     }
 
-    fn directory(&self, path: &VolumePath) -> PathBuf {
+    pub(crate) fn directory(&self, path: &VolumePath) -> PathBuf {
         self.root().join(encode(path.relative()))
     }
 
@@ -85,7 +85,7 @@ impl NamedVolumes {
         self.paths.work_dir().join("volumes/users")
     }
 
-    fn all(&self) -> Result<Vec<VolumePath>, CheckpointError> {
+    pub(crate) fn all(&self) -> Result<Vec<VolumePath>, CheckpointError> {
         let files = entries(&self.root())?;
         Ok(files.iter().filter_map(|file| decode(file.file_name()?.to_str()?)?.parse().ok()).collect())
     }
@@ -144,6 +144,12 @@ impl NamedVolumes {
         Directories::default().make(&self.users())?;
         let file = self.users().join(encode(container.as_str()));
         Ok(fs::write(&file, lines.join("\n")).map_err(|error| failed("write", &file, error))?)
+    }
+
+    /// The volumes that a container has claimed.
+    pub(crate) fn claimed_by(&self, container: &ContainerId) -> Vec<VolumePath> {
+        let lines = fs::read_to_string(self.users().join(encode(container.as_str()))).unwrap_or_default();
+        lines.lines().filter_map(|line| line.parse().ok()).collect()
     }
 
     /// Removes the claims of a container, if it has any.

@@ -185,6 +185,7 @@ async fn begin(
     let (stop, stop_out) = oneshot::channel();
     let (agent_id, agent_id_out) = watch::channel(None);
     let (registered, registered_out) = watch::channel(false);
+    let team_disks = prepuller.as_ref().map(|it| Background::spawn(it.team_disks().run(context.clone())));
     let quota = config.disk_quota;
     let disk_watch = quota.measured.then(|| Background::spawn(DiskWatch { quota, context }.run()));
     let (problem, space_watch) = watch_free_space(&config);
@@ -214,7 +215,7 @@ async fn begin(
         work_dir: config.work_dir,
         disk_watch_interval: config.disk_watch_interval,
         garbage,
-        disk_tasks: disk_watch.into_iter().chain([collector]).collect(),
+        disk_tasks: disk_watch.into_iter().chain(team_disks).chain([collector]).collect(),
         last_epoch: 0,
         waiters: Waiters::default(),
     };

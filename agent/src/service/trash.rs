@@ -55,7 +55,7 @@ pub(crate) struct TrashEntry {
     /// In seconds since the epoch.
     destroyed: f64,
     /// Directory with the data.
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     /// The volume whose CREATE takes the data.
     assigned: Option<Assignment>,
     /// When it was assigned, in seconds since the epoch.

@@ -46,6 +46,13 @@ pub struct Image {
     pub(crate) signature: Option<Signature>,
 }
 
+impl Image {
+    /// Bytes of the files in all layers.
+    pub fn unpacked_bytes(&self) -> u64 {
+        self.leases.iter().map(|lease| lease.record.unpacked.bytes).sum()
+    }
+}
+
 /// An entry of `image list`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageSummary {

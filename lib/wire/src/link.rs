@@ -150,6 +150,8 @@ macro_rules! bodies {
 bodies!(from_agent: Register, Reregister, Status, Pong, Unregister, History, Heartbeat, OperationDone);
 bodies!(from_agent: Grants, ToTracker, ImageStatus, HeldImages);
 bodies!(from_master: Registered, Refused, RunTask, KillTask, Acknowledge, Ping);
+bodies!(from_agent: TeamDiskUsage);
+bodies!(from_master: TeamDiskQuotas);
 bodies!(from_master: UpdateFramework, ShutdownFramework, ReconcileTasks, Shutdown, TellHistory, OpenTunnel);
 bodies!(from_master: FromTracker, PullImage, WatchImages);
 bodies!(from_master: ApplyOperation, AcknowledgeOperation, Drain, Isolation, Grants);

@@ -19,6 +19,8 @@ use crate::view::View;
 const MAX_NAME: usize = 1024;
 const MAX_AGENTS: usize = 100_000;
 const MAX_HOLDERS: usize = 1000;
+/// Maximum number of names in a request that match no agent, since each gets a row in the response.
+const MAX_UNKNOWN_AGENTS: usize = 1000;
 /// Number of agents that the event loop handles in one step.
 const BATCH_SIZE: usize = 128;
 
@@ -38,13 +40,16 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     audit::set_is_change(false);
     let image = ImageHash::of(&key.image);
     let select = move |_: &_, view: &View| {
-        let agents = select_agents(view, &request.agents);
+        let agents = select_agents(view, &request.agents)?;
         let others =
             view.agents.iter().filter(|(id, row)| row.images.contains(image) && !agents.contains(*id));
         let holders: Vec<String> = others.take(MAX_HOLDERS).map(|(id, _)| id.to_string()).collect();
-        (Vec::from_iter(agents), holders)
+        Some((Vec::from_iter(agents), holders))
     };
-    let (_, (agents, holders)) = api.read_view(&api.small_encoders, select).await?;
+    let (_, selected) = api.read_view(&api.small_encoders, select).await?;
+    let (agents, holders) = selected.ok_or_else(|| {
+        bad_request(format!("The request names more than {MAX_UNKNOWN_AGENTS} unknown agents"))
+    })?;
     let mut response = PullResponse { agents: Vec::new(), holders };
     for batch in agents.chunks(BATCH_SIZE) {
         let outcome = api.handle.pull_image(key.clone(), batch.to_vec()).await.map_err(stopped)?;
@@ -85,8 +90,12 @@ fn authorize(policy: &AccessPolicy, caller: &Caller, path: &Path) -> Result<(), 
     if named.any(|user| require(user).is_ok()) { Ok(()) } else { require("") }
 }
 
-/// Resolves ids and host names. An unknown name counts as an id, so that the response has a row for it.
-fn select_agents(view: &View, names: &[String]) -> BTreeSet<AgentId> {
+/// Resolves ids and host names. An unknown name counts as an id, so that the response has a row for it. Returns none
+/// if there are too many names.
+fn select_agents(view: &View, names: &[String]) -> Option<BTreeSet<AgentId>> {
+    if names.len() > 2 * view.agents.len() + MAX_UNKNOWN_AGENTS {
+        return None;
+    }
     let mut selected = BTreeSet::new();
     // Host names in lower case, with their spelling in the request until an agent has matched.
     let mut hosts: BTreeMap<String, Option<AgentId>> = BTreeMap::new();
@@ -108,5 +117,5 @@ fn select_agents(view: &View, names: &[String]) -> BTreeSet<AgentId> {
         }
     }
     selected.extend(hosts.into_values().flatten());
-    selected
+    Some(selected)
 }

@@ -69,6 +69,8 @@ pub enum Event {
     },
     /// An agent states everything that it needs in overlay networks.
     NetworkNeeds { link: LinkId, needs: Box<NetworkNeeds> },
+    /// An agent reports the disk space that teams use.
+    TeamDiskUsage { link: LinkId, usage: Box<wire::link::TeamDiskUsage> },
     /// An agent reports the progress or the result of a pull.
     ImageStatus { link: LinkId, status: Box<wire::link::ImageStatus> },
     /// An agent lists its images.

@@ -53,6 +53,7 @@ mod subscription;
 mod tables;
 mod task_log;
 mod tasks;
+mod team_disk;
 mod team_limits;
 mod timers;
 mod unreachable_queue;
@@ -170,6 +171,7 @@ impl State {
             }
             Event::GrantsCopy { link, copy } => lost_grants::on_copy(self, link, *copy),
             Event::NetworkNeeds { link, needs } => networks::on_needs(self, link, *needs),
+            Event::TeamDiskUsage { link, usage } => team_disk::on_usage(self, link, *usage),
             Event::ImageStatus { link, status } => self.pulls.on_status(link, *status),
             Event::ImagesHeld { link, images } => images::on_held(self, link, images),
             Event::ClusterServers(servers) => networks::isolation::on_servers(self, *servers),

@@ -53,6 +53,7 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidI
                 .map_err(|why| format!("its copy of the grants: {why}"))?;
             Event::GrantsCopy { link, copy: copy.into() }
         }
+        Some(Body::TeamDiskUsage(usage)) => Event::TeamDiskUsage { link, usage: usage.into() },
         Some(Body::ImageStatus(mut status)) => {
             status.failure = status.failure.map(registration::shorten);
             status.source = registration::shorten(status.source);

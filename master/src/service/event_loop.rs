@@ -447,6 +447,7 @@ impl EventLoop {
                     self.start_image_sharing(link);
                     if self.links.get(&link).is_some_and(|agent| agent.features.pulls_images) {
                         self.send_to_agent(link, link::WatchImages {}.into());
+                        self.send_to_agent(link, link::TeamDiskQuotas::default().into());
                     }
                 }
                 self.send_to_agent(link, *message);

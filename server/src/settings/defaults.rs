@@ -15,8 +15,9 @@ pub(super) const SERVER: [(&str, &str); 5] = [
 ];
 
 /// `--defaults=production`, for each component that has the flag.
-pub(super) const PRODUCTION: [(&str, &str); 5] = [
+pub(super) const PRODUCTION: [(&str, &str); 6] = [
     ("container_logger", "rotate"),
+    ("enforce_team_disk_quota", "true"),
     (
         "image_gc_config",
         r#"{"image_disk_headroom":0.15,"image_disk_watch_interval":{"nanoseconds":60000000000}}"#,

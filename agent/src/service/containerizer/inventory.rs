@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use images::{Image, ImageName, ImageStore};
+use security::access::Path;
 use tokio::sync::{Notify, watch};
 use wire::link::MAX_HELD_IMAGES;
 
@@ -27,12 +28,21 @@ pub(super) struct Inventory {
     changed: Notify,
     /// Oldest first.
     leases: Mutex<VecDeque<Lease>>,
+    team_leases: Mutex<Vec<TeamLease>>,
 }
 
 struct Lease {
     since: Instant,
     /// The handle keeps the image in the store.
     image: Image,
+}
+
+/// A lease that only periodic garbage collection respects. An admin's prune and other pulls that need the space don't.
+struct TeamLease {
+    since: Instant,
+    team: Path,
+    name: ImageName,
+    bytes: u64,
 }
 
 impl Inventory {
@@ -61,15 +71,35 @@ impl Inventory {
         leases.push_back(Lease { since: Instant::now(), image });
     }
 
+    /// Leases an image if the team's leases then fit into `room` bytes. Returns whether they do.
+    pub(super) fn lease_for_team(&self, image: Image, room: Option<u64>, team: Path) -> bool {
+        let mut leases = lock(&self.team_leases);
+        leases.retain(|lease| lease.team != team || lease.name != image.name);
+        let own: Vec<u64> =
+            leases.iter().filter(|lease| lease.team == team).map(|lease| lease.bytes).collect();
+        let bytes = image.unpacked_bytes();
+        let fits = own.len() < MAX_LEASES && room.is_none_or(|room| own.iter().sum::<u64>() + bytes <= room);
+        if fits {
+            leases.push(TeamLease { since: Instant::now(), team, name: image.name, bytes });
+        }
+        fits
+    }
+
+    pub(super) fn leased_for_teams(&self) -> Vec<ImageName> {
+        lock(&self.team_leases).iter().map(|lease| lease.name.clone()).collect()
+    }
+
     /// Releases the lease of an image, if it has one.
     pub(super) fn release(&self, name: &ImageName) {
         lock(&self.leases).retain(|lease| lease.image.name != *name);
+        lock(&self.team_leases).retain(|lease| lease.name != *name);
     }
 
     /// Keeps the list current and expires leases; never returns.
     pub(super) async fn run(self: Arc<Self>, store: ImageStore) {
         loop {
             lock(&self.leases).retain(|lease| lease.since.elapsed() < LEASE_TIME);
+            lock(&self.team_leases).retain(|lease| lease.since.elapsed() < LEASE_TIME);
             let store = store.clone();
             // A store that can't be read fails the next pull, with the reason.
             if let Ok(Ok(mut images)) = blocking(move || store.list()).await {

@@ -34,6 +34,7 @@ mod sandbox;
 mod spec;
 mod start;
 mod steps;
+mod team_disk;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -57,6 +58,7 @@ use crate::config::{Config, Overhead};
 use crate::containerizer::{ContainerMetrics, Containerizer, EventSink, KillRequest, Pending};
 use crate::joined::{InputEnd, JoinError, Joined};
 use crate::logic::{ContainerState, Event, Launch, RunId};
+use crate::service::disk::TeamDisks;
 use crate::sync::lock;
 
 use container::{Container, call_runtime};
@@ -67,7 +69,7 @@ use gpu_records::GpuRecords;
 use outcome::{SharedMetrics, blocking, failed, state_of};
 pub(crate) use prepull::Prepuller;
 pub(crate) use process::join_request;
-use provisioner::Provisioner;
+pub(crate) use provisioner::Provisioner;
 use removals::Removals;
 pub(crate) use sandbox::close_earlier_sandboxes;
 use start::Start;
@@ -99,9 +101,11 @@ impl RuntimeContainerizer {
         let runtime = Arc::new(runtime);
         let paths = Paths::new(&config.work_dir);
         let metrics = SharedMetrics::default();
+        let provisioner = Arc::new(Provisioner::new(images, &config, paths.clone(), metrics.clone()));
         let steps = Steps {
             network: network::manager(runtime.clone(), &config, &paths, &policy)?,
-            provisioner: Arc::new(Provisioner::new(images, &config, paths.clone(), metrics.clone())),
+            team_disks: Arc::new(TeamDisks::new(&config, provisioner.clone())),
+            provisioner,
             fetcher: FileFetcher::new(&config, paths.clone(), metrics.clone()),
             devices: Arc::new(DeviceManager {
                 config: config.devices.clone(),

@@ -16,6 +16,7 @@ use super::outcome::{failed, invalid};
 use super::pulls::PullProgress;
 use super::steps::Steps;
 use crate::logic::LaunchFailure;
+use crate::service::disk::{TeamDisks, bounded_team};
 use crate::service::grants::AgentPolicy;
 use crate::sync::lock;
 
@@ -37,6 +38,10 @@ impl Prepuller {
     /// The names of the images that were used last.
     pub(crate) fn held_images(&self) -> watch::Receiver<Vec<String>> {
         self.steps.provisioner.inventory.names()
+    }
+
+    pub(crate) fn team_disks(&self) -> Arc<TeamDisks> {
+        self.steps.team_disks.clone()
     }
 
     /// Starts a pull, which reports to `outbox`. The store merges it with equal ones.
@@ -82,9 +87,19 @@ async fn pull(
     let secret = config.map(|value| String::from_utf8(value.data.to_vec())).transpose();
     let secret = secret.map_err(|_| invalid("The image's config is not valid UTF-8"))?;
     let fence = fence::of(&steps.network, &confinement).await?;
+    let team = bounded_team(&confinement.path, confinement.restrictions());
+    if let Some(team) = &team {
+        steps.team_disks.track(team.clone(), None);
+    }
     let wanted = WantedImage { name, force, secret };
     let image = steps.provisioner.pull_image(&confinement, wanted, fence, progress).await?;
-    steps.provisioner.inventory.lease(image);
+    let Some(team) = team else {
+        steps.provisioner.inventory.lease(image);
+        return Ok(());
+    };
+    if !steps.provisioner.inventory.lease_for_team(image, steps.team_disks.room(&team), team) {
+        steps.provisioner.collect(0.0).await;
+    }
     Ok(())
 }
 

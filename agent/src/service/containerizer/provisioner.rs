@@ -264,10 +264,20 @@ impl Provisioner {
     pub(crate) async fn collect_garbage(self: Arc<Self>, collection: ImageCollection) {
         loop {
             tokio::time::sleep(collection.interval).await;
-            let policy = PrunePolicy { headroom: Some(collection.headroom), ..PrunePolicy::default() };
-            if let Err(why) = self.prune_with(&[], policy).await {
-                tracing::warn!("can't remove unused images: {why}");
-            }
+            self.collect(0.0).await;
+        }
+    }
+
+    /// Runs garbage collection if it is on, with at least this headroom.
+    pub(crate) async fn collect(&self, min_headroom: f64) {
+        let Some(collection) = &self.settings.collection else { return };
+        let policy = PrunePolicy {
+            headroom: Some(collection.headroom.max(min_headroom)),
+            keep: self.inventory.leased_for_teams(),
+            ..PrunePolicy::default()
+        };
+        if let Err(why) = self.prune_with(&[], policy).await {
+            tracing::warn!("can't remove unused images: {why}");
         }
     }
 }

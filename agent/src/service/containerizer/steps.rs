@@ -21,6 +21,7 @@ use super::start::{Prepared, Start};
 use super::{dirs, fence, launch, network, policy, process, sandbox, spec, volumes};
 use crate::config::Config;
 use crate::logic::{LaunchFailure, Program};
+use crate::service::disk::TeamDisks;
 use crate::service::executors::ExecutorTokens;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
@@ -56,6 +57,7 @@ pub(super) struct Steps {
     pub(super) paths: Paths,
     pub(super) runtime: Arc<Runtime>,
     pub(super) provisioner: Arc<Provisioner>,
+    pub(super) team_disks: Arc<TeamDisks>,
     pub(super) fetcher: FileFetcher,
     pub(super) devices: Arc<DeviceManager>,
     pub(super) network: NetworkManager,
@@ -74,6 +76,7 @@ impl Steps {
     /// Runs all steps. After a failure only the sandbox is left.
     pub(super) async fn run(self: &Arc<Self>, start: Start) -> Result<Started, LaunchFailure> {
         self.check(&start)?;
+        super::team_disk::admit(&self.team_disks, &start)?;
         let start = Arc::new(start);
         let mut last_begun = None;
         let begin = |step| {

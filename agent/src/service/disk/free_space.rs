@@ -12,6 +12,8 @@ use rustix::fs::{StatVfs, StatVfsMountFlags};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
+use super::measure::INODE_BYTES;
+use super::teams::Space;
 use crate::config::{Config, MinFreeDisk};
 use crate::service::port::Background;
 
@@ -89,6 +91,18 @@ pub(crate) fn is_short_of_space(limit: MinFreeDisk, path: &Path) -> bool {
     })
 }
 
+/// The free space of a path's file system above the limit. Free inodes bound it, too.
+pub(super) fn spare_space(limit: MinFreeDisk, path: &Path) -> Option<Space> {
+    let (_, space) = file_system(path).ok()?;
+    let total = space.f_blocks.saturating_mul(space.f_frsize);
+    let bytes = space.f_bavail.saturating_mul(space.f_frsize).saturating_sub(limit.of_bytes(total));
+    let inodes = space.f_favail.saturating_sub(limit.of_files(space.f_files));
+    // ext4 has an inode for every 16 KiB, which must not make an empty disk look scarce.
+    let are_inodes_scarce = inodes < space.f_files / 2;
+    let spare = if are_inodes_scarce { bytes.min(inodes.saturating_mul(INODE_BYTES)) } else { bytes };
+    Some(Space { total, spare })
+}
+
 /// The space that pulls leave free. It is above the limit and its hysteresis, so a pull never makes the disk count as full.
 pub(crate) fn pull_reserve(config: &Config) -> Option<DiskReserve> {
     let limit = config.min_free_disk;
@@ -137,7 +151,7 @@ fn shortage(limit: MinFreeDisk, space: &StatVfs, was_short: bool) -> Option<Stri
 }
 
 /// Rounds to whole MB, or KB below one MB.
-fn rounded(bytes: u64) -> u64 {
+pub(super) fn rounded(bytes: u64) -> u64 {
     let shift = if bytes >> 20 > 0 { 20 } else { 10 };
     bytes >> shift << shift
 }

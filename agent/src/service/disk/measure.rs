@@ -15,6 +15,8 @@ use rustix::io::Errno;
 const MAX_DEPTH: usize = 128;
 /// Maximum number of files and directories that are counted.
 const MAX_ENTRIES: usize = 2_000_000;
+/// What an empty file counts as, if inodes are counted.
+pub(super) const INODE_BYTES: u64 = 4096;
 
 /// Why a directory could not be measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -38,9 +40,18 @@ pub(crate) fn measure(directory: &Path) -> Result<u64, MeasureError> {
 }
 
 fn measure_up_to(directory: &Path, depth: usize, entries: usize) -> Result<u64, MeasureError> {
+    sum_blocks(directory, depth, entries, 0)
+}
+
+/// Like [`measure`], for any number of files, each of which counts as at least [`INODE_BYTES`].
+pub(super) fn measure_with_inodes(directory: &Path) -> Result<u64, MeasureError> {
+    sum_blocks(directory, MAX_DEPTH, usize::MAX, INODE_BYTES / 512)
+}
+
+fn sum_blocks(directory: &Path, depth: usize, entries: usize, min_blocks: u64) -> Result<u64, MeasureError> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let root = rustix::fs::open(directory, flags, Mode::empty()).map_err(open_error)?;
-    let mut walk = Walk { blocks: 0, entries, linked: BTreeSet::new(), open: Vec::new() };
+    let mut walk = Walk { blocks: 0, min_blocks, entries, linked: BTreeSet::new(), open: Vec::new() };
     let stat = rustix::fs::fstat(&root).map_err(MeasureError::Io)?;
     walk.count(&stat)?;
     walk.enter(root)?;
@@ -94,6 +105,8 @@ fn open_error(error: Errno) -> MeasureError {
 struct Walk {
     /// Blocks of 512 bytes.
     blocks: u64,
+    /// Blocks that each file counts at least.
+    min_blocks: u64,
     /// Entries that may still be counted.
     entries: usize,
     /// Files with several hard links that were counted.
@@ -112,7 +125,8 @@ impl Walk {
         self.entries = self.entries.checked_sub(1).ok_or(MeasureError::TooMany)?;
         let directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         if directory || stat.st_nlink < 2 || self.linked.insert((stat.st_dev, stat.st_ino)) {
-            self.blocks = self.blocks.saturating_add(u64::try_from(stat.st_blocks).unwrap_or(0));
+            self.blocks =
+                self.blocks.saturating_add(u64::try_from(stat.st_blocks).unwrap_or(0).max(self.min_blocks));
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 
 mod free_space;
 mod measure;
+mod teams;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -24,6 +25,7 @@ use crate::sync::lock;
 use measure::{MeasureError, measure};
 
 pub(crate) use free_space::{is_short_of_space, pull_reserve, watch_free_space};
+pub(crate) use teams::{DISK_REMEDY, TeamDisks, bounded_team};
 
 /// The latest disk usage of each running container, in bytes.
 #[derive(Clone, Debug, Default)]

@@ -254,6 +254,7 @@ impl MasterLink {
                     tracker.receive(*message, &answers, tls.as_ref());
                 }
             }
+            (_, from_master::Body::TeamDiskQuotas(quotas)) => images.set_disk_quotas(quotas),
             (_, from_master::Body::PullImage(request)) => images.pull(request),
             (_, from_master::Body::WatchImages(_)) => images.watch(),
             (Some(tunnels), from_master::Body::OpenTunnel(request)) => {
@@ -428,6 +429,7 @@ async fn receive_messages(
                     from_master::Body::PullImage(_)
                         | from_master::Body::WatchImages(_)
                         | from_master::Body::FromTracker(_)
+                        | from_master::Body::TeamDiskQuotas(_)
                         | from_master::Body::OpenTunnel(_)
                         | from_master::Body::Grants(_)
                 ) {

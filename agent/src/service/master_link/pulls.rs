@@ -1,9 +1,10 @@
-//! Handles the master's messages about pulls and held images on one link. They don't concern the agent's logic.
+//! Handles the master's messages about pulls, held images and disk quotas on one link. They don't
+//! concern the agent's logic.
 
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
-use wire::link::{FromAgent, HeldImages, PullImage};
+use wire::link::{FromAgent, HeldImages, PullImage, TeamDiskQuotas};
 
 use crate::service::containerizer::Prepuller;
 use crate::service::port::Background;
@@ -13,17 +14,26 @@ pub(super) struct LinkImages {
     outbox: mpsc::WeakSender<FromAgent>,
     /// The task that sends the list of images.
     _reporter: Option<Background>,
+    /// The task that sends the teams' disk usage.
+    disk_reporter: Option<Background>,
 }
 
 impl LinkImages {
     pub(super) fn new(prepuller: Option<Arc<Prepuller>>, outbox: &mpsc::Sender<FromAgent>) -> LinkImages {
-        LinkImages { prepuller, outbox: outbox.downgrade(), _reporter: None }
+        LinkImages { prepuller, outbox: outbox.downgrade(), _reporter: None, disk_reporter: None }
     }
 
     pub(super) fn pull(&self, request: PullImage) {
         if let Some(prepuller) = &self.prepuller {
             prepuller.start(request, self.outbox.clone());
         }
+    }
+
+    /// Applies the quotas. The first message shows that the master accepts reports of usage.
+    pub(super) fn set_disk_quotas(&mut self, quotas: TeamDiskQuotas) {
+        let Some(disks) = self.prepuller.as_ref().map(|prepuller| prepuller.team_disks()) else { return };
+        disks.set_quotas(quotas);
+        self.disk_reporter.get_or_insert_with(|| Background::spawn(disks.report(self.outbox.clone())));
     }
 
     /// Sends the list of images now, and whenever it changes.

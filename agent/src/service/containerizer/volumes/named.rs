@@ -67,6 +67,10 @@ impl WantedNamedVolumes {
         Ok(wanted)
     }
 
+    pub(in super::super) fn has_writable(&self) -> bool {
+        self.mounts.iter().any(|mount| !mount.read_only)
+    }
+
     pub(in super::super) fn is_empty(&self) -> bool {
         self.claims.is_empty()
     }

@@ -1,0 +1,168 @@
+//! Decides whether a team uses too much of an agent's disk, and what is stopped for it. Does no I/O.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use model::ContainerId;
+use wire::link::TeamDiskQuota;
+
+/// Growth of a sandbox or volume that stops no task, so that a few log lines don't make one an offender.
+pub(super) const TOLERANCE: u64 = 1 << 20;
+/// Spare space below which a team may take only half of what is left.
+pub(super) const SCARCE: u64 = 4 << 30;
+
+/// A measured sandbox or volume.
+pub(super) struct Item {
+    pub(super) directory: PathBuf,
+    pub(super) bytes: u64,
+    /// The running containers that can write there.
+    pub(super) writers: Vec<ContainerId>,
+    /// Whether it is the sandbox of a finished task, which garbage collection may delete early.
+    pub(super) is_garbage: bool,
+}
+
+/// A file system, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(in super::super) struct Space {
+    pub(in super::super) total: u64,
+    /// Free space above `--min_free_disk`.
+    pub(in super::super) spare: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Limit {
+    /// The team's quota for all agents.
+    Quota { limit: u64, used_elsewhere: u64 },
+    /// The team's share of a disk that is nearly full.
+    Share(u64),
+}
+
+impl Limit {
+    fn on_this_agent(self) -> u64 {
+        match self {
+            Limit::Quota { limit, used_elsewhere } => limit.saturating_sub(used_elsewhere),
+            Limit::Share(bytes) => bytes,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Verdict {
+    /// Bytes without garbage.
+    pub(super) used: u64,
+    /// Bytes that the team may still write; none without a limit.
+    pub(super) room: Option<u64>,
+    /// The limit that `used` exceeds.
+    pub(super) exceeded: Option<Limit>,
+    /// Garbage to delete.
+    pub(super) collect: Vec<PathBuf>,
+    pub(super) stop: Vec<ContainerId>,
+}
+
+#[derive(Default)]
+pub(super) struct Budget {
+    /// The size of each item when the team was last within its limit, or its last offender was stopped.
+    marks: Option<BTreeMap<PathBuf, u64>>,
+    /// The team's lowest usage since space became scarce. Only growth counts, so a large, quiet database is safe.
+    baseline: Option<u64>,
+}
+
+impl Budget {
+    /// `space` is none if `--min_free_disk` is off.
+    pub(super) fn judge(&mut self, items: &[Item], quota: TeamDiskQuota, space: Option<Space>) -> Verdict {
+        let mut total: u64 = items.iter().map(|item| item.bytes).sum();
+        let used: u64 = items.iter().filter(|item| !item.is_garbage).map(|item| item.bytes).sum();
+        let quota = quota.limit.map(|limit| Limit::Quota { limit, used_elsewhere: quota.used_elsewhere });
+        let limit = quota.into_iter().chain(self.share(total, space)).min_by_key(|it| it.on_this_agent());
+        let allowed = limit.map_or(u64::MAX, Limit::on_this_agent);
+        let mut verdict = Verdict { used, exceeded: limit.filter(|_| used > allowed), ..Verdict::default() };
+        let offender = self.find_offender(items).filter(|_| total > allowed);
+        if total <= allowed || offender.is_some() || self.marks.is_none() {
+            self.marks = Some(items.iter().map(|item| (item.directory.clone(), item.bytes)).collect());
+        }
+        if let Some(offender) = offender {
+            let mut garbage: Vec<&Item> = items.iter().filter(|item| item.is_garbage).collect();
+            garbage.sort_by_key(|item| Reverse(item.bytes));
+            for item in garbage {
+                // Small sandboxes stay if deleting them doesn't help: their logs show why tasks have failed.
+                if total <= allowed.max(used + TOLERANCE) {
+                    break;
+                }
+                total -= item.bytes;
+                verdict.collect.push(item.directory.clone());
+            }
+            if verdict.exceeded.is_some() {
+                verdict.stop.clone_from(&offender.writers);
+            }
+        }
+        Verdict { room: limit.map(|_| allowed.saturating_sub(total)), ..verdict }
+    }
+
+    fn share(&mut self, total: u64, space: Option<Space>) -> Option<Limit> {
+        let earlier = self.baseline.take();
+        let space = space.filter(|space| space.spare < SCARCE)?;
+        let baseline = *self.baseline.insert(earlier.unwrap_or(total).min(total));
+        // The minimum protects a team that grows slowly on a disk that others have filled.
+        let growth = ((total - baseline + space.spare) / 2).max(space.total.min(SCARCE) / 16);
+        Some(Limit::Share(baseline + growth))
+    }
+
+    /// The item that has grown most, if the items together have grown beyond the tolerance.
+    fn find_offender<'a>(&self, items: &'a [Item]) -> Option<&'a Item> {
+        let marks = self.marks.as_ref()?;
+        let growth =
+            |item: &Item| item.bytes.saturating_sub(marks.get(&item.directory).copied().unwrap_or(0));
+        items
+            .iter()
+            .max_by_key(|item| growth(item))
+            .filter(|_| items.iter().map(growth).sum::<u64>() > TOLERANCE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1 << 20;
+
+    /// Items by name and size in MB. Names that start with `old` are garbage.
+    fn items(sizes: &[(&str, u64)]) -> Vec<Item> {
+        let item = |&(name, size): &(&str, u64)| Item {
+            directory: name.into(),
+            bytes: size * MB,
+            writers: vec![ContainerId::new(name)],
+            is_garbage: name.starts_with("old"),
+        };
+        sizes.iter().map(item).collect()
+    }
+
+    #[test]
+    fn garbage_goes_first_and_then_only_the_task_that_grew() {
+        let quota = TeamDiskQuota { limit: Some(150 * MB), used_elsewhere: 50 * MB };
+        let mut budget = Budget::default();
+        let mut judge = |sizes: &[(&str, u64)]| budget.judge(&items(sizes), quota, None);
+        assert_eq!(judge(&[("db", 60), ("old", 30), ("older", 5)]).room, Some(5 * MB));
+        let verdict = judge(&[("db", 60), ("old", 30), ("older", 5), ("noisy", 20)]);
+        assert!(verdict.collect == [PathBuf::from("old")] && verdict.stop.is_empty(), "{verdict:?}");
+        assert_eq!(judge(&[("db", 62), ("noisy", 45)]).stop, [ContainerId::new("noisy")]);
+        let verdict = judge(&[("db", 62), ("noisy", 45)]);
+        assert!(verdict.exceeded.is_some() && verdict.stop.is_empty(), "{verdict:?}");
+    }
+
+    #[test]
+    fn a_team_takes_half_of_what_is_left_of_a_scarce_disk() {
+        let judge = |budget: &mut Budget, size, spare: u64| {
+            let space = Space { total: 100_000 * MB, spare: spare * MB };
+            budget.judge(&items(&[("db", size)]), TeamDiskQuota::default(), Some(space))
+        };
+        let mut noisy = Budget::default();
+        assert_eq!(judge(&mut noisy, 10, 9000).room, None);
+        assert_eq!(judge(&mut noisy, 5000, 4000).room, Some(2000 * MB));
+        assert_eq!(judge(&mut noisy, 7100, 1900).stop.len(), 1);
+        assert_eq!(judge(&mut noisy, 7100, 9000).exceeded, None);
+        let mut quiet = Budget::default();
+        judge(&mut quiet, 80_000, 4000);
+        assert_eq!(judge(&mut quiet, 80_100, 0).exceeded, None);
+    }
+}

@@ -1,0 +1,93 @@
+//! Finds and measures what a team has on this agent's disk. All calls are blocking.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use model::ContainerId;
+use security::access::Path;
+
+use super::super::measure::{MeasureError, measure_with_inodes};
+use super::budget::{Item, SCARCE, TOLERANCE};
+use crate::logic::{RunId, View};
+use crate::service::named_volumes::NamedVolumes;
+use crate::service::paths::Paths;
+use crate::service::trash::Trash;
+use crate::service::volume_dirs::VolumeDir;
+
+/// Time for which a small sandbox outlives its task in any case, so that clients can read the last output.
+const READ_TIME: Duration = Duration::from_secs(60);
+
+/// The sandboxes of a team.
+#[derive(Default)]
+pub(super) struct Sandboxes(BTreeMap<Arc<RunId>, Option<Finished>>);
+
+/// The sandbox of a finished task, which is measured once.
+struct Finished {
+    bytes: u64,
+    since: Instant,
+}
+
+impl Sandboxes {
+    pub(super) fn add(&mut self, run: Arc<RunId>) {
+        self.0.entry(run).or_default();
+    }
+
+    pub(super) fn has_running(&self) -> bool {
+        self.0.values().any(Option::is_none)
+    }
+
+    /// Measures the team's sandboxes, volumes and trash.
+    pub(super) fn measure_team(&mut self, team: &Path, view: &View, paths: &Paths) -> Vec<Item> {
+        self.0.retain(|run, _| view.is_live(&run.container) || paths.sandbox(run).exists());
+        let named = NamedVolumes::new(paths);
+        let mut items = Vec::new();
+        let mut volumes: BTreeMap<PathBuf, Vec<ContainerId>> = BTreeMap::new();
+        for (run, finished) in &mut self.0 {
+            let directory = paths.sandbox(run);
+            if !view.is_live(&run.container) {
+                let Finished { bytes, since } = *finished
+                    .get_or_insert_with(|| Finished { bytes: size(&directory), since: Instant::now() });
+                let is_garbage = bytes > TOLERANCE || since.elapsed() > READ_TIME;
+                items.push(Item { directory, bytes, writers: Vec::new(), is_garbage });
+                continue;
+            }
+            let mut bytes = size(&directory);
+            for container in view.within(&run.container) {
+                bytes += paths.writable_layers(&container.id).map(|layer| size(&layer)).sum::<u64>();
+                for volume in named.claimed_by(&container.id) {
+                    volumes.entry(named.directory(&volume)).or_default().push(run.container.clone());
+                }
+            }
+            items.push(Item { directory, bytes, writers: vec![run.container.clone()], is_garbage: false });
+        }
+        let is_own = |role: &str| team.covers(&Path::of(role));
+        for volume in named.all().unwrap_or_default().iter().filter(|volume| is_own(volume.role())) {
+            volumes.entry(named.directory(volume)).or_default();
+        }
+        let used = view.running_sandboxes().map(|(run, resources)| (Some(run.container.clone()), resources));
+        for (writer, resources) in used.chain([(None, view.total.as_ref().clone())]) {
+            // A MOUNT disk belongs to its volume alone.
+            let own =
+                resources.volumes().filter(|it| !it.is_on_mount_disk() && is_own(it.reserved_for().as_str()));
+            for directory in own.filter_map(|volume| VolumeDir::of(paths, volume).ok()) {
+                volumes.entry(directory.path).or_default().extend(writer.clone());
+            }
+        }
+        let trash = Trash::new(paths).list().into_iter().filter(|entry| is_own(&entry.role));
+        for (directory, writers) in volumes.into_iter().chain(trash.map(|entry| (entry.path, Vec::new()))) {
+            items.push(Item { bytes: size(&directory), directory, writers, is_garbage: false });
+        }
+        items
+    }
+}
+
+fn size(directory: &std::path::Path) -> u64 {
+    match measure_with_inodes(directory) {
+        Ok(bytes) => bytes,
+        // Nesting must not hide files.
+        Err(MeasureError::TooDeep | MeasureError::TooMany) => SCARCE,
+        Err(MeasureError::Gone | MeasureError::Io(_)) => 0,
+    }
+}

@@ -1,0 +1,159 @@
+//! Bounds the disk space of each team: its sandboxes, logs, writable layers, volumes and trash.
+//!
+//! Stock file systems have no project quotas, so usage is measured. Polling the free space is cheap, and a team's
+//! directories are walked only when enough has been written to the disk that the team may have reached its limit.
+//! Each team has its own task, so that one with many files doesn't delay the others.
+
+mod budget;
+mod items;
+mod monitor;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use security::access::{Path, Restrictions, Rule};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::{JoinSet, spawn_blocking};
+use wire::link::{FromAgent, TeamDiskQuota, TeamDiskQuotas, TeamDiskUsage};
+
+use crate::api::AgentContext;
+use crate::config::{Config, MinFreeDisk};
+use crate::logic::RunId;
+use crate::service::containerizer::Provisioner;
+use crate::service::named_volumes::NamedVolumes;
+use crate::sync::lock;
+pub(super) use budget::Space;
+use monitor::Monitor;
+
+/// Interval between reports to the master, whose answers bring changes of quota.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// What to do about a team that exceeds its limit.
+pub(crate) const DISK_REMEDY: &str = "delete files in a task with `tepui run --ulimit=fsize=0 -v VOLUME:/data`, or \
+    whole volumes with `tepui volume delete` and `tepui volume purge`, or have an admin add quota or disk space";
+
+/// The disk usage of all teams on this agent.
+pub(crate) struct TeamDisks {
+    teams: Mutex<BTreeMap<Path, Team>>,
+    min_free: MinFreeDisk,
+    enforces_quota: bool,
+    provisioner: Arc<Provisioner>,
+    /// Notified when a team needs a monitor.
+    added: Notify,
+    /// Notified when a team's quota is unknown.
+    report_now: Notify,
+}
+
+#[derive(Default)]
+struct Team {
+    /// Runs that the monitor has not taken yet.
+    new_runs: Vec<Arc<RunId>>,
+    quota: TeamDiskQuota,
+    used: u64,
+    room: Option<u64>,
+    /// The message while the team exceeds its limit.
+    excess: Option<String>,
+    has_monitor: bool,
+    /// Notified when the runs or the quota change.
+    changed: Arc<Notify>,
+}
+
+/// The team whose bounds apply to a workload with these restrictions.
+pub(crate) fn bounded_team(path: &Path, restrictions: Option<Restrictions<'_>>) -> Option<Path> {
+    restrictions.filter(|it| !it.allows(Rule::BeyondQuota) && !path.is_root()).map(|_| path.top_level())
+}
+
+impl TeamDisks {
+    pub(crate) fn new(config: &Config, provisioner: Arc<Provisioner>) -> TeamDisks {
+        TeamDisks {
+            teams: Mutex::default(),
+            min_free: config.min_free_disk,
+            enforces_quota: config.enforces_team_disk_quota || config.disk_quota.enforced,
+            provisioner,
+            added: Notify::new(),
+            report_now: Notify::new(),
+        }
+    }
+
+    /// Monitors a team, with the sandbox of a run.
+    pub(crate) fn track(&self, team: Path, run: Option<Arc<RunId>>) {
+        let mut teams = lock(&self.teams);
+        let team = teams.entry(team).or_insert_with(|| {
+            self.added.notify_one();
+            self.report_now.notify_one();
+            Team::default()
+        });
+        team.new_runs.extend(run);
+        team.changed.notify_one();
+    }
+
+    /// The message if a team exceeds its limit.
+    pub(crate) fn excess(&self, team: &Path) -> Option<String> {
+        lock(&self.teams).get(team)?.excess.clone()
+    }
+
+    /// The bytes that a team may still write; none without a limit.
+    pub(crate) fn room(&self, team: &Path) -> Option<u64> {
+        lock(&self.teams).get(team)?.room
+    }
+
+    pub(crate) fn set_quotas(&self, quotas: TeamDiskQuotas) {
+        let mut teams = lock(&self.teams);
+        for (role, quota) in quotas.teams.into_iter().filter(|_| self.enforces_quota) {
+            let Some(team) = teams.get_mut(&Path::of(&role)).filter(|team| team.quota != quota) else {
+                continue;
+            };
+            team.quota = quota;
+            team.changed.notify_one();
+        }
+    }
+
+    /// Reports the usage to the master until the link closes.
+    pub(crate) async fn report(self: Arc<Self>, outbox: mpsc::WeakSender<FromAgent>) {
+        let mut was_empty = true;
+        loop {
+            let role = |team: &Path| team.as_str().trim_start_matches('/').to_owned();
+            let bytes = lock(&self.teams).iter().map(|(path, team)| (role(path), team.used)).collect();
+            let usage = TeamDiskUsage { bytes };
+            if !std::mem::replace(&mut was_empty, usage.bytes.is_empty()) || !was_empty {
+                let Some(outbox) = outbox.upgrade() else { return };
+                let _ = outbox.send(usage.into()).await;
+            }
+            let _ = tokio::time::timeout(REPORT_INTERVAL, self.report_now.notified()).await;
+        }
+    }
+
+    /// Runs a monitor for each team, until the agent stops.
+    pub(crate) async fn run(self: Arc<Self>, context: AgentContext) {
+        let mut monitors = JoinSet::new();
+        let mut policy = context.policy.subscribe();
+        policy.mark_changed();
+        loop {
+            tokio::select! {
+                Ok(()) = policy.changed() => self.track_existing(&context).await,
+                () = self.added.notified() => {}
+                Some(_) = monitors.join_next() => {}
+            }
+            for (path, team) in lock(&self.teams).iter_mut().filter(|(_, team)| !team.has_monitor) {
+                team.has_monitor = true;
+                let monitor = Monitor::new(path.clone(), self.clone(), context.clone());
+                monitors.spawn(monitor.run(team.changed.clone()));
+            }
+        }
+    }
+
+    /// Tracks the runs and volumes that are older than this process or than their policy.
+    async fn track_existing(&self, context: &AgentContext) {
+        let Some(view) = context.reader.view().await else { return };
+        let named = NamedVolumes::new(&context.paths);
+        let volumes = spawn_blocking(move || named.all().unwrap_or_default()).await.unwrap_or_default();
+        let volumes = volumes.iter().map(|volume| (Path::of(volume.role()), None));
+        let grants = context.policy.now().grants;
+        for (path, run) in view.runs_by_path().map(|(path, run)| (path, Some(run))).chain(volumes) {
+            if let Some(team) = bounded_team(&path, grants.restrictions_at(&path)) {
+                self.track(team, run);
+            }
+        }
+    }
+}

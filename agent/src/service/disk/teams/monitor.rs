@@ -1,0 +1,162 @@
+//! Measures one team's disk usage whenever it may have reached its limit, and acts on the verdict.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use model::size::format_bytes;
+use security::access::Path;
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use wire::link::TeamDiskQuota;
+
+use super::super::free_space::{rounded, spare_space};
+use super::TeamDisks;
+use super::budget::{Budget, Limit, SCARCE, Space, TOLERANCE, Verdict};
+use super::items::Sandboxes;
+use crate::api::AgentContext;
+use crate::logic::Event;
+use crate::service::checkpoint::remove_run;
+use crate::sync::lock;
+
+/// The fastest writing that polls of the free space are timed for, in bytes per millisecond.
+const MAX_WRITE_RATE: u64 = 4 << 20;
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest time between two measurements of a team that is beyond its limit, within it, or has none.
+const EXCEEDED_INTERVAL: Duration = Duration::from_secs(2);
+const LIMITED_INTERVAL: Duration = Duration::from_secs(10);
+const UNLIMITED_INTERVAL: Duration = Duration::from_secs(600);
+
+pub(super) struct Monitor {
+    team: Path,
+    disks: Arc<TeamDisks>,
+    context: AgentContext,
+    sandboxes: Sandboxes,
+    budget: Budget,
+    quota: TeamDiskQuota,
+}
+
+impl Monitor {
+    pub(super) fn new(team: Path, disks: Arc<TeamDisks>, context: AgentContext) -> Monitor {
+        Monitor {
+            team,
+            disks,
+            context,
+            sandboxes: Sandboxes::default(),
+            budget: Budget::default(),
+            quota: TeamDiskQuota::default(),
+        }
+    }
+
+    /// Runs until the team has nothing on this agent, or the agent stops.
+    pub(super) async fn run(mut self, changed: Arc<Notify>) -> Option<()> {
+        let mut was_empty = false;
+        loop {
+            self.take_changes();
+            let began = Instant::now();
+            let space = self.space().await;
+            let view = self.context.reader.view().await?;
+            let measuring = spawn_blocking(move || {
+                let items = self.sandboxes.measure_team(&self.team, &view, &self.context.paths);
+                (self, items)
+            });
+            let items;
+            (self, items) = measuring.await.ok()?;
+            if std::mem::replace(&mut was_empty, items.is_empty()) && was_empty && self.retire() {
+                return Some(());
+            }
+            let verdict =
+                self.budget.judge(&items, self.quota, space.filter(|_| !self.disks.min_free.is_off()));
+            let cost = began.elapsed();
+            self.apply(&verdict).await;
+            self.wait(&verdict, space, cost, &changed).await;
+        }
+    }
+
+    fn take_changes(&mut self) {
+        if let Some(team) = lock(&self.disks.teams).get_mut(&self.team) {
+            team.new_runs.drain(..).for_each(|run| self.sandboxes.add(run));
+            self.quota = team.quota;
+        }
+    }
+
+    /// Forgets the team, unless it has a new run.
+    fn retire(&self) -> bool {
+        let mut teams = lock(&self.disks.teams);
+        teams.retain(|path, team| *path != self.team || !team.new_runs.is_empty());
+        !teams.contains_key(&self.team)
+    }
+
+    async fn space(&self) -> Option<Space> {
+        let work_dir = self.context.paths.work_dir().to_owned();
+        let limit = self.disks.min_free;
+        let tightest = move || {
+            // Volumes may have a disk of their own.
+            let directories = [work_dir.join("volumes/named"), work_dir];
+            directories.iter().filter_map(|it| spare_space(limit, it)).min_by_key(|space| space.spare)
+        };
+        spawn_blocking(tightest).await.ok()?
+    }
+
+    async fn apply(&self, verdict: &Verdict) {
+        let excess = verdict.exceeded.map(|limit| describe(&self.team, verdict.used, limit));
+        if let Some(team) = lock(&self.disks.teams).get_mut(&self.team) {
+            team.used = verdict.used;
+            team.room = verdict.room;
+            team.excess.clone_from(&excess);
+        }
+        for container in &verdict.stop {
+            let why = excess.clone().unwrap_or_default();
+            self.context.reader.send(Event::DiskQuotaExceeded { container: container.clone(), why }).await;
+        }
+        for sandbox in verdict.collect.clone() {
+            tracing::info!(team = %self.team, "deleting {} early: the team is at its disk limit", sandbox.display());
+            if let Ok(Err(error)) = spawn_blocking(move || remove_run(&sandbox)).await {
+                tracing::warn!("{}", error.chain());
+            }
+        }
+        if !verdict.stop.is_empty() && matches!(verdict.exceeded, Some(Limit::Share(_))) {
+            self.disks.provisioner.collect(1.0).await;
+        }
+    }
+
+    /// Waits until the next measurement is due. The last one has taken `cost`.
+    async fn wait(&mut self, verdict: &Verdict, space: Option<Space>, cost: Duration, changed: &Notify) {
+        let interval = match verdict.room {
+            Some(0) => EXCEEDED_INTERVAL,
+            Some(_) => LIMITED_INTERVAL,
+            None => UNLIMITED_INTERVAL,
+        };
+        let deadline = Instant::now() + interval.max(cost * 10);
+        let limit = self.quota.limit;
+        let mut spare = space.map_or(u64::MAX, |space| space.spare);
+        let until_scarce = spare.checked_sub(SCARCE).unwrap_or(u64::MAX);
+        let mut room = verdict.room.unwrap_or(u64::MAX).min(until_scarce).max(TOLERANCE);
+        while room > 0 && Instant::now() < deadline && self.quota.limit == limit {
+            let shortest = if self.sandboxes.has_running() { MIN_POLL_INTERVAL } else { MAX_POLL_INTERVAL };
+            let pause = Duration::from_millis(room / MAX_WRITE_RATE).clamp(shortest, MAX_POLL_INTERVAL);
+            let _ = tokio::time::timeout(pause, changed.notified()).await;
+            self.take_changes();
+            let now = self.space().await.map_or(spare, |space| space.spare);
+            // All that was written to the disk may be this team's.
+            room = room.saturating_sub(spare.saturating_sub(now));
+            spare = now;
+        }
+    }
+}
+
+fn describe(team: &Path, used: u64, limit: Limit) -> String {
+    let size = |bytes| format_bytes(rounded(bytes));
+    match limit {
+        Limit::Quota { limit, used_elsewhere } => format!(
+            "Disk usage of {team} ({} in sandboxes, logs, volumes and trash) exceeds its quota ({})",
+            size(used.saturating_add(used_elsewhere)),
+            size(limit)
+        ),
+        Limit::Share(share) => format!(
+            "Disk usage of {team} on this agent ({}) exceeds its share ({}) of the nearly full disk",
+            size(used),
+            size(share)
+        ),
+    }
+}
