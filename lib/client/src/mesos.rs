@@ -103,6 +103,7 @@ api::responses! {
     struct Permissions {
         name: Option<String>,
         roles: Option<Vec<(access::Role, Path)>>,
+        default_paths: Option<Vec<Path>>,
         policy: Option<PathPolicy>,
         allowed: bool,
         reason: Option<String>,

@@ -96,6 +96,8 @@ async fn apply(api: &Api, change: AccessChange, force: bool, caller: &Caller) ->
         AccessChange::Revoke { who, path } => format!("revoke {who} {path}"),
         AccessChange::Team { name, add, remove } => format!("team {name}: add {add:?}, remove {remove:?}"),
         AccessChange::Policy { path, policy } => format!("policy {path}: {}", json!(policy)),
+        AccessChange::Unrestricted { path } => format!("policy {path}: unrestricted"),
+        AccessChange::RemoveUser { name } => format!("remove user {name}"),
     }]);
     let request = GrantsRequest { change, logins: api.guard.authenticator().principals(), force };
     operator::operate(api, OperatorAction::Grants(request.into()), caller.clone()).await.map(drop)
@@ -122,6 +124,7 @@ fn copy(api: &Api, caller: &Caller) -> Result<AccessRecord, ErrorResponse> {
         let grants = Grants { version: policy.grants.version, ..Grants::default() };
         let mut open = AccessRecord::without_policies(grants);
         open.policies.clone_from(&policy.grants.policies);
+        open.team_records.clone_from(&policy.grants.team_records);
         return Ok(open);
     }
     let allowed = policy.require(&caller.subject(), Action::ViewGrants, &Object::cluster());
@@ -144,6 +147,10 @@ fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
         grants.policies.retain(|path, _| {
             inherited.contains(path) || rights.may(Action::ViewGrants, &Object::at(path.clone()))
         });
+        grants.team_records.retain(|name, _| rights.shows(&Path::of(name)));
+        grants.unrestricted.retain(|path| rights.shows(path));
+        grants.deleted_teams.clear();
+        grants.guests.clear();
     }
     grants
 }
@@ -151,7 +158,9 @@ fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
 /// The name and roles of the client, the workload policy at the path in the query, and the decision about its action.
 fn may(policy: &AccessPolicy, caller: &Caller, query: &Query) -> Result<Value, ErrorResponse> {
     let own = caller.subject();
-    let mut answer = json!({ "name": own.name, "roles": policy.rights(own.clone()).roles() });
+    let roles = policy.rights(own.clone()).roles();
+    let default_paths = policy.grants.default_paths(&own, &roles);
+    let mut answer = json!({ "name": own.name, "roles": roles, "default_paths": default_paths });
     let path = Path::parse(query.get("path").unwrap_or("/")).map_err(bad_request)?;
     if let Some(restrictions) = policy.grants.restrictions_at(&path)
         && policy.may(&own, Action::ViewGrants, &Object::at(path.clone()))

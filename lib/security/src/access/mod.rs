@@ -9,14 +9,17 @@ mod actions;
 mod admission;
 mod copies;
 mod decide;
+mod delegation;
 mod grants;
 mod path;
 mod record;
 mod rights;
 mod subject;
 mod team_paths;
+mod teams;
 #[cfg(test)]
 mod tests;
+mod unrestricted;
 mod workload;
 
 pub use acl_file::{ENDPOINTS, Remark};
@@ -28,6 +31,7 @@ pub use path::{PATH_LABEL, Path};
 pub use record::{AccessChange, AccessRecord};
 pub use rights::Rights;
 pub use subject::{SERVER_PRINCIPAL, Subject, TokenScope};
+pub use teams::{TeamId, TeamRecord};
 pub use workload::{ForeignNetwork, PathPolicy, Restrictions, Rule, Violation, WorkloadPolicy, WrongRole};
 
 /// Header of a response 401 or 403 with its reason, where the body has Mesos' text.

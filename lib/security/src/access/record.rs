@@ -5,10 +5,10 @@ use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Grant, Grants, Path, Subject, Who, WorkloadPolicy};
+use super::{Change, Grant, Grants, Path, Subject, TeamRecord, Who, WorkloadPolicy};
 
 /// Maximum size of the record as JSON, in bytes. Each agent gets a copy at each change.
-const MAX_RECORD: usize = 512 << 10;
+pub(super) const MAX_RECORD: usize = 512 << 10;
 
 /// All grants, teams and workload policies of a cluster. Dereferences to its [`Grants`].
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -19,6 +19,18 @@ pub struct AccessRecord {
     /// Workload policies by path.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub policies: BTreeMap<Path, WorkloadPolicy>,
+    /// The paths at which an admin allows grants without a workload policy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unrestricted: BTreeSet<Path>,
+    /// Teams by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub team_records: BTreeMap<String, TeamRecord>,
+    /// When a team of each name was last deleted, in microseconds since 1970.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub deleted_teams: BTreeMap<String, i64>,
+    /// Outsiders whom the admin of a top-level path has let edit it; see [`AccessRecord::default_paths`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub guests: BTreeSet<(Who, Path)>,
 }
 
 /// A change of the record; the body of `POST /access`.
@@ -45,14 +57,22 @@ pub enum AccessChange {
         #[serde(deserialize_with = "Option::deserialize")]
         policy: Option<WorkloadPolicy>,
     },
+    /// Removes the workload policy of a path, and allows grants there without one.
+    Unrestricted { path: Path },
+    /// Removes a user's grants and memberships, if there are any.
+    #[serde(rename = "remove_user")]
+    RemoveUser { name: String },
 }
 
 impl AccessChange {
-    /// The path at which the change needs the role `admin`. Teams and policies belong to the whole cluster.
+    /// The path whose admins may always make the change. Those of a team may also change its members.
     pub fn path(&self) -> Path {
         match self {
             AccessChange::Grant(Grant { path, .. }) | AccessChange::Revoke { path, .. } => path.clone(),
-            AccessChange::Team { .. } | AccessChange::Policy { .. } => Path::root(),
+            AccessChange::Team { .. }
+            | AccessChange::Policy { .. }
+            | AccessChange::Unrestricted { .. }
+            | AccessChange::RemoveUser { .. } => Path::root(),
         }
     }
 }
@@ -90,7 +110,7 @@ impl AsRef<Grants> for AccessRecord {
 impl AccessRecord {
     /// A record that restricts no workload.
     pub fn without_policies(grants: Grants) -> AccessRecord {
-        AccessRecord { grants, policies: BTreeMap::new() }
+        AccessRecord { grants, ..AccessRecord::default() }
     }
 
     /// The first record of a cluster that starts closed: nobody has a grant.
@@ -103,12 +123,14 @@ impl AccessRecord {
     }
 
     pub fn from_json(json: &[u8]) -> Result<AccessRecord, serde_json::Error> {
-        serde_json::from_slice(json)
+        let mut record: AccessRecord = serde_json::from_slice(json)?;
+        record.adopt_teams();
+        Ok(record)
     }
 
     /// This record with `everyone admin /` again.
     pub fn reopened(&self) -> AccessRecord {
-        AccessRecord { grants: self.grants.reopened(), policies: self.policies.clone() }
+        AccessRecord { grants: self.grants.reopened(), ..self.clone() }
     }
 
     /// The record after a change by `author`. `logins` are the names that can log in.
@@ -122,40 +144,67 @@ impl AccessRecord {
         logins: &[String],
     ) -> Result<AccessRecord, String> {
         let mut new = self.clone();
-        new.version += 1;
+        new.apply(change)?;
+        self.commit(new, author, logins)
+    }
+
+    /// Makes one change to a draft, which [`AccessRecord::commit`] then completes.
+    pub fn apply(&mut self, change: &AccessChange) -> Result<(), String> {
         match change {
             AccessChange::Grant(grant) => {
-                new.rows.retain(|row| (&row.who, &row.path) != (&grant.who, &grant.path));
-                new.rows.push(grant.clone());
-                new.rows.sort_by(|a, b| (&a.path, &a.who).cmp(&(&b.path, &b.who)));
+                self.rows.retain(|row| (&row.who, &row.path) != (&grant.who, &grant.path));
+                self.rows.push(grant.clone());
+                self.rows.sort_by(|a, b| (&a.path, &a.who).cmp(&(&b.path, &b.who)));
             }
             AccessChange::Revoke { who, path } => {
-                new.rows.retain(|row| (&row.who, &row.path) != (who, path));
-                if new.rows.len() == self.rows.len() {
+                let count = self.rows.len();
+                self.rows.retain(|row| (&row.who, &row.path) != (who, path));
+                if self.rows.len() == count {
                     return Err(format!("{who} has no grant at exactly {path}; see tepui access list"));
                 }
             }
-            AccessChange::Team { name, add, remove } => new.change_team(name, add, remove)?,
+            AccessChange::Team { name, add, remove } => self.change_members(name, add, remove)?,
             AccessChange::Policy { path, policy: Some(policy) } => {
                 policy.validate()?;
-                new.policies.insert(path.clone(), policy.clone());
+                self.policies.insert(path.clone(), policy.clone());
+                self.unrestricted.retain(|exempt| !path.covers(exempt));
             }
             AccessChange::Policy { path, policy: None } => {
-                if new.policies.remove(path).is_none() {
+                if self.policies.remove(path).is_none() && !self.unrestricted.remove(path) {
                     return Err(format!(
                         "No workload policy is set at exactly {path}; see tepui policy list"
                     ));
                 }
             }
+            AccessChange::Unrestricted { path } => self.exempt(path)?,
+            AccessChange::RemoveUser { name } => self.remove_user(name),
         }
-        if new.to_json().len() > MAX_RECORD {
+        Ok(())
+    }
+
+    /// Checks a changed copy of this record, and returns it as the next version; see [`AccessRecord::change`].
+    pub fn commit(
+        &self,
+        mut new: AccessRecord,
+        author: &Subject,
+        logins: &[String],
+    ) -> Result<AccessRecord, String> {
+        new.version = self.version + 1;
+        let is_delegated = !self.has_admin(author, &[]);
+        new.update_guests(self, is_delegated);
+        let bytes = new.to_json().len();
+        if bytes > MAX_RECORD && bytes > self.to_json().len() {
             let most = MAX_RECORD >> 10;
             return Err(format!(
                 "Grants, teams and policies would exceed {most} KiB; grant roles to teams, or at parent \
                  paths"
             ));
         }
-        if change.path().is_root() && !new.has_admin(author, logins) {
+        // Servers redeem the invitations of a team's admins.
+        if is_delegated || author.is_server() {
+            new.check_shares(self, bytes)?;
+        }
+        if self.has_admin(author, logins) && !new.has_admin(author, logins) {
             return Err("After this change no user could change permissions; first make one admin: \
                         tepui access grant NAME admin"
                 .to_owned());

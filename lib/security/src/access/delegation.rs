@@ -1,0 +1,123 @@
+//! What the admins of a path may change, and the limits that keep them from disturbing other teams.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::record::MAX_RECORD;
+use super::{
+    AccessChange, AccessPolicy, AccessRecord, Action, Denied, Grant, Object, Path, Role, Subject, Who,
+};
+
+/// Maximum size of the grants and members of a top-level path in bytes: about 300 grants.
+const MAX_TEAM_BYTES: usize = 16 << 10;
+/// The rest of the record is reserved for admins of the cluster.
+const MAX_DELEGATED_BYTES: usize = MAX_RECORD / 4 * 3;
+
+impl AccessPolicy {
+    /// Requires that a client may make a change.
+    pub fn require_change(&self, author: &Subject, change: &AccessChange) -> Result<(), Denied> {
+        match change {
+            AccessChange::Team { name, .. } => self.require_team_admin(author, name),
+            _ => self.require(author, Action::ChangeGrants, &Object::at(change.path())),
+        }
+    }
+
+    /// Requires that a client may manage the members of a team. Members get all grants of the team, also at other
+    /// paths, so the client must have these roles too.
+    pub fn require_team_admin(&self, author: &Subject, name: &str) -> Result<(), Denied> {
+        let path = if self.grants.team_records.contains_key(name) { Path::of(name) } else { Path::root() };
+        self.require(author, Action::ChangeGrants, &Object::at(path))?;
+        let team = Who::Team(name.to_owned());
+        self.grants.rows.iter().filter(|row| row.who == team).try_for_each(|row| {
+            let action = match row.role {
+                Role::View => Action::ViewApp,
+                Role::Edit => Action::EditApp,
+                Role::Admin => Action::ChangeGrants,
+            };
+            self.require(author, action, &Object::at(row.path.clone()))
+        })
+    }
+}
+
+impl AccessRecord {
+    /// Applies the limits for a change that no admin of the cluster has made.
+    pub(super) fn check_shares(&self, before: &AccessRecord, total_bytes: usize) -> Result<(), String> {
+        let earlier = before.shares();
+        for (path, bytes) in self.shares() {
+            if path.is_root() || earlier.get(&path).is_some_and(|earlier| bytes <= *earlier) {
+                continue;
+            }
+            if bytes > MAX_TEAM_BYTES {
+                return Err(format!(
+                    "The grants and members of {path} would exceed a team's limit of {} KiB; revoke some, or ask an \
+                     admin of the cluster to make this change",
+                    MAX_TEAM_BYTES >> 10
+                ));
+            }
+            if total_bytes > MAX_DELEGATED_BYTES {
+                return Err(
+                    "The cluster has little room for grants; ask an admin to make this change".to_owned()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The bytes that each top-level path takes in the record.
+    fn shares(&self) -> BTreeMap<Path, usize> {
+        let size = |json: serde_json::Result<Vec<u8>>| json.map_or(0, |json| json.len());
+        let rows = self.rows.iter().map(|row| (row.path.top_level(), size(serde_json::to_vec(row))));
+        let members = self.teams.iter().map(|(name, all)| (Path::of(name), size(serde_json::to_vec(all))));
+        let guests = self.guests.iter().map(|guest| (guest.1.clone(), size(serde_json::to_vec(guest))));
+        let mut shares = BTreeMap::new();
+        for (path, bytes) in rows.chain(members).chain(guests) {
+            *shares.entry(path).or_default() += bytes;
+        }
+        shares
+    }
+
+    /// The holders and team members that may edit something, each with the top-level path.
+    fn editors(&self) -> BTreeSet<(Who, Path)> {
+        let mut editors = BTreeSet::new();
+        for row in self.rows.iter().filter(|row| row.role >= Role::Edit) {
+            editors.insert((row.who.clone(), row.path.top_level()));
+            if let Who::Team(team) = &row.who
+                && Path::of(team).covers(&row.path)
+            {
+                let members = self.teams.get(team).into_iter().flatten();
+                editors.extend(members.map(|name| (Who::Name(name.clone()), row.path.top_level())));
+            }
+        }
+        editors
+    }
+
+    /// Records the outsiders to whom a change by a path's admin has given rights.
+    pub(super) fn update_guests(&mut self, before: &AccessRecord, is_delegated: bool) {
+        let editors = self.editors();
+        self.guests.retain(|guest| editors.contains(guest));
+        if is_delegated {
+            let earlier = before.editors();
+            let known: BTreeSet<&Who> = earlier.iter().map(|(who, _)| who).collect();
+            let is_outsider = |who: &Who| known.contains(who) || !matches!(who, Who::Name(_));
+            self.guests.extend(editors.difference(&earlier).filter(|(who, _)| is_outsider(who)).cloned());
+        }
+    }
+
+    /// The outermost paths among a client's `roles` at which its workloads, volumes and secrets go by default. Paths
+    /// where it is a guest count only if there are no others, so that no team can change the defaults of outsiders.
+    pub fn default_paths(&self, subject: &Subject, roles: &[(Role, Path)]) -> Vec<Path> {
+        let editable: BTreeSet<&Path> =
+            roles.iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
+        let is_inner = |path: &Path| editable.iter().any(|other| *other != path && other.covers(path));
+        let is_own = |row: &&Grant| {
+            let mut holders = subject.name.clone().map(Who::Name).into_iter().chain([row.who.clone()]);
+            row.role >= Role::Edit
+                && self.includes(&row.who, subject)
+                && !holders.any(|who| self.guests.contains(&(who, row.path.top_level())))
+        };
+        let own_rows: Vec<&Grant> = self.rows.iter().filter(is_own).collect();
+        let outer = editable.iter().copied().filter(|path| !is_inner(path)).cloned();
+        let (own, as_guest): (Vec<Path>, Vec<Path>) =
+            outer.partition(|path| own_rows.iter().any(|row| row.path.covers(path)));
+        if own.is_empty() { as_guest } else { own }
+    }
+}
