@@ -226,6 +226,15 @@ impl Api {
             ContainerOwner::Executor(objects) => objects.as_slice(),
             ContainerOwner::Standalone | ContainerOwner::Unknown => &[Object::user("root", Path::root())],
         };
+        if let (ContainerOwner::Executor(_), Some(object)) = (&owner, objects.first()) {
+            let verb = match actions.first() {
+                Some(Action::KillNested | Action::KillStandalone) => "kill a container of",
+                Some(Action::RemoveNested | Action::RemoveStandalone) => "remove a container of",
+                Some(Action::AttachInput) => "send input to",
+                _ => "run a command in",
+            };
+            serving::audit::set_summary(format!("{verb} {}", object.path));
+        }
         let mut needs = Vec::new();
         let is_task = matches!(owner, ContainerOwner::Executor(_));
         let pairs = actions.iter().flat_map(|action| objects.iter().map(|object| (*action, object)));

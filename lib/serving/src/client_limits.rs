@@ -129,15 +129,20 @@ impl ClientLimits {
     ///
     /// # Errors
     /// 429 with `Retry-After`.
-    pub fn admit_restricted(&self, rights: impl FnOnce() -> Rights) -> Result<(), ErrorResponse> {
+    pub fn admit_restricted(&self, rights: impl Fn() -> Rights) -> Result<(), ErrorResponse> {
+        crate::audit::admit_change(&rights)?;
         let Some(rate) = self.rates.restricted else { return Ok(()) };
         let rights = rights();
         let Some(name) = &rights.subject().name else { return Ok(()) };
-        if rights.subject().is_server() || rights.roles().iter().any(|(_, path)| path.is_root()) {
+        if !is_restricted(&rights) {
             return Ok(());
         }
         Ok(self.restricted.admit(Client::Principal(name.clone()), "restricted_rate_limit", rate)?)
     }
+}
+
+pub(crate) fn is_restricted(rights: &Rights) -> bool {
+    !rights.subject().is_server() && !rights.roles().iter().any(|(_, path)| path.is_root())
 }
 
 impl Client {
@@ -149,7 +154,7 @@ impl Client {
 /// A request beyond a limit.
 pub(crate) struct LimitExceeded {
     pub(crate) message: String,
-    retry_after_seconds: u64,
+    pub(crate) retry_after_seconds: u64,
 }
 
 impl From<LimitExceeded> for ErrorResponse {

@@ -175,6 +175,9 @@ impl Api {
         request.extensions_mut().insert(revocation.clone());
         let caller = Caller::of(principal, peer);
         serving::audit::set_caller(&caller);
+        if matches!(found, Ok(Route::Scheduler)) {
+            serving::audit::admit_change(|| self.policy().rights(caller.subject()))?;
+        }
         // Schedulers can't repeat their calls, and the console's own requests for a page are counted.
         if !matches!(found, Ok(Route::Scheduler | Route::Health | Route::Console)) {
             self.limits.admit(caller.principal.as_deref(), peer)?;

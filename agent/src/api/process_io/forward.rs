@@ -43,8 +43,17 @@ pub(in crate::api) async fn forward(
 ) -> Result<Response<Body>, ErrorResponse> {
     let id = required(query.get("container_id"), "container_id")?;
     audit::set_target(Some(ContainerId::new(id)));
-    let permit = api.check_container(caller, &ContainerId::new(id), FORWARD_ACTIONS, None).await?;
+    let permit = api.check_container(caller, &ContainerId::new(id), FORWARD_ACTIONS, None).await;
     let view = api.view(caller).await?;
+    if let Some(path) =
+        view.workload_of(&view.resolve(&ContainerId::new(id))).and_then(|mut it| it.paths.pop())
+    {
+        let port = query.get("port").and_then(|port| port.parse::<u16>().ok());
+        audit::set_summary(
+            port.map_or(format!("forward to {path}"), |port| format!("forward to {path}:{port}")),
+        );
+    }
+    let permit = permit?;
     let (container, target) = find_target(api, &view, id)?;
     admit(api, &view, caller, &NewProcess { parent: Some(&container), command: None, is_session: true })?;
     let Some(port) = query.get("port") else { return Ok(empty(StatusCode::OK)) };

@@ -17,7 +17,7 @@ answers! {
     struct AuditEntry {
         /// Time of the answer in UTC, such as `2026-02-28T23:59:59.123Z`.
         time: String,
-        /// `master`, `agent`, `marathon` or `chronos`.
+        /// `master`, `agent`, `marathon`, `chronos`, `gateway` or `cluster`.
         server: String,
         /// The authenticated principal.
         who: Option<String>,
@@ -31,6 +31,9 @@ answers! {
         /// The ids or names of the changed objects, if the path doesn't have them.
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<String>,
+        /// Verb and object, if `action` and `target` leave them open.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        summary: Option<String>,
         /// False if the client lacks credentials or a permission, or exceeds its rate limit.
         allowed: bool,
         /// Status of the answer; none if the client didn't wait for it, or if it was an event.
@@ -38,5 +41,8 @@ answers! {
         /// Number of entries before this one that were not written.
         #[serde(skip_serializing_if = "Option::is_none")]
         omitted: Option<u64>,
+        /// Number of this user's refused requests that the entry stands for. It describes the last of them.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        repeated: Option<u64>,
     }
 }

@@ -5,6 +5,7 @@
 //! query, header or body, which may contain secrets: only the path, and the names that a handler passes.
 
 mod refusal_limit;
+mod shares;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -13,18 +14,19 @@ use std::cell::RefCell;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::{Method, Request, Response, StatusCode};
 use model::flags::BadFlag;
-use model::overview::{AuditEntry, ListQuery};
+use model::overview::{AuditEntries, AuditEntry, ListQuery};
 use model::size::parse_bytes;
 use model::time::format_millis;
 use security::Caller;
+use security::access::Rights;
 use wire::query::Query;
 
 use crate::body::Body;
-use crate::client_limits::{Client, Rate, parse_rate};
+use crate::client_limits::{Client, LimitExceeded, Rate, is_restricted, parse_rate};
 use crate::responses::{ErrorResponse, blocking, with_type};
 use refusal_limit::RefusalLimit;
 use storage::Storage;
@@ -38,7 +40,7 @@ model::flags! {
         /// Combined size limit of the audit log and its rotated file (.1), at least 64KB. 0 turns the log off.
         audit_log_max_size: String = "100MB",
         /// Maximum number of refused changes of each client, as N/duration or off. Further ones get 429 instead of 401
-        /// or 403, and the audit log only counts them. Allowed requests are never affected.
+        /// or 403, and the audit log aggregates them. Allowed requests are never affected.
         refused_rate_limit: String = "off",
     }
 }
@@ -50,6 +52,8 @@ const MIN_SIZE: u64 = 64 << 10;
 const MAX_TEXT: usize = 1000;
 /// Maximum number of names in the target of an entry.
 const MAX_NAMES: usize = 10;
+/// Pause of a change while the disk is behind.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 
 /// Settings of an audit log. By default it is off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -123,7 +127,7 @@ tokio::task_local! {
 impl Drop for Draft {
     fn drop(&mut self) {
         if self.is_change {
-            self.log.write(std::mem::take(&mut self.entry));
+            self.log.write(std::mem::take(&mut self.entry), false);
         }
     }
 }
@@ -169,6 +173,9 @@ impl AuditLog {
         let draft = Draft { log: self.clone(), entry, is_change: !is_read };
         let has_credentials = request.headers().contains_key(http::header::AUTHORIZATION);
         let answered = async {
+            while !is_read && self.storage.as_ref().is_some_and(|storage| storage.is_behind()) {
+                tokio::time::sleep(BACKLOG_PAUSE).await;
+            }
             let mut response = handle(request).await;
             change_draft(|draft| {
                 draft.finish(response.status());
@@ -181,7 +188,7 @@ impl AuditLog {
                     &mut response,
                 ) {
                     draft.is_change = false;
-                    self.storage.iter().for_each(|storage| storage.count_omitted());
+                    self.write(std::mem::take(&mut draft.entry), true);
                 }
             });
             response
@@ -202,18 +209,21 @@ impl AuditLog {
         Draft { log: self.clone(), entry, is_change: true }
     }
 
-    fn write(&self, mut entry: AuditEntry) {
+    fn write(&self, mut entry: AuditEntry, is_repeated: bool) {
         let Some(storage) = &self.storage else { return };
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         entry.time = format_millis(since_epoch.as_millis().try_into().unwrap_or(i64::MAX));
         entry.server = self.server.to_string();
-        for text in [Some(&mut entry.action), entry.target.as_mut(), entry.who.as_mut()].into_iter().flatten()
+        for text in
+            [Some(&mut entry.action), entry.target.as_mut(), entry.summary.as_mut(), entry.who.as_mut()]
+                .into_iter()
+                .flatten()
         {
             if let Some((end, _)) = text.char_indices().nth(MAX_TEXT) {
                 text.replace_range(end.., "…");
             }
         }
-        storage.add(entry);
+        storage.add(entry, is_repeated);
     }
 
     /// Answers `GET /audit` of an [`HttpServer`](crate::HttpServer), whose log is in the extensions of the request.
@@ -227,19 +237,23 @@ impl AuditLog {
     /// Answers `GET /audit`, with the parameters `q`, `offset`, `limit`, and `state=refused`. The caller checks the
     /// client's permission.
     pub async fn page(&self, query: &Query) -> Result<Response<Body>, ErrorResponse> {
+        let json = serde_json::to_vec(&self.search(query).await?).unwrap_or_default();
+        Ok(with_type(StatusCode::OK, wire::media::JSON, json.into()))
+    }
+
+    /// The entries of [`AuditLog::page`].
+    pub async fn search(&self, query: &Query) -> Result<AuditEntries, ErrorResponse> {
         let off = || {
             ErrorResponse::new(StatusCode::NOT_FOUND, "The audit log is turned off by --audit_log_max_size=0")
         };
         let (storage, query) =
             (self.storage.clone().ok_or_else(off)?, ListQuery::new(|name| query.get(name)));
-        let found = blocking(move || storage.search(&query)).await?.map_err(|why| {
+        blocking(move || storage.search(&query)).await?.map_err(|why| {
             ErrorResponse::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 &format!("The audit log can't be read: {why}"),
             )
-        })?;
-        let json = serde_json::to_vec(&found).unwrap_or_default();
-        Ok(with_type(StatusCode::OK, wire::media::JSON, json.into()))
+        })
     }
 }
 
@@ -277,6 +291,26 @@ pub fn set_caller(caller: &Caller) {
             address.clone_into(&mut draft.entry.from);
         }
     });
+}
+
+/// Refuses a change with 429 if its client has no cluster-wide role, and has used up a user's daily share of the log.
+pub fn admit_change(rights: impl FnOnce() -> Rights) -> Result<(), ErrorResponse> {
+    let wait = DRAFT.try_with(|draft| {
+        let draft = draft.borrow();
+        draft.log.storage.as_ref().filter(|_| draft.is_change)?.wait_for_change(draft.entry.who.as_ref()?)
+    });
+    let Some(wait) = wait.ok().flatten().filter(|_| is_restricted(&rights())) else { return Ok(()) };
+    let seconds = wait.as_secs() + 1;
+    let message = format!(
+        "Too many changes: one user may fill a tenth of the audit log (--audit_log_max_size) per day. Try again in \
+         {seconds} s"
+    );
+    Err(LimitExceeded { message, retry_after_seconds: seconds }.into())
+}
+
+/// Describes the current request as a verb and its object, if its action and target leave them open. Neither may be secret.
+pub fn set_summary(summary: impl Into<String>) {
+    change_draft(|draft| draft.entry.summary = Some(summary.into()));
 }
 
 /// Sets whether the current request gets an entry, whatever its method is.

@@ -1,7 +1,7 @@
 //! Stores the lines of an audit log in two files of bounded size, or in memory, and searches them.
 //!
-//! Requests never wait for the disk: lines are queued, and written on a thread for blocking work. Lines that are not
-//! written are counted in the next one that is.
+//! Lines are queued, and written on a thread for blocking work. Changes wait while a slow disk is far behind, but not for
+//! a full one, since they may free space. Lines that are dropped are counted in the next one that is written.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use model::overview::{AuditEntries, AuditEntry, ListQuery};
 
+use super::shares::Shares;
 use crate::client_limits::Bucket;
 
 /// Maximum number of entries that wait for the disk.
@@ -22,6 +23,8 @@ const MAX_IN_MEMORY: usize = 1000;
 /// Refusals of unauthenticated clients get 100 entries at once, and then one a second. Otherwise any client
 /// could quickly push all other entries out of the log.
 const ANONYMOUS_REFUSALS: (u32, Duration) = (100, Duration::from_secs(100));
+/// Time for which refusals are aggregated.
+const AGGREGATE_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of bytes that a search reads at a time.
 const CHUNK: u64 = 64 << 10;
 
@@ -40,6 +43,10 @@ struct Queue {
     /// Entries that wait for the disk, or all of a log without a file.
     entries: VecDeque<AuditEntry>,
     is_write_planned: bool,
+    is_aggregating: bool,
+    /// Whether the last write failed.
+    is_failing: bool,
+    shares: Shares,
     omitted: u64,
     anonymous_refusals: Bucket,
 }
@@ -66,19 +73,56 @@ impl Storage {
         Storage { path, max_file_size: max_size / 2, queue: Mutex::default(), problem: Mutex::default() }
     }
 
-    pub(super) fn count_omitted(&self) {
-        lock(&self.queue).omitted += 1;
+    /// Whether changes should wait for the disk.
+    pub(super) fn is_behind(&self) -> bool {
+        let queue = lock(&self.queue);
+        !queue.is_failing && queue.entries.len() >= MAX_QUEUED
     }
 
-    pub(super) fn add(self: &Arc<Self>, mut entry: AuditEntry) {
+    pub(super) fn wait_for_change(&self, name: &str) -> Option<Duration> {
+        lock(&self.queue).shares.wait_for_change(name, Instant::now())
+    }
+
+    /// `is_repeated` marks a refusal beyond `--refused_rate_limit`.
+    pub(super) fn add(self: &Arc<Self>, entry: AuditEntry, is_repeated: bool) {
         let mut queue = lock(&self.queue);
-        let is_anonymous_refusal = !entry.allowed && entry.who.is_none();
-        if is_anonymous_refusal && queue.anonymous_refusals.take(Instant::now(), ANONYMOUS_REFUSALS).is_err()
-            || queue.entries.len() >= MAX_QUEUED
+        let now = Instant::now();
+        if entry.who.is_none()
+            && (is_repeated
+                || !entry.allowed && queue.anonymous_refusals.take(now, ANONYMOUS_REFUSALS).is_err())
         {
             queue.omitted += 1;
             return;
         }
+        if is_repeated {
+            queue.shares.aggregate(entry);
+        } else if let Some(entry) = queue.shares.count(entry, self.max_file_size * 2, now) {
+            return self.enqueue(&mut queue, entry);
+        }
+        if let Ok(runtime) = tokio::runtime::Handle::try_current()
+            && !std::mem::replace(&mut queue.is_aggregating, true)
+        {
+            let storage = Arc::downgrade(self);
+            runtime.spawn(async move {
+                tokio::time::sleep(AGGREGATE_INTERVAL).await;
+                let Some(storage) = storage.upgrade() else { return };
+                let mut queue = lock(&storage.queue);
+                queue.is_aggregating = false;
+                for entry in queue.shares.take_aggregates() {
+                    storage.enqueue(&mut queue, entry);
+                }
+            });
+        }
+    }
+
+    /// Like [`Storage::flush`], including the aggregates.
+    fn flush_all(&self) -> MutexGuard<'_, Option<String>> {
+        let aggregates = lock(&self.queue).shares.take_aggregates();
+        lock(&self.queue).entries.extend(aggregates);
+        self.flush()
+    }
+
+    fn enqueue(self: &Arc<Self>, queue: &mut Queue, mut entry: AuditEntry) {
         entry.omitted = Some(std::mem::take(&mut queue.omitted)).filter(|count| *count > 0);
         queue.entries.push_back(entry);
         if self.path.is_none() {
@@ -106,8 +150,8 @@ impl Storage {
         }
         let now = self.append(path, &mut entries).err().map(|why| {
             format!(
-                "the audit log {} can't be written: {why}; changes are still applied, but are counted \
-                 instead of logged",
+                "the audit log {} can't be written: {why}; changes are still applied, and up to \
+                 {MAX_QUEUED} entries wait in memory",
                 path.display()
             )
         });
@@ -117,7 +161,14 @@ impl Storage {
             _ => {}
         }
         *problem = now;
-        lock(&self.queue).omitted += entries.iter().map(|entry| 1 + entry.omitted.unwrap_or(0)).sum::<u64>();
+        let mut queue = lock(&self.queue);
+        queue.is_failing = problem.is_some();
+        if queue.is_failing {
+            entries.append(&mut queue.entries);
+            let dropped = entries.split_off(entries.len().min(MAX_QUEUED));
+            queue.omitted += dropped.iter().map(|entry| 1 + entry.omitted.unwrap_or(0)).sum::<u64>();
+            queue.entries = entries;
+        }
         problem
     }
 
@@ -165,7 +216,7 @@ impl Storage {
     /// Finds the newest entries that match a query. Blocks.
     pub(super) fn search(&self, query: &ListQuery) -> io::Result<AuditEntries> {
         let (problem, files) = {
-            let problem = self.flush();
+            let problem = self.flush_all();
             let paths = self.path.iter().flat_map(|path| [path.clone(), predecessor(path)]);
             (problem.clone(), paths.map(File::open).collect::<Vec<_>>())
         };
@@ -203,7 +254,7 @@ impl Storage {
 /// Flushes the remaining entries when the server shuts down.
 impl Drop for Storage {
     fn drop(&mut self) {
-        drop(self.flush());
+        drop(self.flush_all());
     }
 }
 

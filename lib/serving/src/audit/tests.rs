@@ -102,7 +102,7 @@ async fn audit_files_are_size_limited_and_both_are_searched() {
 }
 
 #[tokio::test]
-async fn unwritten_audit_entries_are_counted() {
+async fn changes_wait_for_an_unwritable_log_and_anonymous_refusals_are_counted() {
     let directory = tempfile::tempdir().unwrap();
     let missing = directory.path().join("missing");
     fs::write(&missing, "no directory").unwrap();
@@ -124,6 +124,7 @@ async fn unwritten_audit_entries_are_counted() {
     let omitted: u64 = found.entries.iter().filter_map(|entry| entry.omitted).sum();
     assert!(found.problem.is_none() && found.entries.len() < 200 && found.entries[0].action == "PUT /last");
     assert_eq!(found.entries.len() as u64 + omitted, 1002);
+    assert_eq!(actions(&log, "q=lost").await, ["PUT /lost"]);
 }
 
 #[tokio::test]

@@ -55,6 +55,7 @@ async fn snapshot(
     Extension(handle): Extension<Handle>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, ErrorResponse> {
+    serving::audit::set_summary("download a backup with all keys");
     handle.require(&caller, Action::ManageServers).await?;
     let json = fetch_snapshot(&handle, &stores).await;
     let json =

@@ -22,6 +22,7 @@ type Response<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Router<Handle> {
     Router::new()
+        .route(super::audit_api::PATH, get(super::audit_api::entries))
         .route(USER_VIEW_PATH, get(view))
         .route("/cluster/servers", get(servers))
         .route("/cluster/hosts", get(hosts))

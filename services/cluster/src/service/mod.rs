@@ -8,6 +8,7 @@
 //! 3. It switches to [`Backend::ZooKeeper`], whose first term records the new phase. The others switch when they see it.
 
 mod admin_api;
+mod audit_api;
 mod backend;
 mod handle;
 mod host_api;
