@@ -20,6 +20,7 @@ pub mod image_pull;
 pub mod named_volumes;
 pub mod networks;
 pub mod overview;
+pub mod problems;
 pub mod random;
 pub mod resources;
 pub mod role;

@@ -72,6 +72,7 @@ pub mod large_body;
 pub mod legacy_json;
 pub mod logging;
 pub mod metrics;
+pub mod problems;
 pub mod process_api;
 pub mod refusals;
 pub mod response_cache;

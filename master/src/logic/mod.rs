@@ -39,6 +39,7 @@ mod pending_writes;
 mod permissions;
 mod pings;
 mod policies;
+mod problem_list;
 mod problems;
 mod reconcile;
 mod recovery;

@@ -296,7 +296,7 @@ impl MasterLink {
                 _ = heartbeat.tick() => {
                     if progress.wants_heartbeats.load(Ordering::Relaxed) {
                         // If the queue is full, its messages serve as heartbeats.
-                        let _ = outbox.try_send(link::Heartbeat {}.into());
+                        let _ = outbox.try_send(link::Heartbeat::default().into());
                     }
                 }
                 command = self.commands.recv() => match command {

@@ -16,6 +16,7 @@ mod interval;
 mod job;
 mod notice;
 mod offers;
+mod problems;
 pub mod records;
 mod requests;
 mod roles;

@@ -3,6 +3,7 @@
 mod explanation;
 mod groups;
 mod moves;
+mod problems;
 mod pulls;
 mod queue;
 mod tasks;

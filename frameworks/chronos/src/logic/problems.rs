@@ -1,0 +1,12 @@
+//! Chronos' part of the cluster's list of problems. It is derived from a view on request, and never stored.
+
+use model::problems::Problem;
+
+use super::{Time, View};
+
+impl View {
+    pub fn problems(&self, now: Time) -> Vec<Problem> {
+        let sources: &[fn(&View, Time) -> Vec<Problem>] = &[];
+        sources.iter().flat_map(|source| source(self, now)).collect()
+    }
+}

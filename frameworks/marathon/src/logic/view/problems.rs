@@ -1,0 +1,13 @@
+//! Marathon's part of the cluster's list of problems. It is derived from a view on request, and never stored.
+
+use model::Timestamp;
+use model::problems::Problem;
+
+use crate::logic::View;
+
+impl View {
+    pub fn problems(&self, now: Timestamp) -> Vec<Problem> {
+        let sources: &[fn(&View, Timestamp) -> Vec<Problem>] = &[];
+        sources.iter().flat_map(|source| source(self, now)).collect()
+    }
+}

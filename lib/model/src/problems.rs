@@ -1,0 +1,224 @@
+//! The entries of the cluster's list of problems, which `tepui status`, the console and the metric `tepui_problems` show.
+//!
+//! The component that sees a problem describes it, and all others pass it on unchanged. Kinds and subject types are
+//! open sets, so that a reader also shows the problems of a newer version.
+
+use std::cmp::Reverse;
+use std::fmt::{self, Display};
+
+use serde::{Deserialize, Serialize};
+
+/// The route at which master, Marathon and Chronos list their problems.
+pub const PROBLEMS_PATH: &str = "/overview/problems";
+
+/// How much a problem matters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// The failure of a single workload, or advice. `tepui status` fails only with `--strict`.
+    Warning,
+    /// An outage of the cluster or of a host, or a risk to data. `tepui status` always fails.
+    #[serde(other)]
+    Critical,
+}
+
+impl Severity {
+    /// Its name in JSON and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Severity::Warning => "warning",
+            Severity::Critical => "critical",
+        }
+    }
+}
+
+/// The object that has a problem.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+pub struct Subject {
+    /// A noun in lower case, such as `app`, `volume` or `agent`.
+    #[serde(rename = "type")]
+    pub noun: String,
+    /// The name that commands accept; empty for the cluster.
+    pub name: String,
+}
+
+impl Subject {
+    /// An object with a name, such as `Subject::new("app", "/shop/web")`.
+    pub fn new(noun: &str, name: impl Display) -> Subject {
+        Subject { noun: noun.to_owned(), name: name.to_string() }
+    }
+
+    /// The cluster as a whole.
+    pub fn cluster() -> Subject {
+        Subject::new("cluster", "")
+    }
+
+    /// The host of the reporting process. The receiver adds its name with [`Problem::seen_on`].
+    pub fn this_host() -> Subject {
+        Subject::new("host", "")
+    }
+}
+
+impl Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.name.is_empty() { f.write_str(&self.noun) } else { write!(f, "{} {}", self.noun, self.name) }
+    }
+}
+
+/// Something that needs attention. It is printed as `SUBJECT: CAUSE; REMEDY`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// A stable name in snake case, such as `disk_full`. It is a label of the metric.
+    pub kind: String,
+    /// How much it matters.
+    pub severity: Severity,
+    /// The object that has it.
+    pub subject: Subject,
+    /// What is wrong and why: a clause without a final period.
+    pub cause: String,
+    /// What to do: an imperative clause, with the exact command if there is one.
+    pub remedy: String,
+    /// Users who may view this path see the problem. Without it, only those who may view the cluster do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The hosts that report it, unless the subject is that host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<String>,
+    /// The id of the agent that it concerns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent_id: Option<String>,
+}
+
+impl Problem {
+    /// A problem of [`Severity::Warning`].
+    pub fn warning(kind: &str, subject: Subject, cause: impl Display, remedy: impl Display) -> Problem {
+        let clause = |text: &dyn Display| text.to_string().trim().trim_end_matches('.').to_owned();
+        Problem {
+            kind: kind.to_owned(),
+            severity: Severity::Warning,
+            subject,
+            cause: clause(&cause),
+            remedy: clause(&remedy),
+            path: None,
+            hosts: Vec::new(),
+            agent_id: None,
+        }
+    }
+
+    /// A problem of [`Severity::Critical`].
+    pub fn critical(kind: &str, subject: Subject, cause: impl Display, remedy: impl Display) -> Problem {
+        Problem { severity: Severity::Critical, ..Problem::warning(kind, subject, cause, remedy) }
+    }
+
+    /// Also shows the problem to users who may view a path or role, such as `/shop/web` or `shop`.
+    #[must_use]
+    pub fn owned_by(self, path: impl Display) -> Problem {
+        Problem { path: Some(format!("/{}", path.to_string().trim_start_matches('/'))), ..self }
+    }
+
+    /// Names the agent that the problem concerns.
+    #[must_use]
+    pub fn on_agent(self, id: impl Display) -> Problem {
+        Problem { agent_id: Some(id.to_string()), ..self }
+    }
+
+    /// Names the host that has reported the problem.
+    #[must_use]
+    pub fn seen_on(mut self, host: &str) -> Problem {
+        self.hosts.clear();
+        if self.subject == Subject::this_host() {
+            host.clone_into(&mut self.subject.name);
+        } else {
+            self.hosts.push(host.to_owned());
+        }
+        self
+    }
+
+    /// Whether `tepui status` fails without `--strict`.
+    pub fn is_critical(&self) -> bool {
+        self.severity == Severity::Critical
+    }
+
+    /// Cause, hosts and remedy, without the subject.
+    pub fn details(&self) -> String {
+        let hosts = match self.hosts.as_slice() {
+            [] => String::new(),
+            few if few.len() <= 3 => format!(" (on {})", few.join(", ")),
+            [first, others @ ..] => format!(" (on {first} and {} more hosts)", others.len()),
+        };
+        let separator = if self.remedy.is_empty() { "" } else { "; " };
+        format!("{}{hosts}{separator}{}", self.cause, self.remedy)
+    }
+
+    fn sort_key(&self) -> (Reverse<Severity>, &str, &Subject, [&str; 2], Option<&str>) {
+        (
+            Reverse(self.severity),
+            &self.kind,
+            &self.subject,
+            [self.cause.as_str(), self.remedy.as_str()],
+            self.path.as_deref(),
+        )
+    }
+}
+
+impl Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.subject != Subject::cluster() {
+            write!(f, "{}: ", self.subject)?;
+        }
+        f.write_str(&self.details())
+    }
+}
+
+/// Response of [`PROBLEMS_PATH`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct ProblemList {
+    /// Critical problems first, then by kind and subject.
+    pub problems: Vec<Problem>,
+}
+
+/// Sorts the problems, and merges those that several hosts report.
+impl FromIterator<Problem> for ProblemList {
+    fn from_iter<I: IntoIterator<Item = Problem>>(problems: I) -> ProblemList {
+        let mut problems: Vec<Problem> = problems.into_iter().collect();
+        problems.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
+        problems.dedup_by(|next, kept| {
+            let is_same = next.sort_key() == kept.sort_key();
+            if is_same {
+                kept.hosts.append(&mut next.hosts);
+            }
+            is_same
+        });
+        for problem in &mut problems {
+            problem.hosts.sort();
+            problem.hosts.dedup();
+        }
+        ProblemList { problems }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_merges_reports_and_puts_critical_problems_first() {
+        let route = Problem::warning("bad_route", Subject::new("app", "/web"), "no port.", "add one");
+        let disk = Problem::critical("disk_full", Subject::this_host(), "the disk is full", "free space");
+        let seen = |host| [route.clone().seen_on(host), disk.clone().seen_on(host)];
+        let list: ProblemList = ["b", "a", "b"].into_iter().flat_map(seen).collect();
+        let lines: Vec<String> = list.problems.iter().map(Problem::to_string).collect();
+        let expected = [
+            "host a: the disk is full; free space",
+            "host b: the disk is full; free space",
+            "app /web: no port (on a, b); add one",
+        ];
+        assert_eq!(lines, expected);
+    }
+
+    #[test]
+    fn severity_of_a_newer_version_counts_as_critical() {
+        assert_eq!(serde_json::from_str::<Severity>("\"fatal\"").unwrap(), Severity::Critical);
+    }
+}

@@ -1,0 +1,45 @@
+//! The current problems of this process, for code that does I/O. Like the log, the list is shared by all components.
+//!
+//! An agent sends it to the master, and a server to the server that answers `tepui status`. Pure logic doesn't use it:
+//! its problems are derived from its state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+
+pub use model::problems::{Problem, ProblemList, Severity, Subject};
+
+static BY_SOURCE: Mutex<BTreeMap<String, Vec<Problem>>> = Mutex::new(BTreeMap::new());
+
+/// Replaces the problems of a source, such as `"scheduled backup"`. Logs those that are new or resolved.
+pub fn set(source: &str, problems: impl IntoIterator<Item = Problem>) {
+    let problems: Vec<Problem> = problems.into_iter().collect();
+    let mut all = BY_SOURCE.lock().unwrap_or_else(PoisonError::into_inner);
+    let before = all.remove(source).unwrap_or_default();
+    if before != problems {
+        for problem in difference(&problems, &before) {
+            tracing::warn!(kind = %problem.kind, "{problem}");
+        }
+        for problem in difference(&before, &problems) {
+            tracing::info!(kind = %problem.kind, "resolved: {}", problem.subject);
+        }
+    }
+    if !problems.is_empty() {
+        all.insert(source.to_owned(), problems);
+    }
+}
+
+/// Removes the problems of a source.
+pub fn clear(source: &str) {
+    set(source, None);
+}
+
+/// The problems of all sources.
+pub fn current() -> ProblemList {
+    BY_SOURCE.lock().unwrap_or_else(PoisonError::into_inner).values().flatten().cloned().collect()
+}
+
+/// The problems whose kind and subject are not among `others`. Causes may contain numbers that keep changing.
+fn difference<'a>(problems: &'a [Problem], others: &[Problem]) -> Vec<&'a Problem> {
+    let known: BTreeSet<_> = others.iter().map(|other| (&other.kind, &other.subject)).collect();
+    problems.iter().filter(|problem| !known.contains(&(&problem.kind, &problem.subject))).collect()
+}

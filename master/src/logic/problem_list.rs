@@ -1,0 +1,13 @@
+//! The master's part of the cluster's list of problems. It is derived from the state on request, and never stored.
+
+use model::problems::Problem;
+
+use super::state::State;
+
+impl State {
+    /// Runs on the event loop, so no source may visit all tasks.
+    pub fn problems(&self) -> Vec<Problem> {
+        let sources: &[fn(&State) -> Vec<Problem>] = &[];
+        sources.iter().flat_map(|source| source(self)).collect()
+    }
+}
