@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgMatches, Command};
-use command_line::connection;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, usage};
-use security::access::{Change, Grant, Who};
+use command_line::{connection, print};
+use sdk::http::HttpRequest;
+use security::access::{AccessChange, AccessRecord, Change, Grant, Who};
 use serde_json::json;
 
 use super::{ForceFlag, apply, parsed, path_argument, path_of, role_argument, send, who_argument};
@@ -16,6 +17,9 @@ model::flags! {
         master: connection::MasterFlag,
         /// For team:NAME, names to add to the team, comma-separated.
         members: Option<String>,
+        /// Exempt the path from the workload policy that it gets in a cluster with teams. Its editors are then root on
+        /// the agents.
+        unrestricted: bool,
         force: ForceFlag,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
@@ -48,6 +52,30 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             &client::json_request("/access", &json!(Change::Team { name, add, remove: BTreeSet::new() })),
         )?;
     }
+    let before: AccessRecord = client::view(&send(flags, &HttpRequest::get("/access"))?);
+    let path = grant.path.clone();
+    let is_exempt = own.unrestricted.get()? && !path.is_root();
+    if is_exempt {
+        if let Some(found) = before.restrictions_at(&path) {
+            return Err(usage(format!(
+                "the workload policy of {0} applies to all grants there; lift it with `tepui policy set {0} \
+                 --unrestricted`",
+                found.path
+            )));
+        }
+        send(
+            flags,
+            &client::json_request("/access", &json!(AccessChange::Unrestricted { path: path.clone() })),
+        )?;
+    }
+    let gets_policy = !is_exempt && before.needs_policy(&grant);
     let done = format!("granted: {grant}");
-    apply(flags, &Change::Grant(grant), &done)
+    let code = apply(flags, &Change::Grant(grant), &done)?;
+    if gets_policy {
+        print::note(print::visible(&format!(
+            "{path} belongs to no team, so it now has a restricted workload policy, but no quota. To lift the policy: \
+             tepui policy set {path} --unrestricted"
+        )));
+    }
+    Ok(code)
 }

@@ -20,7 +20,6 @@ pub fn apply(one: &SecretUse, definition: &mut AppDefinition, current: &AppDefin
         }
         SecretTarget::PullConfig => {
             let container = definition.container.edit_from(&current.container);
-            container.kind = "MESOS".into();
             container.docker.edit().pull_config = SecretName::new(&secret).into();
         }
     }

@@ -192,7 +192,6 @@ fn changes(flags: &Flags, matches: &ArgMatches) -> Result<JobDefinition, Command
     secrets.iter().for_each(|one| job.secrets.edit().push(JobSecret::new(one)));
     if let Some(image) = own.image.text() {
         job.container.edit().image = image.trim().into();
-        job.container.edit().kind = uses::has_pull_secret(&secrets).then_some("MESOS").into();
     }
     let env = variables(matches)?;
     if !env.is_empty() {

@@ -25,5 +25,12 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     for PathPolicy { path, policy } in &all {
         table.row([path.to_string(), cell(&policy.role), cell(&policy.networks), cell(&policy.allow)]);
     }
-    finish(if as_json { print::json(&json!({"policies": all})) } else { table.print() })
+    for path in &grants.unrestricted {
+        table.row([path.as_str(), "-", "-", "unrestricted"].map(str::to_owned));
+    }
+    finish(if as_json {
+        print::json(&json!({"policies": all, "unrestricted": grants.unrestricted}))
+    } else {
+        table.print()
+    })
 }

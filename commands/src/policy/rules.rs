@@ -34,8 +34,8 @@ pub fn arguments() -> [Arg; 2] {
 
 /// Rules to relax and to enforce. The others stay as they are.
 pub struct RuleChanges {
-    allow: BTreeSet<Rule>,
-    deny: BTreeSet<Rule>,
+    pub allow: BTreeSet<Rule>,
+    pub deny: BTreeSet<Rule>,
 }
 
 impl RuleChanges {
@@ -52,10 +52,6 @@ impl RuleChanges {
             Some(rule) => Err(usage(format!("both --allow and --deny name the rule {rule}"))),
             None => Ok(changes),
         }
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.allow.is_empty() && self.deny.is_empty()
     }
 
     pub fn apply(&self, policy: &mut WorkloadPolicy) {

@@ -1,7 +1,7 @@
 //! `tepui policy set`: creates or changes the workload policy of a path.
 
 use anyhow::bail;
-use clap::{Arg, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use client::Master;
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags, repeatable};
@@ -26,6 +26,11 @@ pub(super) fn describe(command: Command) -> Command {
         .args(rules::arguments())
         .arg(repeatable("networks", "NAMES", "All networks that workloads may join, comma-separated; the first is the default"))
         .arg(Arg::new("role").long("role").value_name("ROLE").help(role))
+        .arg(
+            Arg::new("unrestricted").long("unrestricted").action(ArgAction::SetTrue)
+                .conflicts_with_all(["allow", "deny", "networks", "role"])
+                .help("Have no policy here, even for new grants; their holders are root on the agents"),
+        )
         .after_help(format!(
             "Settings that aren't named stay as they are. A new policy starts as a copy of the one above it, if there is \
              one.\n\n{}\n\nExample: tepui policy set /shop/monitoring --allow=host-network",
@@ -37,6 +42,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = path_of(matches)?;
     let changes = RuleChanges::parse(matches)?;
     let as_json = flags.json()?;
+    if matches.get_flag("unrestricted") {
+        let exemption = AccessChange::Unrestricted { path: path.clone() };
+        with_master(flags, async |master| change(&master, &exemption, false).await)?;
+        let text = visible(&format!("{path}: unrestricted; whoever may edit it is root on the agents"));
+        return finish(print::result(as_json, &json!({"unrestricted": path}), &text));
+    }
     let policy = with_master(flags, async |master| {
         let before = fetch_grants(&master).await?;
         let mut policy = before.restrictions_at(&path).map(|it| it.policy.clone()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The workloads of the cluster, by path: for warnings about new policies, and before a team is deleted.
+//! The workloads of the cluster, by path: for warnings about new policies.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use model::TaskState;
 use model::networks::wanted;
 use security::access::{AccessRecord, Path};
 use wire::v1;
-use wire::v1::master::response::{GetState, get_agents, get_frameworks};
+use wire::v1::master::response::{GetState, get_frameworks};
 
 /// Maximum number of things that a message names.
 const MAX_NAMED: usize = 10;
@@ -31,10 +31,6 @@ impl Workloads {
         self.0.get_frameworks.iter().flat_map(|all| &all.frameworks)
     }
 
-    pub fn agents(&self) -> impl Iterator<Item = &get_agents::Agent> {
-        self.0.get_agents.iter().flat_map(|all| &all.agents)
-    }
-
     /// The tasks that haven't finished, including unreachable ones.
     pub fn tasks(&self) -> impl Iterator<Item = PlacedTask<'_>> {
         let infos = self.frameworks().map(|framework| &framework.framework_info);
@@ -43,11 +39,16 @@ impl Workloads {
             .collect();
         let tasks = self.0.get_tasks.iter().flat_map(|all| all.tasks.iter().chain(&all.unreachable_tasks));
         tasks.filter(|task| !TaskState::from(task.state()).is_terminal()).map(move |task| {
-            let role = task.resources.iter().find_map(|it| it.allocation_info.as_ref()?.role.as_deref());
-            let role = role.unwrap_or("*");
+            let role = role_of(task);
             let principal = principals.get(task.framework_id.value.as_str()).copied();
             PlacedTask { task, role, path: Path::of_task(task.labels.as_ref(), role, principal) }
         })
+    }
+
+    /// Whether the master remembers finished tasks at a path.
+    pub fn has_finished_tasks(&self, path: &Path) -> bool {
+        let mut finished = self.0.get_tasks.iter().flat_map(|all| &all.completed_tasks);
+        finished.any(|task| path.covers(&Path::of_task(task.labels.as_ref(), role_of(task), None)))
     }
 
     /// Warns about tasks that started before the policy at `path` changed, and that it would refuse.
@@ -83,6 +84,10 @@ impl Workloads {
         on_agent
             .find(|info| info.executor_id == *id && info.framework_id.as_ref() == Some(&task.framework_id))
     }
+}
+
+fn role_of(task: &v1::Task) -> &str {
+    task.resources.iter().find_map(|it| it.allocation_info.as_ref()?.role.as_deref()).unwrap_or("*")
 }
 
 /// The first rule that a task breaks, as far as the master's state shows it.

@@ -11,6 +11,7 @@ use model::Role;
 use model::flags::{BadFlag, invalid_flag};
 use model::overview::{NamedAmounts, RoleRow, amount_text};
 use model::text::nearest;
+use security::access::TeamSettings;
 use serde_json::{Map, Value, json};
 
 use super::{call, role_argument, role_of, set_weight, summary};
@@ -51,17 +52,25 @@ impl LimitChanges {
         changes(flag, values).map(LimitChanges)
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Refuses resources that no agent has.
+    pub async fn check(&self, master: &Master, role: &Role) -> anyhow::Result<()> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        check_names(self.0.iter(), &fetch_one(master, role).await?.1)
     }
 
-    pub async fn apply(&self, master: &Master, role: &Role, force: bool) -> anyhow::Result<()> {
-        let (mut row, capacity) = fetch_one(master, role).await?;
-        if !force {
-            check_names(self.0.iter(), &capacity)?;
+    pub fn add_to(&self, team: &mut TeamSettings) {
+        for change in &self.0 {
+            match change {
+                Change::Set(name, amount) => drop(team.quota.insert(name.clone(), Some(*amount))),
+                Change::Remove(name) => drop(team.quota.insert(name.clone(), None)),
+                Change::RemoveAll => {
+                    team.quota.clear();
+                    team.clear_quota = true;
+                }
+            }
         }
-        apply(&mut row.limit, &self.0);
-        call(master, &update(&row, force)?).await
     }
 }
 

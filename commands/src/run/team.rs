@@ -81,8 +81,9 @@ async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Opti
     let labeled = labeled_path(&options.task);
     // The master explains why it refuses a role.
     let is_named = labeled.is_none() && options.is_role_given;
+    let is_labeled = labeled.is_some();
     let path = labeled.unwrap_or_else(|| Path::of_role(options.role.as_str(), options.principal.as_deref()));
-    let Permissions { roles, policy, .. } = ask(&master, &path).await?;
+    let Permissions { roles, default_paths, policy, .. } = ask(&master, &path).await?;
     let editable: Vec<Path> =
         roles?.into_iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
     if is_named || editable.iter().any(|own| own.covers(&path)) {
@@ -90,7 +91,7 @@ async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Opti
     }
     let mut teams: Vec<Team> = Vec::new();
     // The roles are in the order of their paths, so a path comes before those below it.
-    for path in editable.into_iter().take(MAX_PATHS) {
+    for path in default_paths.filter(|_| !is_labeled).unwrap_or(editable).into_iter().take(MAX_PATHS) {
         if teams.iter().all(|team| !team.path.covers(&path))
             && let Some(policy) = ask(&master, &path).await?.policy
         {

@@ -19,7 +19,7 @@ pub fn arguments() -> [Arg; 3] {
             "File in memory with the value of a secret; a relative FILE is in the sandbox; repeatable.",
         ),
         Arg::new("pull_secret").long("pull_secret").value_name("PATH").help(
-            "Secret with Docker's config.json for pulling the image; apps and jobs get the type MESOS.",
+            "Secret with Docker's config.json for pulling the image, instead of that of `tepui image login`.",
         ),
     ]
 }

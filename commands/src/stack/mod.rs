@@ -21,6 +21,7 @@ mod removal;
 mod rollout;
 mod secrets;
 mod snapshot;
+mod subnet;
 mod succession;
 mod teardown;
 

@@ -1,6 +1,7 @@
 //! Plans the networks of a stack. A network can't be changed, so it is either created or used as it is. No I/O.
 
 use api::networks::NewNetwork;
+use api::subnets::first_free;
 use compose::stack::{Kind, Object, Stack};
 use model::networks::Subnet;
 use model::overview::OverlayNetwork;
@@ -8,7 +9,6 @@ use serde_json::json;
 
 use super::Findings;
 use super::snapshot::{Deployed, Snapshot};
-use crate::team::subnet::first_free;
 
 /// Prefix length of a chosen subnet: 1,022 addresses.
 const PREFIX: u8 = 22;

@@ -17,10 +17,10 @@ use super::files::{self, Source};
 use super::plan::{self, Action, Plan};
 use super::removal::{self, Removal, Selection, Stop};
 use super::snapshot::{Key, Snapshot};
+use super::subnet;
 use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets, succession, warn};
 use crate::app::status;
 use crate::scheduler::definition::parse_amount;
-use crate::team::subnet;
 
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 /// Shorter values, such as `1` or `no`, occur in too many others to be hidden.

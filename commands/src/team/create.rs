@@ -1,25 +1,20 @@
-//! `tepui team create`: sets up a team, or completes one that is partly set up.
+//! `tepui team create`: creates a team, or adds what an existing one lacks.
 
-use std::collections::BTreeSet;
-
-use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command};
-use client::Master;
 use command_line::connection::{self, ChronosFlag, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags, repeatable};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
 use model::flags::invalid_flag;
 use model::networks::Subnet;
-use model::overview::Networks;
-use security::access::{AccessChange, AccessRecord, Grant, Path, Role, Subject, Who};
+use security::access::{AccessRecord, Grant, Path, Role, Subject, TeamChange};
 use serde_json::json;
 
 use super::definitions::{Schedulers, migration_warnings};
 use super::settings::{self, Settings};
-use super::{close, fetch_team, name_argument, subnet};
+use super::{fetch_team, name_argument};
 use crate::policy::workloads::Workloads;
-use crate::policy::{change, fetch_grants, rules};
+use crate::policy::{fetch_grants, rules};
 
 model::flags! {
     pub struct CreateFlags {
@@ -28,6 +23,8 @@ model::flags! {
         chronos: ChronosFlag,
         /// Also set a quota below the team's use, and turn on RBAC even if clients lose their access.
         force: bool,
+        /// Give the team the secrets that a deleted team of the same name has left.
+        adopt_secrets: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
     }
@@ -55,34 +52,25 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: CreateFlags = flags.typed();
-    let settings = Settings::parse(&own.force, matches)?;
-    let members = settings::members(matches, "members")?.unwrap_or_default();
+    let mut settings = Settings::parse(&own.force, matches)?;
+    settings.team.adopt_secrets = own.adopt_secrets.get()?;
+    settings.team.add = settings::members(matches, "members")?.unwrap_or_default();
     let parse = |text: &String| {
         text.trim().parse().map_err(|why: wire::InvalidInput| invalid_flag("subnet", text, &why.to_string()))
     };
-    let subnet = matches.get_one::<String>("subnet").map(parse).transpose()?;
+    let subnet: Option<Subnet> = matches.get_one::<String>("subnet").map(parse).transpose()?;
+    settings.team.subnet = subnet.map(|subnet| subnet.to_string());
     let as_json = flags.json()?;
     let schedulers = Schedulers::from_flags(flags)?;
     let team = with_master(flags, async |master| {
-        let grants = fetch_grants(&master).await?;
+        let name = settings.team.name.as_str();
+        let path = Path::of(name);
+        let before = fetch_grants(&master).await?;
         let workloads = Workloads::fetch(&master).await?;
-        let path = Path::of(settings.name);
-        if grants.check_network(&path, settings.name).is_err() {
-            bail!("the network {} belongs to another path's policy; choose another name", settings.name);
-        }
-        // The restrictions come first, so that members never have the grant without them.
-        settings.set_quota(&master).await?;
-        create_network(&master, settings.name, subnet).await?;
-        let mut policy = grants.policies.get(&path).cloned().unwrap_or_default();
-        let is_new = policy.role.is_none();
-        policy.role.get_or_insert_with(|| settings.name.to_owned());
-        if !policy.networks.iter().any(|network| network == settings.name) {
-            policy.networks.push(settings.name.to_owned());
-        }
-        settings.set_policy(&master, policy).await?;
-        if is_new {
+        let grants = settings.submit(&master, TeamChange::Create).await?;
+        if before.policies.get(&path).is_none_or(|policy| policy.role.is_none()) {
             let warnings = match schedulers.definitions(&workloads, &path).await {
-                Ok(older) => migration_warnings(settings.name, &older),
+                Ok(older) => migration_warnings(name, &older),
                 Err(why) => {
                     vec![format!("warning: failed to look for older apps and jobs at {path}: {why:#}")]
                 }
@@ -91,22 +79,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 print::note(visible(&warning));
             }
         }
-        let grants = grant(&master, &settings, members).await?;
         workloads.warn_about_violations(&grants, &path);
-        if grants.is_open() {
-            let closed = close::close(&master, &grants, &workloads, settings.force).await;
-            closed.context(
-                "the team is set up, but everyone is still admin; fix this and run the command again",
-            )?;
+        if before.is_open() {
+            report_closing(&before, &grants);
         }
-        for grant in unrestricted_grants(&fetch_grants(&master).await?, settings.name) {
+        for grant in unrestricted_grants(&grants, name) {
             print::note(visible(&format!(
                 "warning: by the grant '{grant}' members can run tasks without a workload policy. Revoke it, or: tepui \
                  policy set {}",
                 grant.path
             )));
         }
-        fetch_team(&master, settings.name).await
+        fetch_team(&master, name).await
     })?;
     finish(print::result(as_json, &json!(team), &team.summary()))
 }
@@ -123,32 +107,23 @@ fn unrestricted_grants<'a>(grants: &'a AccessRecord, team: &str) -> Vec<&'a Gran
         .collect()
 }
 
-/// Creates the team's network unless it exists. The master refuses another subnet for an existing one.
-async fn create_network(master: &Master, name: &str, subnet: Option<Subnet>) -> anyhow::Result<()> {
-    let networks: Networks = master.networks().await?;
-    let subnet = match subnet {
-        Some(subnet) => subnet,
-        None if networks.networks.iter().any(|network| network.name == name) => return Ok(()),
-        None => subnet::choose(master, &networks).await?,
-    };
-    master.create_network(&json!({"name": name, "subnet": subnet.to_string()})).await?;
-    Ok(())
-}
-
-/// Adds the members, and gives the team the role `edit` unless it has a higher one. Returns the new grants.
-async fn grant(
-    master: &Master,
-    settings: &Settings<'_>,
-    add: BTreeSet<String>,
-) -> anyhow::Result<AccessRecord> {
-    let name = settings.name.to_owned();
-    let grant = Grant { who: Who::Team(name.clone()), role: Role::Edit, path: Path::of(&name) };
-    let grants = change(master, &AccessChange::Team { name, add, remove: BTreeSet::new() }, false).await?;
-    if grants.rows.iter().any(|row| row.who == grant.who && row.path == grant.path && row.role >= grant.role)
-    {
-        return Ok(grants);
+/// Reports how the first team has turned on RBAC.
+fn report_closing(before: &AccessRecord, after: &AccessRecord) {
+    if after.is_open() {
+        print::note(
+            "warning: anybody is still admin of this cluster, because this command ran without \
+             credentials. The policy and the quota apply, but anybody can change them. To enforce RBAC, \
+             start the master with --credentials and run this command again with --credential",
+        );
+        return;
     }
-    change(master, &AccessChange::Grant(grant), false).await
+    for grant in after.rows.iter().filter(|row| row.path.is_root() && !before.rows.contains(row)) {
+        print::note(visible(&format!("granted: {grant}")));
+    }
+    print::note(
+        "closed the cluster: everyone is no longer admin. Servers that connect later need a grant, such as: tepui access \
+         grant marathon edit",
+    );
 }
 
 #[cfg(test)]

@@ -1,29 +1,27 @@
 //! `tepui team …`: manages teams, one file for each command.
 //!
-//! A team has no record of its own. It consists of a grant, a member list, a role with quota, an overlay network and a
-//! workload policy, all with its name. Each step is idempotent, so a command can be run again after a failure.
+//! Each change is one call of the master, which stores all of it or nothing.
 
-mod close;
 mod create;
 mod definitions;
 mod delete;
 mod list;
 mod settings;
 mod show;
-pub(super) mod subnet;
 mod update;
 
 use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
-use client::Master;
+use client::{Master, json_request};
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
 use command_line::print::visible;
 use model::overview::{NamedAmounts, Networks, RoleRow, amounts_text};
-use security::access::{AccessRecord, Path, Who, WorkloadPolicy};
+use security::access::{AccessRecord, Grant, Path, Role, Rule, TeamChange, TeamId, Who, WorkloadPolicy};
 use serde::Serialize;
+use serde_json::json;
 
 use super::policy::{cell, fetch_grants, rules};
 use super::role;
@@ -53,14 +51,7 @@ fn name_argument() -> Arg {
 fn name_of(matches: &ArgMatches) -> Result<&str, CommandError> {
     let given = matches.get_one::<String>("team").map_or("", |text| text.trim());
     let name = given.strip_prefix("team:").unwrap_or(given).trim_matches('/');
-    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    if !(1..=63).contains(&name.len()) || !name.chars().all(is_allowed) || name.trim_matches('-') != name {
-        return Err(usage(format!(
-            "'{}' is not a valid team name: use up to 63 lowercase letters, digits and inner dashes",
-            visible(given)
-        )));
-    }
-    model::networks::check_name(name).map_err(usage)?;
+    TeamChange::check_name(name).map_err(usage)?;
     Ok(name)
 }
 
@@ -68,8 +59,12 @@ fn name_of(matches: &ArgMatches) -> Result<&str, CommandError> {
 #[derive(Serialize)]
 struct Team {
     name: String,
+    id: Option<TeamId>,
     path: Path,
     members: BTreeSet<String>,
+    admins: BTreeSet<String>,
+    /// The other grants at its path and below, such as those of invited users and CI tokens.
+    grants: Vec<Grant>,
     /// The limits of its role.
     quota: NamedAmounts,
     /// Used resources and unused reservations.
@@ -79,14 +74,12 @@ struct Team {
     policy: WorkloadPolicy,
 }
 
-/// The teams in the grants: those with a policy and a grant at the top-level path of their name.
-fn team_names(grants: &AccessRecord) -> impl Iterator<Item = &str> {
-    grants.rows.iter().filter_map(|row| match &row.who {
-        Who::Team(name) if row.path.top_level().as_str()[1..] == *name && row.path == Path::of(name) => {
-            grants.policies.contains_key(&row.path).then_some(name.as_str())
-        }
-        _ => None,
-    })
+/// Makes a change, and returns the new grants.
+async fn submit(master: &Master, change: &TeamChange, force: bool) -> anyhow::Result<AccessRecord> {
+    let request = json_request(&format!("/access/teams?force={force}"), &json!(change));
+    let answer = master.send(&request, "team records").await?;
+    AccessRecord::from_json(&answer.body)
+        .with_context(|| format!("/access/teams at {}: invalid answer", answer.from))
 }
 
 fn unknown_team(name: &str) -> String {
@@ -98,7 +91,7 @@ async fn fetch_teams(master: &Master) -> anyhow::Result<Vec<Team>> {
     let grants = fetch_grants(master).await?;
     let roles = role::fetch_all(master).await?.roles;
     let networks: Networks = master.networks().await?;
-    Ok(team_names(&grants).map(|name| Team::new(name, &grants, &roles, &networks)).collect())
+    Ok(grants.team_records.keys().map(|name| Team::new(name, &grants, &roles, &networks)).collect())
 }
 
 async fn fetch_team(master: &Master, name: &str) -> anyhow::Result<Team> {
@@ -109,13 +102,26 @@ impl Team {
     fn new(name: &str, grants: &AccessRecord, roles: &[RoleRow], networks: &Networks) -> Team {
         let path = Path::of(name);
         let role = roles.iter().find(|role| role.name == name).cloned().unwrap_or_default();
+        let is_implied = |row: &Grant| match &row.who {
+            Who::Team(team) => team == name && row.role == Role::Edit,
+            Who::Name(_) => row.role == Role::Admin,
+            Who::Everyone => false,
+        };
+        let others =
+            grants.rows.iter().filter(|row| path.covers(&row.path) && !(row.path == path && is_implied(row)));
         Team {
+            id: grants.team_id(&path).cloned(),
+            admins: grants.team_admins(name),
+            grants: others.cloned().collect(),
             name: name.to_owned(),
             members: grants.teams.get(name).cloned().unwrap_or_default(),
             quota: role.limit,
             used: role.consumed,
             subnet: networks.networks.iter().find(|it| it.name == name).map(|it| it.subnet.clone()),
-            policy: grants.policies.get(&path).cloned().unwrap_or_default(),
+            policy: grants.restrictions_at(&path).map_or_else(
+                || WorkloadPolicy { allow: Rule::ALL.into(), ..WorkloadPolicy::default() },
+                |found| found.policy.clone(),
+            ),
             path,
         }
     }

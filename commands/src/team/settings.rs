@@ -8,15 +8,18 @@ use command_line::flags::{all_values, repeatable};
 use command_line::invocation::{CommandError, usage};
 use model::Role;
 use model::flags::Setting;
-use security::access::{AccessChange, AccessRecord, Path, Who, WorkloadPolicy};
+use security::access::{AccessRecord, TeamChange, TeamSettings, Who};
 
+use crate::policy::items;
 use crate::policy::rules::{self, RuleChanges};
-use crate::policy::{change, items};
 use crate::quota::LimitChanges;
 
 pub(super) fn arguments() -> impl Iterator<Item = Arg> {
     let quota = "Maximum resources that the team may use and reserve, such as cpus:4,mem:8GiB,disk:100GiB";
-    std::iter::once(repeatable("quota", "AMOUNTS", quota)).chain(rules::arguments())
+    let admins = "All members who may also manage the team's members and tokens, comma-separated";
+    [repeatable("admins", "NAMES", admins), repeatable("quota", "AMOUNTS", quota)]
+        .into_iter()
+        .chain(rules::arguments())
 }
 
 /// The names in an argument such as `--members`; none if it isn't given.
@@ -34,44 +37,32 @@ pub(super) fn members(
     items(matches, argument).map(|names| names.into_iter().map(member).collect()).transpose()
 }
 
-pub(super) struct Settings<'a> {
-    pub(super) name: &'a str,
-    pub(super) force: bool,
+pub(super) struct Settings {
+    pub(super) team: TeamSettings,
+    force: bool,
     quota: LimitChanges,
-    pub(super) rules: RuleChanges,
 }
 
-impl<'a> Settings<'a> {
-    pub(super) fn parse(
-        force: &Setting<bool>,
-        matches: &'a ArgMatches,
-    ) -> Result<Settings<'a>, CommandError> {
-        Ok(Settings {
-            name: super::name_of(matches)?,
-            force: force.get()?,
-            quota: LimitChanges::parse("quota", &all_values(matches, "quota"))?,
-            rules: RuleChanges::parse(matches)?,
-        })
+impl Settings {
+    pub(super) fn parse(force: &Setting<bool>, matches: &ArgMatches) -> Result<Settings, CommandError> {
+        let name = super::name_of(matches)?.to_owned();
+        let RuleChanges { allow, deny } = RuleChanges::parse(matches)?;
+        let admins = members(matches, "admins")?;
+        let mut team = TeamSettings { name, admins, allow, deny, ..TeamSettings::default() };
+        let quota = LimitChanges::parse("quota", &all_values(matches, "quota"))?;
+        quota.add_to(&mut team);
+        Ok(Settings { team, force: force.get()?, quota })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.quota.is_empty() && self.rules.is_empty()
-    }
-
-    pub(super) async fn set_quota(&self, master: &Master) -> anyhow::Result<()> {
-        if self.quota.is_empty() {
-            return Ok(());
-        }
-        self.quota.apply(master, &Role::new(self.name)?, self.force).await
-    }
-
-    /// Stores the team's policy with the changed rules, and returns the new grants.
-    pub(super) async fn set_policy(
+    /// Sends the settings as this kind of change, and returns the new grants.
+    pub(super) async fn submit(
         &self,
         master: &Master,
-        mut policy: WorkloadPolicy,
+        kind: fn(TeamSettings) -> TeamChange,
     ) -> anyhow::Result<AccessRecord> {
-        self.rules.apply(&mut policy);
-        change(master, &AccessChange::Policy { path: Path::of(self.name), policy: Some(policy) }, false).await
+        if !self.force {
+            self.quota.check(master, &Role::new(&self.team.name)?).await?;
+        }
+        super::submit(master, &kind(self.team.clone()), self.force).await
     }
 }

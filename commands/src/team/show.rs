@@ -22,8 +22,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let team = with_master(flags, async |master| fetch_team(&master, name).await)?;
     let properties = [
+        ("id", cell(&team.id)),
         ("path", team.path.to_string()),
         ("members", cell(&team.members)),
+        ("admins", cell(&team.admins)),
+        ("other grants", cell(&team.grants)),
         ("role", cell(&team.policy.role)),
         ("quota", role::cell(&team.quota)),
         ("used", role::cell(&team.used)),

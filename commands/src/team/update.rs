@@ -5,13 +5,13 @@ use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags, repeatable};
 use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
-use security::access::AccessChange;
+use security::access::{Path, Subject, TeamChange, TeamSettings};
 use serde_json::json;
 
 use super::settings::{self, Settings};
-use super::{fetch_team, name_argument};
+use super::{Team, fetch_team, name_argument};
 use crate::policy::workloads::Workloads;
-use crate::policy::{change, rules};
+use crate::policy::{fetch_grants, rules};
 
 model::flags! {
     pub struct UpdateFlags {
@@ -31,7 +31,7 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(name_argument())
         .arg(repeatable("members", "NAMES", "All members, comma-separated").conflicts_with_all(["add", "remove"]))
         .arg(repeatable("add", "NAMES", "Members to add, comma-separated"))
-        .arg(repeatable("remove", "NAMES", "Members to remove, comma-separated"))
+        .arg(repeatable("remove", "NAMES", "Users to remove with their grants in the team, comma-separated"))
         .args(settings::arguments())
         .after_help(format!(
             "Resources that --quota doesn't name keep their limits. `mem:none` removes one, and `none` all of \
@@ -42,37 +42,43 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: UpdateFlags = flags.typed();
-    let settings = Settings::parse(&own.force, matches)?;
-    let all = settings::members(matches, "members")?;
-    let add = settings::members(matches, "add")?.unwrap_or_default();
-    let remove = settings::members(matches, "remove")?.unwrap_or_default();
-    if settings.is_empty() && all.is_none() && add.is_empty() && remove.is_empty() {
-        return Err(usage("nothing to change: give --members, --add, --remove, --quota, --allow or --deny"));
+    let mut settings = Settings::parse(&own.force, matches)?;
+    settings.team.members = settings::members(matches, "members")?;
+    settings.team.add = settings::members(matches, "add")?.unwrap_or_default();
+    settings.team.remove = settings::members(matches, "remove")?.unwrap_or_default();
+    let TeamSettings { name, add, remove, .. } = &settings.team;
+    if settings.team == (TeamSettings { name: name.clone(), ..TeamSettings::default() }) {
+        return Err(usage(
+            "nothing to change: give --members, --add, --remove, --admins, --quota, --allow or --deny",
+        ));
     }
-    if let Some(name) = add.intersection(&remove).next() {
-        return Err(usage(format!("both --add and --remove name {}", visible(name))));
+    if let Some(user) = add.intersection(remove).next() {
+        return Err(usage(format!("both --add and --remove name {}", visible(user))));
     }
     let as_json = flags.json()?;
+    let path = Path::of(name);
     let team = with_master(flags, async |master| {
-        let team = fetch_team(&master, settings.name).await?;
-        settings.set_quota(&master).await?;
-        if !settings.rules.is_empty() {
-            let grants = settings.set_policy(&master, team.policy).await?;
-            Workloads::fetch(&master).await?.warn_about_violations(&grants, &team.path);
+        let users = fetch_grants(&master).await?.team_users(name);
+        let grants = settings.submit(&master, TeamChange::Update).await?;
+        if settings.team.changes_rules() {
+            Workloads::fetch(&master).await?.warn_about_violations(&grants, &path);
         }
-        for name in remove.difference(&team.members) {
-            print::note(visible(&format!("warning: {name} is not a member of {}", team.name)));
+        for user in remove.difference(&users) {
+            print::note(visible(&format!("warning: {user} is not a member of {name}")));
         }
-        let wanted = all.unwrap_or_else(|| &(&team.members | &add) - &remove);
-        if wanted != team.members {
-            let members = AccessChange::Team {
-                name: team.name,
-                add: &wanted - &team.members,
-                remove: &team.members - &wanted,
-            };
-            change(&master, &members, settings.force).await?;
+        let leavers = settings.team.members.as_ref().map_or_else(|| remove.clone(), |all| &users - all);
+        for user in &leavers - &settings.team.admins.clone().unwrap_or_default() {
+            let rows = grants.rows.iter().filter(|row| row.path.covers(&path) || path.covers(&row.path));
+            for row in rows.filter(|row| grants.includes(&row.who, &Subject::named(&user))) {
+                print::note(visible(&format!("warning: {user} keeps access by the grant '{row}'")));
+            }
         }
-        fetch_team(&master, settings.name).await
+        // An admin who has left the team can't view it any more.
+        if !grants.team_records.contains_key(name) {
+            return Ok(None);
+        }
+        fetch_team(&master, name).await.map(Some)
     })?;
-    finish(print::result(as_json, &json!(team), &team.summary()))
+    let text = team.as_ref().map_or_else(|| format!("{path}: you have left the team"), Team::summary);
+    finish(print::result(as_json, &json!(team), &text))
 }

@@ -13,11 +13,14 @@ pub enum ErrorCode {
     SubroleQuotaDisabled,
     /// Only from masters that are older than workload policies.
     PoliciesUnsupported,
+    /// Agents still have addresses in the network of a team that is to be deleted.
+    NetworkInUse,
 }
 
 /// Each code with its name in the header, and a part of the message of servers that send no codes: Mesos, Marathon,
 /// Chronos and earlier releases. Unlike current messages, those can't change.
-const CODES: [(ErrorCode, &str, &str); 4] = [
+const CODES: [(ErrorCode, &str, &str); 5] = [
+    (ErrorCode::NetworkInUse, "network_in_use", "tasks use network '"),
     (ErrorCode::JobNotFound, "job_not_found", "' not found\""),
     (ErrorCode::VolumesChanged, "volumes_changed", "Persistent volumes can not be changed!"),
     (ErrorCode::SubroleQuotaDisabled, "subrole_quota_disabled", " quota on nested role '"),

@@ -16,7 +16,9 @@ mod job_name;
 pub mod labels;
 pub mod networks;
 pub mod reasons;
+pub mod registry_login;
 pub mod responses;
+pub mod subnets;
 
 pub use body::{SyntaxError, read_body, read_values};
 pub use count::Count;

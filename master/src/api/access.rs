@@ -29,10 +29,11 @@ const MAX_VALID_SECS: u64 = 3650 * 24 * 3600;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AccessPage {
-    /// `/access`: `after` or `followers` for GET, `force` for POST.
+    /// `/access`: `after` or `followers` for GET, `force` and `team` for POST.
     Grants,
     /// `/access/may`: `action` or `role`, `path`, `object`, `name`.
     May,
+    Teams,
     Tokens,
 }
 
@@ -74,7 +75,18 @@ pub async fn handle(
         AccessPage::Grants if method == Method::POST => {
             let example = r#"{"grant": {"who": "anna", "role": "edit", "path": "/shop"}}"#;
             let change = api.read_json(request, example).await?;
-            apply(api, change, query.get("force") == Some("true"), &caller).await?;
+            let team = query.get("team").map(|id| id.to_owned().into());
+            let force = query.get("force") == Some("true");
+            submit(
+                api,
+                GrantsRequest { change, logins: api.guard.authenticator().principals(), force, team },
+                &caller,
+            )
+            .await?;
+            json!(visible(&api.policy(), &caller))
+        }
+        AccessPage::Teams if method == Method::POST => {
+            super::teams::change(api, request, &caller).await?;
             json!(visible(&api.policy(), &caller))
         }
         AccessPage::May if is_read(&method) => may(&api.policy(), &caller, &query)?,
@@ -85,13 +97,18 @@ pub async fn handle(
         }
         AccessPage::Grants => return Err(not_allowed(&method, "GET, POST")),
         AccessPage::May => return Err(not_allowed(&method, "GET")),
-        AccessPage::Tokens => return Err(not_allowed(&method, "POST")),
+        AccessPage::Teams | AccessPage::Tokens => return Err(not_allowed(&method, "POST")),
     };
     Ok(json_response(&answer))
 }
 
 async fn apply(api: &Api, change: AccessChange, force: bool, caller: &Caller) -> Result<(), ErrorResponse> {
-    serving::audit::set_target([match &change {
+    let logins = api.guard.authenticator().principals();
+    submit(api, GrantsRequest { change, logins, force, team: None }, caller).await
+}
+
+async fn submit(api: &Api, request: GrantsRequest, caller: &Caller) -> Result<(), ErrorResponse> {
+    serving::audit::set_target([match &request.change {
         AccessChange::Grant(grant) => format!("grant {grant}"),
         AccessChange::Revoke { who, path } => format!("revoke {who} {path}"),
         AccessChange::Team { name, add, remove } => format!("team {name}: add {add:?}, remove {remove:?}"),
@@ -99,7 +116,6 @@ async fn apply(api: &Api, change: AccessChange, force: bool, caller: &Caller) ->
         AccessChange::Unrestricted { path } => format!("policy {path}: unrestricted"),
         AccessChange::RemoveUser { name } => format!("remove user {name}"),
     }]);
-    let request = GrantsRequest { change, logins: api.guard.authenticator().principals(), force };
     operator::operate(api, OperatorAction::Grants(request.into()), caller.clone()).await.map(drop)
 }
 

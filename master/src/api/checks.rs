@@ -77,7 +77,7 @@ impl Route {
                 MaintenancePage::MachineUp => Type::StopMaintenance,
             }),
             Route::Access(AccessPage::May) => Check::Login,
-            Route::Access(AccessPage::Grants | AccessPage::Tokens) => {
+            Route::Access(AccessPage::Grants | AccessPage::Teams | AccessPage::Tokens) => {
                 by_method(Check::Filter(&[Action::ViewGrants]), Check::Objects(&[Action::ChangeGrants]))
             }
         }

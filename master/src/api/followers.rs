@@ -1,5 +1,5 @@
 //! The servers that follow an open cluster's grants or endpoints: schedulers, name servers and gateways.
-//! `tepui team create` asks for them, so that they keep their access when it closes the cluster.
+//! They keep their access when the first team closes the cluster.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -32,6 +32,14 @@ impl Followers {
             names.insert(name.clone());
         }
         None
+    }
+
+    pub fn names(&self) -> BTreeSet<String> {
+        lock(&self.names).clone()
+    }
+
+    pub fn has_anonymous(&self) -> bool {
+        Arc::strong_count(&self.anonymous) > 1
     }
 
     /// The answer to `GET /access?followers=true`.

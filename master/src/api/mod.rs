@@ -31,6 +31,7 @@ mod scheduler;
 mod secrets;
 mod state_writer;
 mod stream;
+mod teams;
 mod vips;
 
 use std::sync::Arc;

@@ -102,6 +102,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("__processes__", Route::Process(ProcessPage::Processes)),
     ("access", Route::Access(AccessPage::Grants)),
     ("access/may", Route::Access(AccessPage::May)),
+    ("access/teams", Route::Access(AccessPage::Teams)),
     ("access/tokens", Route::Access(AccessPage::Tokens)),
     ("acme/challenges", Route::AcmeChallenges),
     ("allocator/offer_constraints_debug", Route::Legacy(LegacyEndpoint::OfferConstraints)),

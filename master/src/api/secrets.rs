@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{Method, Response, StatusCode};
 use model::secrets::{MAX_SECRET_BYTES, SecretPath};
 use security::Caller;
-use security::access::{Action, Object, Path};
+use security::access::{AccessRecord, Action, Object, Path};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -35,7 +35,10 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let method = request.method().clone();
     if names.is_empty() {
         return match is_read(&method) {
-            true => api.encode(&api.encoders, caller, |_, view| list(view)).await,
+            true => {
+                let grants = api.policy().grants;
+                api.encode(&api.encoders, caller, move |_, view| list(view, &grants)).await
+            }
             false if method == Method::POST => digests(api, request, caller).await,
             false => Err(not_allowed(&method, "GET, POST")),
         };
@@ -100,7 +103,7 @@ async fn digests(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult 
     api.encode(&api.encoders, caller, move |_, view| respond(view).unwrap_or_else(Into::into)).await
 }
 
-fn list(view: &ClientView<'_>) -> Response<Body> {
+fn list(view: &ClientView<'_>, grants: &AccessRecord) -> Response<Body> {
     let is_shown =
         |path: &SecretPath| view.rights.may(Action::ListSecrets, &Object::at(Path::of(path.folder())));
     let describe = |(path, secret): (&SecretPath, &Arc<StoredSecret>)| {
@@ -109,7 +112,7 @@ fn list(view: &ClientView<'_>) -> Response<Body> {
             "changed": secret.changed.as_secs_f64(),
             "changed_by": secret.changed_by,
             "key_id": secret.sealed.key_id,
-            "problem": view.secrets.problem(secret),
+            "problem": view.secrets.problem(secret).or_else(|| secret.orphan_problem(path, grants)),
         })
     };
     let all: Vec<_> = view.secrets.table.iter().filter(|(path, _)| is_shown(path)).map(describe).collect();

@@ -30,6 +30,11 @@ pub enum CallError {
     UnknownNetwork(String),
     #[error("there is no secret {0}")]
     UnknownSecret(String),
+    #[error("there is no team {0}; see `tepui team list`, or create it with `tepui team create {0}`")]
+    UnknownTeam(String),
+    /// Agents have addresses in the network of a team that is to be deleted.
+    #[error("{0}")]
+    NetworkInUse(String),
     /// The current state doesn't allow the change.
     #[error("{0}")]
     Conflict(String),
@@ -54,7 +59,11 @@ pub enum SubscriptionError {
 
 impl CallError {
     pub fn code(&self) -> Option<ErrorCode> {
-        matches!(self, CallError::SubroleQuota { .. }).then_some(ErrorCode::SubroleQuotaDisabled)
+        match self {
+            CallError::SubroleQuota { .. } => Some(ErrorCode::SubroleQuotaDisabled),
+            CallError::NetworkInUse(_) => Some(ErrorCode::NetworkInUse),
+            _ => None,
+        }
     }
 
     /// The HTTP status code, as in Mesos.
@@ -65,7 +74,8 @@ impl CallError {
             CallError::SubroleQuota { .. } => 400,
             CallError::NotSubscribed | CallError::Denied(_) => 403,
             CallError::UnknownAgent(_) | CallError::UnknownNetwork(_) | CallError::UnknownSecret(_) => 404,
-            CallError::Conflict(_) => 409,
+            CallError::UnknownTeam(_) => 404,
+            CallError::Conflict(_) | CallError::NetworkInUse(_) => 409,
             CallError::InTransition(_) => 503,
         }
     }

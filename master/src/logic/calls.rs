@@ -181,7 +181,8 @@ pub(super) fn operator(state: &mut State, call: OperatorCall<'_>, action: Operat
         OperatorAction::MarkAgentGone { agent } => {
             agent_removal::mark_gone(state, call, agent);
         }
-        OperatorAction::Grants(request) => super::grants::on_call(state, call, &request),
+        OperatorAction::Grants(request) => super::grants::on_call(state, call, request),
+        OperatorAction::Team(request) => super::teams::on_call(state, call, request),
         OperatorAction::Maintenance(action) => maintenance::on_call(state, call, action),
         OperatorAction::Claims(action) => super::claims::on_call(state, call, *action),
         OperatorAction::Secret(change) => super::secrets::on_call(state, call, change),

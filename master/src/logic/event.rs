@@ -276,4 +276,5 @@ pub enum OperatorAction {
     /// Check, declare, share or release claims.
     Claims(Box<super::ClaimAction>),
     Grants(Box<GrantsRequest>),
+    Team(Box<super::teams::TeamRequest>),
 }

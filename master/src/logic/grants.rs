@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::FrameworkId;
-use security::access::{AccessChange, AccessPolicy, AccessRecord, Action, Object, Subject};
+use security::Caller;
+use security::access::{AccessChange, AccessPolicy, AccessRecord, Subject, TeamId};
 
 use super::call_error::CallError;
 use super::calls::OperatorCall;
 use super::effect::Effect;
+use super::event::OperatorAction;
 use super::ids::CallId;
+use super::networks::{self, NetworkChange};
 use super::pending_writes::PendingWrite;
 use super::permissions::require_control;
 use super::registry::RegistryOperation;
@@ -28,6 +31,8 @@ pub struct GrantsRequest {
     pub logins: Vec<String>,
     /// Whether to make the change even if subscribed frameworks lose their rights.
     pub force: bool,
+    /// A team that must still exist, such as that of an invitation.
+    pub team: Option<TeamId>,
 }
 
 /// The master's data about permissions, besides its policy.
@@ -38,20 +43,43 @@ pub(super) struct AccessState {
     pub(super) adopted: Option<super::lost_grants::AdoptedCopy>,
     /// The client of each framework's last subscription. Some of the frameworks may be gone.
     pub(super) subscribers: BTreeMap<FrameworkId, Subject>,
+    /// Calls that may change a network, and so wait for the write of other changes of networks.
+    deferred: Vec<(CallId, Caller, OperatorAction)>,
 }
 
-pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: &GrantsRequest) {
-    let grants = match changed(state, &call.caller.subject(), request) {
-        Ok(grants) => grants,
+pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<GrantsRequest>) {
+    let (grants, new_networks) = match changed(state, &call.caller.subject(), &request) {
+        Ok(changes) => changes,
         Err(error) => return state.answer(call.id, Err(error)),
     };
+    if !new_networks.is_empty() && networks::is_writing(state) {
+        return defer(state, call, OperatorAction::Grants(request));
+    }
     let change = serde_json::to_string(&request.change).unwrap_or_default();
     tracing::info!("{} changes permissions: {change}", call.caller.name);
+    networks::write_changes(state, new_networks);
+    write(state, grants, call.id);
+}
+
+/// Stores the next version of the grants, and then answers a call.
+pub(super) fn write(state: &mut State, grants: AccessRecord, call: CallId) {
+    let grants = Arc::new(grants);
     state.access.unwritten = Some(grants.clone());
     state.persist(
         RegistryOperation::SetGrants(grants.clone()),
-        PendingWrite::Grants { grants, call: Some(call.id) },
+        PendingWrite::Grants { grants, call: Some(call) },
     );
+}
+
+/// Postpones a call until the networks are written.
+pub(super) fn defer(state: &mut State, call: OperatorCall<'_>, action: OperatorAction) {
+    state.access.deferred.push((call.id, call.caller.clone(), action));
+}
+
+pub(super) fn resume_deferred(state: &mut State) {
+    for (id, caller, action) in std::mem::take(&mut state.access.deferred) {
+        super::calls::operator(state, OperatorCall { id, caller: &caller }, action);
+    }
 }
 
 /// Continues when the registry has stored the grants.
@@ -94,32 +122,61 @@ fn loses_rights(state: &State, framework: &Framework, before: &AccessPolicy, aft
     framework.stream.is_some() && !has_rights(after) && has_rights(before)
 }
 
-/// The grants after a change, which builds on those that are being written.
-fn changed(state: &State, author: &Subject, request: &GrantsRequest) -> Result<Arc<AccessRecord>, CallError> {
-    let grants = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants).clone();
-    let before = AccessPolicy { acls: None, grants };
-    before.require(author, Action::ChangeGrants, &Object::at(request.change.path()))?;
-    let grants =
-        before.grants.change(&request.change, author, &request.logins).map_err(CallError::Invalid)?;
-    // Marathon and Chronos would add the role to their subscriptions, which the master would refuse as a whole.
-    if let AccessChange::Policy { policy: Some(policy), .. } = &request.change
-        && let Some(role) = policy.role.as_ref().filter(|role| !state.settings.sharing.allows(role))
-    {
-        return Err(CallError::Invalid(format!(
-            "The role {role} is not in the master's --roles; add it there"
-        )));
+/// The grants with the changes that are being written, on which the next change builds.
+pub(super) fn latest(state: &State) -> AccessPolicy {
+    AccessPolicy {
+        acls: None,
+        grants: state.access.unwritten.as_ref().unwrap_or(&state.policy.grants).clone(),
     }
-    let after = AccessPolicy { acls: None, grants: grants.into() };
-    let is_loss = !matches!(request.change, AccessChange::Grant(_))
-        || before.grants.rows.len() == after.grants.rows.len();
+}
+
+/// The grants after a change, and the creation of the network that a new policy needs.
+fn changed(
+    state: &State,
+    author: &Subject,
+    request: &GrantsRequest,
+) -> Result<(AccessRecord, Vec<NetworkChange>), CallError> {
+    let before = latest(state);
+    before.require_change(author, &request.change)?;
+    if request.team.as_ref().is_some_and(|team| !before.grants.has_team(team)) {
+        return Err(CallError::Conflict("The team has been deleted".to_owned()));
+    }
+    let mut draft = AccessRecord::clone(&before.grants);
+    let networks = match &request.change {
+        AccessChange::Grant(grant) if draft.needs_policy(grant) => {
+            super::teams::restrict::restrict(state, &mut draft, grant)?
+        }
+        _ => Vec::new(),
+    };
+    draft.apply(&request.change).map_err(CallError::Invalid)?;
+    draft.update_team_records(state.now);
+    let after = before.grants.commit(draft, author, &request.logins).map_err(CallError::Invalid)?;
+    if let AccessChange::Policy { policy: Some(policy), .. } = &request.change {
+        policy.role.iter().try_for_each(|role| check_role(state, role))?;
+    }
+    let is_loss =
+        !matches!(request.change, AccessChange::Grant(_)) || before.grants.rows.len() == after.rows.len();
     if is_loss && !request.force {
         check_frameworks(state, &before, &after)?;
     }
-    Ok(after.grants)
+    Ok((after, networks))
+}
+
+/// Checks the role of a policy. Marathon and Chronos add it to their subscriptions, which would be refused as a whole.
+pub(super) fn check_role(state: &State, role: &str) -> Result<(), CallError> {
+    if state.settings.sharing.allows(role) {
+        return Ok(());
+    }
+    Err(CallError::Invalid(format!("The role {role} is not in the master's --roles; add it there")))
 }
 
 /// Refuses a change by which subscribed frameworks lose their rights.
-fn check_frameworks(state: &State, before: &AccessPolicy, after: &AccessPolicy) -> Result<(), CallError> {
+pub(super) fn check_frameworks(
+    state: &State,
+    before: &AccessPolicy,
+    after: &AccessRecord,
+) -> Result<(), CallError> {
+    let after = &AccessPolicy { acls: None, grants: after.clone().into() };
     let mut losers = BTreeSet::new();
     for row in state.frameworks.values().filter(|row| loses_rights(state, row, before, after)) {
         losers.insert(state.subject_of(row).name.map_or_else(

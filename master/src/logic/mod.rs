@@ -56,6 +56,7 @@ mod task_log;
 mod tasks;
 mod team_disk;
 mod team_limits;
+mod teams;
 mod timers;
 mod unreachable_queue;
 mod update_framework_info;
@@ -105,6 +106,7 @@ pub use tables::{
     TaskCounts, TaskKey, executors_of,
 };
 pub(crate) use tables::{executor_ids, operations_on, tasks_of};
+pub use teams::TeamRequest;
 pub(crate) use vips::address_in;
 pub use vips::{PortInstances, StoredVip, VipChange, VipOwner, VipTable};
 pub use watch::OperatorEvent;

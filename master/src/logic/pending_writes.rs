@@ -45,7 +45,7 @@ pub enum PendingWrite {
     /// Set or delete a secret, and answer the call.
     Secret {
         change: SecretChange,
-        call: CallId,
+        call: Option<CallId>,
     },
     /// Change claims, and answer a call if one waits.
     Claims(Option<Effect>),

@@ -177,8 +177,9 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
             rights.require(Action::ChangeSecret, &Object::at(Path::of(change.path.folder())))
         }
         OperatorAction::Network(_) => in_cluster(Action::ChangeNetworks),
-        OperatorAction::Grants(request) => {
-            rights.require(Action::ChangeGrants, &Object::at(request.change.path()))
+        OperatorAction::Grants(request) => state.policy.require_change(rights.subject(), &request.change),
+        OperatorAction::Team(request) => {
+            super::teams::authorize(&state.policy, rights.subject(), &request.change)
         }
     }
 }

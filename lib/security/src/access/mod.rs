@@ -15,6 +15,7 @@ mod path;
 mod record;
 mod rights;
 mod subject;
+mod team_change;
 mod team_paths;
 mod teams;
 #[cfg(test)]
@@ -31,6 +32,7 @@ pub use path::{PATH_LABEL, Path};
 pub use record::{AccessChange, AccessRecord};
 pub use rights::Rights;
 pub use subject::{SERVER_PRINCIPAL, Subject, TokenScope};
+pub use team_change::{TeamChange, TeamSettings};
 pub use teams::{TeamId, TeamRecord};
 pub use workload::{ForeignNetwork, PathPolicy, Restrictions, Rule, Violation, WorkloadPolicy, WrongRole};
 

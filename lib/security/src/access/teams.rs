@@ -83,7 +83,7 @@ impl AccessRecord {
     }
 
     /// Updates the records after a change. A team begins when it has a grant and a policy at the path of its name, and
-    /// lasts until it has neither. So the separate calls of older clients have the same result as `POST /teams`.
+    /// lasts until it has neither. So the separate calls of older clients have the same result as a single one.
     pub fn update_team_records(&mut self, now: Timestamp) {
         // The version keeps ids apart while the clock stands still.
         self.record_new_teams(now.micros().unsigned_abs().saturating_add(self.version));
@@ -106,7 +106,7 @@ impl AccessRecord {
     }
 
     /// Removes a team's members and grants, and all grants and policies at its path and below.
-    pub fn clear_team(&mut self, name: &str) {
+    pub(super) fn clear_team(&mut self, name: &str) {
         let path = Path::of(name);
         let holder = Who::Team(name.to_owned());
         self.grants.rows.retain(|row| row.who != holder && !path.covers(&row.path));

@@ -202,6 +202,14 @@ fn follow_teams(state: &mut State) {
     }
 }
 
+/// Releases the claims of a team that is deleted, so that a later team with its name has none of them.
+pub(super) fn release_all(state: &mut State, team: &Path) {
+    let before = state.claims.table.clone();
+    before.rows().filter(|row| team.covers(&row.holder.path)).for_each(|row| state.claims.table.remove(row));
+    frameworks::publish_changes(state, &before);
+    write(state, None);
+}
+
 /// Writes the changes of the table. An answer is sent when they are stored.
 fn write(state: &mut State, answer: Option<Effect>) {
     if state.claims.table.unwritten.is_empty() || state.has_stepped_down() {

@@ -94,7 +94,7 @@ impl Cluster {
             grants.map(|(who, role, path)| json!({"grant": {"who": who, "role": role, "path": path}}));
         for change in grants.into_iter().chain([json!({"revoke": {"who": "everyone", "path": "/"}})]) {
             let change = serde_json::from_value(change).unwrap();
-            let request = GrantsRequest { change, logins: Vec::new(), force: false };
+            let request = GrantsRequest { change, logins: Vec::new(), force: false, team: None };
             self.operate("ops", OperatorAction::Grants(request.into())).unwrap();
         }
     }

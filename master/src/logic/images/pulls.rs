@@ -147,6 +147,9 @@ impl State {
         is_supported: &dyn Fn(LinkId) -> bool,
     ) -> Result<PullOutcome, PullError> {
         let config = key.secret.as_deref().map(|name| self.pull_config(name, &key.path)).transpose()?;
+        let config = config.or_else(|| {
+            Resolver::new(&self.secrets, &self.policy.grants).registry_login(&key.image, &key.path)
+        });
         self.pulls.sweep(now);
         let id = self.pulls.id_of(key)?;
         let mut outcome = PullOutcome::default();
@@ -187,7 +190,7 @@ impl State {
     /// Resolves a secret as a launch at this path would.
     fn pull_config(&self, name: &str, path: &Path) -> Result<v1::secret::Value, PullError> {
         let reference = v1::secret::Reference { name: name.to_owned(), key: None };
-        let value = Resolver::new(&self.secrets).value(&reference, path);
+        let value = Resolver::new(&self.secrets, &self.policy.grants).value(&reference, path);
         let value = value.map_err(|update| PullError::Secret(update.message))?;
         Ok(v1::secret::Value { data: value.into() })
     }

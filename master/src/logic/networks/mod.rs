@@ -7,7 +7,7 @@
 
 mod addresses;
 pub(super) mod isolation;
-mod settings;
+pub(super) mod settings;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -143,7 +143,20 @@ pub(super) fn on_needs(state: &mut State, link: LinkId, message: link::NetworkNe
 pub(super) fn on_written(state: &mut State, round: NetworkRound) {
     state.networks.queue.is_writing = false;
     finish_round(state, round);
+    super::grants::resume_deferred(state);
     proceed(state);
+}
+
+/// Whether a round is being written, so that the table may be outdated.
+pub(super) fn is_writing(state: &State) -> bool {
+    state.networks.queue.is_writing
+}
+
+/// Writes the changes of a team as a round of their own. No other round may be in progress.
+pub(super) fn write_changes(state: &mut State, changes: Vec<NetworkChange>) {
+    if !changes.is_empty() {
+        write_round(state, NetworkRound { changes, ..NetworkRound::default() });
+    }
 }
 
 /// Continues with agents that were too many for an earlier step.
@@ -193,6 +206,10 @@ fn run_round(state: &mut State) {
     if round.changes.is_empty() {
         return finish_round(state, round);
     }
+    write_round(state, round);
+}
+
+fn write_round(state: &mut State, round: NetworkRound) {
     state.networks.queue.is_writing = true;
     let change = RegistryOperation::ChangeNetworks(round.changes.clone());
     state.persist(change, PendingWrite::Networks(Box::new(round)));

@@ -15,7 +15,10 @@ pub(crate) const MAX_NETWORKS: usize = 1000;
 const FIRST_VNI: u32 = 7_700_000;
 
 /// Decides on the creation. None if the network exists with these settings.
-pub(super) fn create(new: &NewNetwork, networks: &NetworkTable) -> Result<Option<NetworkChange>, CallError> {
+pub(in crate::logic) fn create(
+    new: &NewNetwork,
+    networks: &NetworkTable,
+) -> Result<Option<NetworkChange>, CallError> {
     let name = &new.name;
     if let Some(known) = networks.get(name) {
         if new.labels.iter().any(|(key, value)| known.labels.get(key) != Some(value)) {
@@ -56,7 +59,7 @@ pub(super) fn create(new: &NewNetwork, networks: &NetworkTable) -> Result<Option
 }
 
 /// Decides on the removal of a network. `hostname` looks up an agent's hostname.
-pub(super) fn remove(
+pub(in crate::logic) fn remove(
     networks: &NetworkTable,
     name: &str,
     hostname: impl Fn(&AgentId) -> String,

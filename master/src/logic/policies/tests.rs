@@ -309,7 +309,7 @@ fn a_policy_needs_a_role_that_the_master_allows() {
     let mut set = |role: &str| {
         let change = json!({"policy": {"path": "/new", "policy": {"role": role}}});
         let change = serde_json::from_value(change).unwrap();
-        let request = GrantsRequest { change, logins: Vec::new(), force: false };
+        let request = GrantsRequest { change, logins: Vec::new(), force: false, team: None };
         master.operate("marathon", OperatorAction::Grants(request.into()))
     };
     assert_refused(&set("new"), "--roles");

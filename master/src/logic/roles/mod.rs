@@ -8,6 +8,7 @@ mod validate;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{CowMap, OfferId, Role};
+use security::access::TeamChange;
 use wire::v1;
 
 pub use explain::{ExplainRequest, ExplainSubject, ExplainedPart, VisibleNames};
@@ -16,6 +17,7 @@ pub use table::{RoleChange, RoleConfig, RoleQuota, RoleTable};
 pub(crate) use usage::{RoleUsage, role_usage};
 pub(crate) use validate::check_stored;
 
+use super::call_error::CallError;
 use super::calls::OperatorCall;
 use super::ids::CallId;
 use super::offers;
@@ -143,6 +145,40 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: RoleAct
     let (role, config) = &changes[0];
     tracing::info!(%role, roles = changes.len(), "{} changes quota or weights: {config}", call.caller.name);
     write(state, RoleWrite { changes, call: Some(call.id), sets_weights });
+}
+
+/// Validates the effect of a team's change on its quota.
+pub(super) fn team_quota(
+    state: &State,
+    change: &TeamChange,
+    force: bool,
+) -> Result<Vec<RoleChange>, CallError> {
+    let Ok(role) = Role::new(change.name()) else { return Ok(Vec::new()) };
+    let settings = match change {
+        TeamChange::Create(settings) | TeamChange::Update(settings) => settings,
+        TeamChange::Delete { .. } => {
+            let own =
+                state.roles.planned.iter().filter(|(own, it)| own.is_within(&role) && it.quota.is_some());
+            return Ok(own
+                .map(|(own, it)| (own.clone(), RoleConfig { quota: None, weight: it.weight }))
+                .collect());
+        }
+    };
+    if !settings.changes_quota() {
+        return Ok(Vec::new());
+    }
+    let mut quota =
+        state.roles.planned.get(&role).and_then(|config| config.quota.clone()).unwrap_or_default();
+    quota.limits.retain(|name, _| !settings.clear_quota && !settings.quota.contains_key(name));
+    quota.limits.extend(settings.quota.iter().filter_map(|(name, limit)| Some((name.clone(), (*limit)?))));
+    validate::changes(state, RoleAction::UpdateQuota { configs: vec![quota.to_wire(&role)], force })
+}
+
+/// Writes the result of [`team_quota`].
+pub(super) fn write_changes(state: &mut State, changes: Vec<RoleChange>) {
+    if !changes.is_empty() {
+        write(state, RoleWrite { changes, call: None, sets_weights: false });
+    }
 }
 
 fn write(state: &mut State, write: RoleWrite) {

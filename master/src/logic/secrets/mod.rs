@@ -1,6 +1,7 @@
 //! Stored secrets: operators set and delete them, and launches get their values. Events, the state and the registry have
 //! them only encrypted. A value is decrypted only into a message that launches a task or pulls its image.
 
+mod registry_logins;
 mod resolve;
 #[cfg(test)]
 mod tests;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use model::secrets::SecretPath;
-use security::access::Path;
+use security::access::{AccessRecord, Path};
 use security::{Caller, Sealed, SecretsKeys};
 
 pub(super) use resolve::Resolver;
@@ -37,6 +38,20 @@ pub struct StoredSecret {
     /// When it was set, and by which principal; empty without authentication.
     pub changed: Timestamp,
     pub changed_by: String,
+}
+
+impl StoredSecret {
+    /// Why the secret is locked, if a deleted team has left it.
+    pub fn orphan_problem(&self, path: &SecretPath, grants: &AccessRecord) -> Option<String> {
+        let team = Path::of(path.folder()).top_level();
+        grants.is_of_deleted_team(&team, self.changed).then(|| {
+            format!(
+                "it belongs to a deleted team; set it again, or ask an admin to run `tepui team create {} \
+                 --adopt_secrets`",
+                &team.as_str()[1..]
+            )
+        })
+    }
 }
 
 pub type SecretTable = BTreeMap<SecretPath, Arc<StoredSecret>>;
@@ -180,11 +195,29 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, change: SecretC
     tracing::info!("{} {verb} the secret {}", call.caller.name, change.path);
     state.persist(
         RegistryOperation::ChangeSecret(change.clone()),
-        PendingWrite::Secret { change, call: call.id },
+        PendingWrite::Secret { change, call: Some(call.id) },
     );
 }
 
-pub(super) fn on_written(state: &mut State, change: &SecretChange, call: CallId) {
+/// Unlocks the secrets that a deleted team has left at a path.
+pub(super) fn adopt(state: &mut State, team: &Path) {
+    let table = state.secrets.table.clone();
+    for (path, secret) in table.iter().filter(|(path, _)| team.covers(&Path::of(path.folder()))) {
+        let is_changing = |write: &PendingWrite| matches!(write, PendingWrite::Secret { change, .. } if change.path == *path);
+        if secret.orphan_problem(path, &state.policy.grants).is_some()
+            && !state.writes.iter().any(is_changing)
+        {
+            let secret = Some(Arc::new(StoredSecret { changed: state.now, ..StoredSecret::clone(secret) }));
+            let change = SecretChange { path: path.clone(), secret };
+            state.persist(
+                RegistryOperation::ChangeSecret(change.clone()),
+                PendingWrite::Secret { change, call: None },
+            );
+        }
+    }
+}
+
+pub(super) fn on_written(state: &mut State, change: &SecretChange, call: Option<CallId>) {
     change.apply(Arc::make_mut(&mut state.secrets.table));
-    state.effects.push(Effect::Answer { call, outcome: Ok(()) });
+    state.effects.extend(call.map(|call| Effect::Answer { call, outcome: Ok(()) }));
 }

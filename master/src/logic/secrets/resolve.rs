@@ -5,7 +5,7 @@
 
 use model::TaskState;
 use model::secrets::{SecretPath, secrets_of_executor, secrets_of_task};
-use security::access::Path;
+use security::access::{AccessRecord, Path};
 use serde_json::Value;
 use wire::v1;
 use wire::v1::secret::Type;
@@ -20,7 +20,8 @@ const MAX_LAUNCH_BYTES: usize = 1 << 20;
 
 /// Resolves the secrets of one task, or of one group of tasks.
 pub(in crate::logic) struct Resolver<'a> {
-    secrets: &'a Secrets,
+    pub(super) secrets: &'a Secrets,
+    pub(super) grants: &'a AccessRecord,
     bytes: usize,
 }
 
@@ -30,14 +31,16 @@ fn failed(why: String) -> StatusUpdate {
 }
 
 impl<'a> Resolver<'a> {
-    pub fn new(secrets: &'a Secrets) -> Resolver<'a> {
-        Resolver { secrets, bytes: 0 }
+    pub fn new(secrets: &'a Secrets, grants: &'a AccessRecord) -> Resolver<'a> {
+        Resolver { secrets, grants, bytes: 0 }
     }
 
     /// Resolves the secrets of a task at a path, and those of its executor. The error is the task's status.
     pub fn resolve(&mut self, task: &mut v1::TaskInfo, user: Path) -> Result<(), StatusUpdate> {
         self.resolve_all(secrets_of_task(task), &user)?;
-        self.resolve_all(task.executor.as_mut().map(secrets_of_executor).unwrap_or_default(), &user)
+        self.resolve_all(task.executor.as_mut().map(secrets_of_executor).unwrap_or_default(), &user)?;
+        task.container.iter_mut().for_each(|container| self.add_registry_logins(container, &user));
+        Ok(())
     }
 
     fn resolve_all(&mut self, all: Vec<&mut v1::Secret>, user: &Path) -> Result<(), StatusUpdate> {
@@ -59,6 +62,10 @@ impl<'a> Resolver<'a> {
         // First, so that the task learns nothing about the secrets of others.
         path.check_use(user.as_str())
             .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why))?;
+        if let Some(why) = self.secrets.table.get(&path).and_then(|it| it.orphan_problem(&path, self.grants))
+        {
+            return Err(failed(super::unreadable(&path, &why)));
+        }
         let value = self.secrets.open(&path).map_err(failed)?;
         self.bytes += value.len();
         if self.bytes > MAX_LAUNCH_BYTES {

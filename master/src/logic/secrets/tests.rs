@@ -80,7 +80,9 @@ fn the_number_of_secrets_is_limited() {
 #[test]
 fn secrets_are_resolved_at_launch_and_redacted_back_to_references() {
     let secrets = secrets(&[("/shop/db", b"hush"), ("/large", &[0; 200_000])]);
-    let resolve = |task: &mut v1::TaskInfo, path: &str| Resolver::new(&secrets).resolve(task, Path::of(path));
+    let resolve = |task: &mut v1::TaskInfo, path: &str| {
+        Resolver::new(&secrets, &Default::default()).resolve(task, Path::of(path))
+    };
     let mut resolved = task(&["shop/db"]);
     resolve(&mut resolved, "/shop/web").unwrap();
     assert!(wire::json::to_string(&resolved).contains("aHVzaA=="));

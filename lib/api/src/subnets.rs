@@ -1,38 +1,17 @@
 //! Chooses the subnet of a team's or a stack's overlay network.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use core::net::Ipv4Addr;
 
-use anyhow::Context as _;
-use client::{Master, Vips};
 use model::networks::Subnet;
-use model::overview::Networks;
 
 /// Prefix length of a team's subnet: 4,094 addresses.
-const TEAM_PREFIX: u8 = 20;
+pub const TEAM_PREFIX: u8 = 20;
 /// The ranges from which subnets are taken, in this order. The first one follows the bridge network's 10.215.0.0/16.
 const POOLS: [(Ipv4Addr, u8); 3] = [
     (Ipv4Addr::new(10, 216, 0, 0), 13),
     (Ipv4Addr::new(10, 224, 0, 0), 11),
     (Ipv4Addr::new(100, 64, 0, 0), 10),
 ];
-
-/// A subnet for a team that overlaps none of those that are [`taken`].
-pub(super) async fn choose(master: &Master, networks: &Networks) -> anyhow::Result<Subnet> {
-    let free = first_free(&taken(master, networks).await?, TEAM_PREFIX);
-    free.context("no subnet is free for the team's network; give one with --subnet")
-}
-
-/// The subnets of the networks, the range of the VIPs, and the agents' addresses.
-pub async fn taken(master: &Master, networks: &Networks) -> anyhow::Result<Vec<Subnet>> {
-    let vips: Vips = master.get("/virtual_addresses").await?;
-    let ranges = networks.networks.iter().map(|network| network.subnet.as_str()).chain([vips.range.as_str()]);
-    let agents = master.agents().await?;
-    let hosts = agents.iter().filter_map(|agent| match agent.pid.rsplit('@').next()?.parse().ok()? {
-        SocketAddr::V4(address) => Some(Subnet::around(*address.ip(), 32)),
-        SocketAddr::V6(_) => None,
-    });
-    Ok(ranges.filter_map(|range| range.parse().ok()).chain(hosts).collect())
-}
 
 /// The first subnet of the pools with this prefix length that overlaps none of `taken`.
 pub fn first_free(taken: &[Subnet], length: u8) -> Option<Subnet> {

@@ -1,0 +1,37 @@
+//! `POST /access/teams`: creates, changes and deletes a team.
+
+use security::Caller;
+use security::access::{TeamChange, TeamSettings};
+use serde_json::json;
+
+use super::{Api, ErrorResponse, HttpRequest, operator, query_of};
+use crate::logic::{OperatorAction, TeamRequest};
+
+const EXAMPLE: &str = r#"{"create": {"name": "shop", "add": ["anna"], "quota": {"cpus": 4}}}"#;
+
+pub(super) async fn change(api: &Api, request: HttpRequest, caller: &Caller) -> Result<(), ErrorResponse> {
+    let force = query_of(request.uri()).get("force") == Some("true");
+    let change: TeamChange = api.read_json(request, EXAMPLE).await?;
+    serving::audit::set_target([match &change {
+        TeamChange::Create(settings) => format!("create team {}", describe(settings)),
+        TeamChange::Update(settings) => format!("update team {}", describe(settings)),
+        TeamChange::Delete { name } => format!("delete team {name}"),
+    }]);
+    let request = TeamRequest {
+        change,
+        logins: api.guard.authenticator().principals(),
+        followers: api.followers.names(),
+        has_anonymous_followers: api.followers.has_anonymous(),
+        force,
+    };
+    operator::operate(api, OperatorAction::Team(request.into()), caller.clone()).await.map(drop)
+}
+
+/// The team's name, and the settings that are given.
+fn describe(settings: &TeamSettings) -> String {
+    let unchanged = json!(TeamSettings { name: settings.name.clone(), ..TeamSettings::default() });
+    let all = json!(settings);
+    let given =
+        all.as_object().into_iter().flatten().filter(|(key, value)| unchanged[key.as_str()] != **value);
+    given.fold(settings.name.clone(), |text, (key, value)| format!("{text} {key}={value}"))
+}

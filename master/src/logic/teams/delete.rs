@@ -1,0 +1,51 @@
+//! The conditions for deleting a team: its tasks would lose their policy, and a namesake would get its data.
+
+use std::collections::BTreeSet;
+
+use security::access::Path;
+
+use super::{named, tasks_at};
+use crate::logic::call_error::CallError;
+use crate::logic::state::State;
+
+/// Requires that a team has no tasks, reservations or volumes, and unless `force` that all agents have confirmed it.
+pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(), CallError> {
+    let path = Path::of(name);
+    let remaining: Vec<String> =
+        tasks_at(state, &path).chain(reserved(state, &path).into_iter().rev()).collect();
+    if !remaining.is_empty() {
+        let why = format!("the team {name} still has {}; remove them first", named(&remaining));
+        return Err(CallError::Conflict(why));
+    }
+    let agents = &state.agents;
+    let silent = agents.values().filter(|agent| agent.link.is_none() || agent.silent_since.is_some());
+    let absent = silent
+        .map(|agent| &agent.facts.id)
+        .chain(agents.recovered().keys())
+        .chain(agents.unreachable().keys());
+    let absent: Vec<String> = absent.map(|agent| agents.display_name(agent)).collect();
+    if !absent.is_empty() && !force {
+        return Err(CallError::Conflict(format!(
+            "the team {name} may have tasks or volumes on agents that don't respond: {}. Wait for them, remove them \
+             with `tepui agents remove`, or give --force",
+            named(&absent)
+        )));
+    }
+    Ok(())
+}
+
+/// Describes the persistent volumes and dynamic reservations of a path's roles.
+fn reserved(state: &State, path: &Path) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for agent in state.agents.values() {
+        let host = &agent.facts.info.hostname;
+        for resource in agent.total.iter().filter(|it| path.covers(&Path::of(it.reserved_for().as_str()))) {
+            if let Some(volume) = resource.volume_id() {
+                found.insert(format!("volume {} on {host}", volume.escape_debug()));
+            } else if resource.is_dynamically_reserved() {
+                found.insert(format!("reservations on {host}"));
+            }
+        }
+    }
+    found
+}

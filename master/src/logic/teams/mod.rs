@@ -1,0 +1,134 @@
+//! Creates, changes and deletes teams.
+//!
+//! A call is validated as a whole. Its writes of quota, network, claims and grants are then requested in one step, and
+//! the registrar stores the writes of a step together.
+
+mod close;
+mod delete;
+mod network;
+pub(super) mod restrict;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use security::access::{AccessPolicy, AccessRecord, Action, Denied, Object, Path, Subject, TeamChange};
+
+use super::call_error::CallError;
+use super::calls::OperatorCall;
+use super::event::OperatorAction;
+use super::networks::{self, NetworkChange};
+use super::roles::{self, RoleChange};
+use super::state::State;
+use super::{claims, grants, secrets};
+
+/// An operator's change of a team.
+#[derive(Clone, Debug)]
+pub struct TeamRequest {
+    pub change: TeamChange,
+    /// Principals that can authenticate at this master.
+    pub logins: Vec<String>,
+    /// The principals of the servers that follow an open cluster, and whether some have none.
+    pub followers: BTreeSet<String>,
+    pub has_anonymous_followers: bool,
+    /// Whether to accept a quota below the team's use, clients that lose their rights, and absent agents.
+    pub force: bool,
+}
+
+/// A validated change.
+struct Plan {
+    grants: AccessRecord,
+    quota: Vec<RoleChange>,
+    networks: Vec<NetworkChange>,
+}
+
+/// Requires an admin of the cluster, or for a change of members an admin of the team.
+pub(super) fn authorize(policy: &AccessPolicy, author: &Subject, change: &TeamChange) -> Result<(), Denied> {
+    match change {
+        TeamChange::Update(settings) if settings.is_only_about_members() => {
+            policy.require_team_admin(author, &settings.name)
+        }
+        _ => policy.require(author, Action::ChangeGrants, &Object::cluster()),
+    }
+}
+
+pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<TeamRequest>) {
+    if networks::is_writing(state) {
+        return grants::defer(state, call, OperatorAction::Team(request));
+    }
+    let plan = match plan(state, &call.caller.subject(), &request) {
+        Ok(plan) => plan,
+        Err(error) => return state.answer(call.id, Err(error)),
+    };
+    let change = serde_json::to_string(&request.change).unwrap_or_default();
+    tracing::info!("{} changes a team: {change}", call.caller.name);
+    roles::write_changes(state, plan.quota);
+    networks::write_changes(state, plan.networks);
+    let path = Path::of(request.change.name());
+    match &request.change {
+        TeamChange::Delete { .. } => claims::release_all(state, &path),
+        TeamChange::Create(settings) | TeamChange::Update(settings) => {
+            if settings.adopt_secrets {
+                secrets::adopt(state, &path);
+            }
+        }
+    }
+    grants::write(state, plan.grants, call.id);
+}
+
+fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, CallError> {
+    let before = grants::latest(state);
+    authorize(&before, author, &request.change)?;
+    let name = request.change.name();
+    if !matches!(request.change, TeamChange::Create(_)) && !before.grants.team_records.contains_key(name) {
+        return Err(CallError::UnknownTeam(name.escape_debug().take(100).collect()));
+    }
+    let mut draft = AccessRecord::clone(&before.grants);
+    draft.apply_team(&request.change).map_err(|why| CallError::Invalid(why.to_string()))?;
+    let networks = match &request.change {
+        TeamChange::Create(settings) => {
+            grants::check_role(state, name)?;
+            close::close(state, &mut draft, author, request)?;
+            network::create(state, name, settings.subnet.as_deref())?
+        }
+        TeamChange::Update(settings) if settings.subnet.is_some() => {
+            return Err(CallError::Invalid("the subnet of a team can't be changed".to_owned()));
+        }
+        TeamChange::Update(_) => Vec::new(),
+        TeamChange::Delete { .. } => {
+            delete::require_idle(state, name, request.force)?;
+            network::remove(state, name, &before.grants)?
+        }
+    };
+    let quota = roles::team_quota(state, &request.change, request.force)?;
+    if !quota.is_empty() {
+        state.policy.require(author, Action::UpdateQuota, &Object::role(name))?;
+    }
+    draft.update_team_records(state.now);
+    let grants = before.grants.commit(draft, author, &request.logins).map_err(CallError::Invalid)?;
+    if !request.force {
+        grants::check_frameworks(state, &before, &grants)?;
+    }
+    Ok(Plan { grants, quota, networks })
+}
+
+/// Describes the unfinished tasks that are at a path or use its role, including unreachable ones.
+fn tasks_at<'a>(state: &'a State, path: &'a Path) -> impl Iterator<Item = String> + 'a {
+    let unfinished = state.tasks.all().filter(|task| !task.latest_state.is_terminal());
+    let own = unfinished.filter(move |task| {
+        let framework = state.frameworks.get(&task.framework);
+        framework.is_some_and(|framework| path.covers(&task.object(&framework.info).path))
+            || task.role().is_some_and(|role| path.covers(&Path::of(role.as_str())))
+    });
+    own.map(|task| format!("task {}", task.id.as_str().escape_debug()))
+}
+
+/// The first few of some names, for a message.
+fn named(names: &[String]) -> String {
+    const MAX_NAMED: usize = 10;
+    let first = names[..names.len().min(MAX_NAMED)].join(", ");
+    match names.len().saturating_sub(MAX_NAMED) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}

@@ -1,0 +1,56 @@
+//! The overlay network of a team or another restricted path.
+
+use core::net::SocketAddrV4;
+
+use api::subnets::{TEAM_PREFIX, first_free};
+use model::networks::Subnet;
+use model::overview::OverlayNetwork;
+use security::access::{AccessRecord, Path};
+
+use crate::logic::call_error::CallError;
+use crate::logic::networks::{NetworkChange, NewNetwork, settings};
+use crate::logic::state::State;
+
+/// Creates a network unless it exists. Another subnet for an existing one is refused.
+pub(super) fn create(
+    state: &State,
+    name: &str,
+    subnet: Option<&str>,
+) -> Result<Vec<NetworkChange>, CallError> {
+    let subnet = match subnet {
+        Some(subnet) => subnet.to_owned(),
+        None if state.networks.table.contains_key(name) => return Ok(Vec::new()),
+        None => free_subnet(state)?.to_string(),
+    };
+    let wanted = OverlayNetwork { name: name.to_owned(), subnet, ..OverlayNetwork::default() };
+    let new = NewNetwork::parse(&wanted).map_err(|why| CallError::Invalid(why.to_string()))?;
+    Ok(settings::create(&new, &state.networks.table)?.into_iter().collect())
+}
+
+/// A subnet that overlaps no network, no VIP and no agent's address.
+fn free_subnet(state: &State) -> Result<Subnet, CallError> {
+    let addresses =
+        state.agents.values().filter_map(|agent| agent.facts.address.parse::<SocketAddrV4>().ok());
+    let mut taken: Vec<Subnet> = addresses.map(|address| Subnet::around(*address.ip(), 32)).collect();
+    taken.extend(state.networks.table.values().map(|network| network.subnet));
+    taken.extend(state.settings.virtual_addresses);
+    first_free(&taken, TEAM_PREFIX).ok_or_else(|| {
+        CallError::Conflict("no subnet is free for the team's network; give one with --subnet".to_owned())
+    })
+}
+
+/// Removes a team's network, unless another path's policy lists it.
+pub(super) fn remove(
+    state: &State,
+    name: &str,
+    grants: &AccessRecord,
+) -> Result<Vec<NetworkChange>, CallError> {
+    let path = Path::of(name);
+    let listing = grants.policies.iter().filter(|(_, policy)| policy.networks.iter().any(|it| it == name));
+    let is_own = listing.map(|(at, _)| path.covers(at)).reduce(|a, b| a && b).unwrap_or(false);
+    if !is_own || !state.networks.table.contains_key(name) {
+        return Ok(Vec::new());
+    }
+    let removal = settings::remove(&state.networks.table, name, |agent| state.agents.display_name(agent));
+    removal.map(|change| vec![change]).map_err(|why| CallError::NetworkInUse(why.to_string()))
+}

@@ -1,0 +1,58 @@
+//! Restricted by default: in a cluster with teams, a grant at a path without a workload policy creates one.
+
+use security::access::{AccessRecord, Grant, Path, Role, TeamChange, WorkloadPolicy};
+
+use super::{named, network, tasks_at};
+use crate::logic::call_error::CallError;
+use crate::logic::networks::{MAX_NETWORKS, NetworkChange};
+use crate::logic::state::State;
+
+/// Adds the policy for a new grant to a draft, and returns the change that creates the policy's network.
+///
+/// # Errors
+/// The policy would also restrict existing users or workloads, so an admin must decide.
+pub(in crate::logic) fn restrict(
+    state: &State,
+    draft: &mut AccessRecord,
+    grant: &Grant,
+) -> Result<Vec<NetworkChange>, CallError> {
+    let path = &grant.path;
+    let is_affected = |row: &&Grant| {
+        let overlaps = path.covers(&row.path) || !row.path.is_root() && row.path.covers(path);
+        overlaps && row.role >= Role::Edit && draft.restrictions_at(&row.path).is_none()
+    };
+    let grants = draft.rows.iter().filter(is_affected).map(|row| format!("the grant '{row}'"));
+    let affected: Vec<String> = grants.chain(tasks_at(state, path)).collect();
+    if !affected.is_empty() {
+        return Err(CallError::Conflict(format!(
+            "{path} has no workload policy, so {} would be root on the agents, and a new policy would also restrict {}. \
+             An admin of the cluster must choose first: `tepui policy set {path}`, or `tepui policy set {path} \
+             --unrestricted`",
+            grant.who,
+            named(&affected)
+        )));
+    }
+    let name = network_name(state, draft, path);
+    let changes = network::create(state, &name, None)?;
+    draft.policies.insert(path.clone(), WorkloadPolicy { networks: vec![name], ..WorkloadPolicy::default() });
+    draft.unrestricted.retain(|exempt| !path.covers(exempt));
+    Ok(changes)
+}
+
+/// The name of the top-level path, with a number if others have a network of that name.
+fn network_name(state: &State, grants: &AccessRecord, path: &Path) -> String {
+    let top = path.top_level();
+    let own = Some(&top.as_str()[1..]).filter(|name| TeamChange::check_name(&format!("{name}-1000")).is_ok());
+    let base = own.unwrap_or("restricted");
+    let is_usable = |name: &String| {
+        let is_listed = grants.policies.values().any(|policy| policy.networks.contains(name));
+        let is_cni = state.networks.needs.values().any(|needs| needs.cni_networks().contains(name));
+        TeamChange::check_name(name).is_ok()
+            && grants.check_network(path, name).is_ok()
+            && !is_cni
+            && (is_listed || !state.networks.table.contains_key(name))
+    };
+    let numbered = (2..=MAX_NETWORKS).map(|number| format!("{base}-{number}"));
+    let mut names = std::iter::once(base.to_owned()).chain(numbered);
+    names.find(is_usable).unwrap_or_else(|| format!("{base}-0"))
+}

@@ -1,0 +1,1 @@
+//! Tests of teams with a whole master and its registry.
