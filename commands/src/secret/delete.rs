@@ -19,7 +19,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (path, as_json) = (path_of(matches)?, flags.json()?);
+    let (path, as_json) = (path_of(flags, matches)?, flags.json()?);
     send(flags, &HttpRequest { method: Method::DELETE, ..HttpRequest::get(format!("{PATH}{path}")) })?;
     finish(print::result(as_json, &json!({"deleted": path.as_str()}), &format!("{path}: deleted")))
 }

@@ -28,10 +28,24 @@ fn path_argument() -> Arg {
     Arg::new("path").required(true).value_name("PATH").help("Path of the secret, such as /shop/db-password")
 }
 
-fn path_of(matches: &ArgMatches) -> Result<SecretPath, CommandError> {
-    matches.get_one::<String>("path").map_or("", String::as_str).parse::<SecretPath>().map_err(usage)
+/// The secret's path. A member's plain name is in their team.
+fn path_of(flags: &Flags, matches: &ArgMatches) -> Result<SecretPath, CommandError> {
+    let given = matches.get_one::<String>("path").map_or("", String::as_str);
+    let path = given.parse::<SecretPath>().map_err(usage)?;
+    if given.contains('/') {
+        return Ok(path);
+    }
+    // The next request explains a failure.
+    let homes = with_master(flags, async |master| Ok(master.default_paths().await.unwrap_or_default()))?;
+    match homes.as_slice() {
+        [] => Ok(path),
+        [home] => format!("{home}{path}").parse::<SecretPath>().map_err(usage),
+        [first, ..] => {
+            Err(usage(format!("you are in several teams; give the whole path, such as {first}{path}")))
+        }
+    }
 }
 
-fn send(flags: &Flags, request: &HttpRequest) -> Result<HttpResponse, CommandError> {
+pub fn send(flags: &Flags, request: &HttpRequest) -> Result<HttpResponse, CommandError> {
     with_master(flags, async |master| Ok(master.send(request, "secrets").await?))
 }

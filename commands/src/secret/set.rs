@@ -49,7 +49,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ));
     }
     forbid_core_files();
-    let (path, as_json) = (path_of(matches)?, flags.json()?);
+    let (path, as_json) = (path_of(flags, matches)?, flags.json()?);
     let value = read_value(flags, &path)?;
     if value.is_empty() {
         return Err(usage(format!("the value is empty; {path} is unchanged")));

@@ -17,6 +17,7 @@ mod networks;
 mod placement;
 mod plan;
 mod prepare;
+mod pull_secret;
 mod removal;
 mod rollout;
 mod secrets;
@@ -62,6 +63,8 @@ model::flags! {
         dynamic_ports: bool,
         /// Compose: memory limit of services without one, in MB or as a size such as 1G. Default: unlimited.
         default_memory_limit: Option<String>,
+        /// Secret with Docker's config.json for pulling the images, instead of that of `tepui image login`.
+        pull_secret: Option<String>,
     }
 
     /// Flags of `apply` and `delete`.

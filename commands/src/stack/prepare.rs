@@ -9,6 +9,7 @@ use command_line::invocation::CommandError;
 use compose::stack::{Kind, Stack};
 use compose::translate::{self, stack_name, translate};
 use compose::{Location, Node, Project};
+use model::secrets::SecretPath;
 use security::access::Rule;
 
 use super::agents::{self, AgentState};
@@ -36,6 +37,7 @@ pub(super) struct Options {
     pub strict: bool,
     pub dynamic_ports: bool,
     pub default_memory_limit: Option<f64>,
+    pub pull_secret: Option<SecretPath>,
 }
 
 impl Options {
@@ -46,7 +48,9 @@ impl Options {
             let amount = parse_amount("mem", text).ok().filter(|amount| *amount > 0.0);
             amount.ok_or_else(|| limit.invalid_value(text, "expected MB, or a size such as 512M or 2G"))
         };
+        let pull_secret = own.pull_secret.text().map(str::parse::<SecretPath>).transpose();
         Ok(Options {
+            pull_secret: pull_secret.map_err(|why| own.pull_secret.invalid_value("…", &why.to_string()))?,
             prune: own.prune.get()?,
             volumes: false,
             adopt: own.adopt.get()?,
@@ -147,7 +151,7 @@ fn disabled(project: &Project, name: &str) -> BTreeSet<Key> {
 
 /// Validates the stack and compares it with the cluster. Prints the warnings, and fails with all errors.
 pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -> anyhow::Result<Plan> {
-    let snapshot = Snapshot::fetch(clients).await?;
+    let mut snapshot = Snapshot::fetch(clients).await?;
     let agents = match &source {
         Source::Native(_) if !options.volumes => Vec::new(),
         _ => agents::fetch(&clients.master, true).await?,
@@ -155,6 +159,10 @@ pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -
     let is_compose = matches!(source, Source::Compose(_));
     let Defined { mut stack, nodes, disabled, files, passwords, mut findings } =
         define(clients, &snapshot, source, options, &agents).await?;
+    snapshot.match_job_names(&stack);
+    if let Some(secret) = &options.pull_secret {
+        super::pull_secret::add(&mut stack, secret);
+    }
     snapshot.check_jobs(&stack, options.prune)?;
     plan::check_ownership(&stack, &snapshot, options.adopt, &mut findings);
     plan::keep_counts(&mut stack, &snapshot);

@@ -47,7 +47,10 @@ pub(super) async fn resolve(
     if stack.secrets.is_empty() && stack.external_secrets.is_empty() {
         return Ok(Vec::new());
     }
-    let mut known = list(master).await?;
+    // Entries that a deleted team has left are locked, and are set again.
+    let all = master.get::<SecretList>(PATH).await?.secrets.into_iter();
+    let usable = all.filter(|secret| secret.problem.is_none() || without_digest(&secret.path).is_none());
+    let mut known: BTreeSet<String> = usable.map(|secret| secret.path).collect();
     for missing in stack.external_secrets.iter().filter(|secret| !known.contains(&secret.path)) {
         let path = &missing.path;
         let why = format!("there is no secret {path}; create it with `tepui secret set {path}`");

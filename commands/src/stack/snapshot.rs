@@ -112,6 +112,22 @@ impl Snapshot {
         Ok(snapshot)
     }
 
+    /// Files the stack's jobs under their names in the files. Chronos lists a job as `TEAM.NAME` if its name belongs to
+    /// another team.
+    pub fn match_job_names(&mut self, stack: &Stack) {
+        for job in stack.objects.iter().filter(|object| object.kind == Kind::Job) {
+            let group = job.definition["group"].as_str().unwrap_or(&stack.name);
+            let team = group.trim_start_matches('/').split('/').next().unwrap_or_default();
+            let listed = Key::new(Kind::Job, &format!("{team}.{}", job.id));
+            if self.objects.get(&listed).is_some_and(|it| it.owner() == Some(&stack.name))
+                && stack.objects.iter().all(|other| Key::of(other) != listed)
+                && let Some(deployed) = self.objects.remove(&listed)
+            {
+                self.objects.insert(Key::of(job), deployed);
+            }
+        }
+    }
+
     /// Fails if the stack has jobs, but there is no Chronos. `removes`: the command looks for jobs to remove.
     pub fn check_jobs(&self, stack: &Stack, removes: bool) -> anyhow::Result<()> {
         match &self.chronos_error {

@@ -1,7 +1,10 @@
 //! Admission checks for a team's workloads: its workload policy, and its share of the store.
 
+use model::docker::{NetworkError, Parameters, resolve_network};
+use model::named_volumes::{NamedVolume, VolumeError, named_source};
 use model::networks::wanted;
 use security::access::{AccessRecord, Action, ForeignNetwork, Path, Rights, Role, Violation};
+use wire::v1;
 
 use crate::LaunchInfo;
 
@@ -19,25 +22,47 @@ pub enum Forbidden {
     Rule(#[from] Violation),
     #[error(transparent)]
     Network(#[from] ForeignNetwork),
+    #[error(transparent)]
+    NetworkSettings(#[from] NetworkError),
+    #[error(transparent)]
+    Volume(#[from] VolumeError),
 }
 
 impl LaunchInfo {
     /// Applies the checks of workload policies that the master makes when this is launched at a path.
     pub fn check_policy(&self, grants: &AccessRecord, path: &Path) -> Result<(), Forbidden> {
-        if let Some(restrictions) = grants.restrictions_at(path) {
-            match &self.executor {
-                Some(executor) => restrictions.check_group(executor, &self.tasks)?,
-                None => self.tasks.iter().try_for_each(|task| restrictions.check_task(task))?,
-            }
-            restrictions.check_memory(self.executor.as_ref(), &self.tasks)?;
+        // The master also turns Docker's parameters into a network first.
+        let is_listed =
+            |name: &str| grants.policies.values().flat_map(|it| &it.networks).any(|it| it == name);
+        let mut tasks = self.tasks.clone();
+        let mut errors = Vec::new();
+        for container in tasks.iter_mut().flat_map(|task| &mut task.container) {
+            errors.extend(resolve_network(container, is_listed).err());
         }
         let of_executor = self.executor.iter().map(|executor| executor.container.as_ref());
-        let containers = of_executor.chain(self.tasks.iter().map(|task| task.container.as_ref()));
+        let containers = of_executor.chain(tasks.iter().map(|task| task.container.as_ref()));
+        if let Some(restrictions) = grants.restrictions_at(path) {
+            match &self.executor {
+                Some(executor) => restrictions.check_group(executor, &tasks)?,
+                None => tasks.iter().try_for_each(|task| restrictions.check_task(task))?,
+            }
+            restrictions.check_memory(self.executor.as_ref(), &tasks)?;
+            containers.clone().flatten().try_for_each(|container| check_volumes(container, path))?;
+            errors.into_iter().try_for_each(Err)?;
+        }
         for interface in containers.flat_map(wanted) {
             grants.check_network(path, &interface.network)?;
         }
         Ok(())
     }
+}
+
+/// Requires that the named volumes of a container, including those in Docker's parameters, are for its path.
+fn check_volumes(container: &v1::ContainerInfo, path: &Path) -> Result<(), VolumeError> {
+    let of_parameters = Parameters::of(Some(container)).map(|all| all.run.volumes).unwrap_or_default();
+    let sources = container.volumes.iter().chain(&of_parameters).filter_map(named_source);
+    let mut named = sources.filter_map(|source| NamedVolume::from_wire(source).ok());
+    named.try_for_each(|volume| volume.path(path.as_str(), "/").map(drop))
 }
 
 /// The outermost paths at which a client has the role `edit` or `admin`.

@@ -93,6 +93,11 @@ impl Master {
         }
     }
 
+    /// The paths at which the caller's plain names resolve: usually that of their team, or `/`.
+    pub async fn default_paths(&self) -> Result<Vec<security::access::Path>> {
+        Ok(self.get::<crate::Permissions>("/access/may").await?.default_paths.unwrap_or_default())
+    }
+
     pub async fn networks<T: Response>(&self) -> Result<T> {
         self.send_to_networks(&HttpRequest::get("/networks")).await
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::resources::{Amount, Ranges};
 use model::{AgentId, Resource, TaskId};
 use scheduling::records::encode;
-use scheduling::teams::{TeamUsage, editable_paths, limited_team};
+use scheduling::teams::{TeamUsage, limited_team};
 use scheduling::{Agent, LaunchInfo};
 use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::Value;
@@ -36,11 +36,12 @@ impl Admission<'_> {
     /// The default group of a definition: the group of the job that it replaces, or else the client's only team.
     pub fn default_group(&self, name: &JobName) -> Option<String> {
         let may = |action, path: String| self.rights.may(action, &Object::at(Path::of(&path)));
-        if let Some(known) = self.view.jobs.get(name).filter(|job| may(Action::ViewApp, job.spec.path(name)))
+        let name = &self.resolve(name);
+        if let Some(known) = self.view.jobs.get(name).filter(|job| may(Action::EditApp, job.spec.path(name)))
         {
             return Some(known.spec.group.clone());
         }
-        let paths = editable_paths(self.rights);
+        let paths = self.grants.default_paths(self.rights.subject(), &self.rights.roles());
         let [only] = paths.as_slice() else { return None };
         let is_team =
             self.grants.restrictions_at(only).is_some() && !may(Action::EditApp, format!("/{name}"));

@@ -26,10 +26,6 @@ fn no_method() -> Refusal {
     Refusal::new(405, "this method is not allowed here")
 }
 
-fn job_name(name: &str) -> Result<JobName, Refusal> {
-    JobName::new(name).map_err(|_| Refusal::unknown_job(name))
-}
-
 impl Api {
     pub(super) async fn change(&self, request: &ApiRequest, route: Route) -> Result<Response, Refusal> {
         let is_only =
@@ -44,9 +40,9 @@ impl Api {
                 return if is_dry_run { response.map_err(Refusal::with_details) } else { response };
             }
             _ if is_dry_run => return Err(Refusal::bad("this request has no dry run; nothing was changed")),
-            ("DELETE", Route::Job(name)) => request.submit(Request::Delete(job_name(name)?)).await?,
+            ("DELETE", Route::Job(name)) => request.submit(Request::Delete(request.job_name(name)?)).await?,
             ("PUT" | "POST", Route::Job(name)) => {
-                let name = job_name(name)?;
+                let name = request.job_name(name)?;
                 let has_line = request.view().jobs.get(&name).is_some_and(|job| job.spec.task.shell);
                 let arguments = request.arguments(has_line);
                 let run = Request::Run(name.clone(), arguments.clone());
@@ -58,7 +54,9 @@ impl Api {
                 request.submit(run).await?;
             }
             ("PUT" | "POST", Route::Success(name)) => return request.mark_success(name).await,
-            ("DELETE", Route::KillTasks(name)) => request.submit(Request::KillTasks(job_name(name)?)).await?,
+            ("DELETE", Route::KillTasks(name)) => {
+                request.submit(Request::KillTasks(request.job_name(name)?)).await?
+            }
             // Only job types that this scheduler refuses report progress.
             (_, Route::Progress) => return Err(Refusal::bad("task progress is not supported")),
             (_, Route::TaskStatus) => return Err(Refusal::bad("asynchronous tasks are not supported")),
@@ -79,7 +77,8 @@ impl Api {
         {
             body["group"] = group.into();
         }
-        let (name, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
+        let (given, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
+        let name = admission.assign_names(&given, &mut definition.spec);
         // A client that may not make the change learns nothing about the policy there.
         let mut checked = definition.clone();
         if is_dry_run {
@@ -92,7 +91,12 @@ impl Api {
             definition.spec.role = self.has_quota(&role).await.unwrap_or_else(is_in_use).then_some(role);
         }
         admission.admit(&name, &mut definition, &body)?;
-        let warnings = ignored(&body, &self.config.defaults, request.now);
+        let mut warnings = ignored(&body, &self.config.defaults, request.now);
+        if name != given && !is_dry_run && !view.jobs.contains(&name) {
+            warnings.push(format!(
+                "the name {given} belongs to another team, so the job is listed as {name}; both names work"
+            ));
+        }
         if is_dry_run {
             let mut response = ok(&json!({
                 "name": name.as_str(),
@@ -123,6 +127,11 @@ impl ApiRequest {
         Admission { view, grants: &self.grants, rights: &self.rights }
     }
 
+    fn job_name(&self, name: &str) -> Result<JobName, Refusal> {
+        let given = JobName::new(name).map_err(|_| Refusal::unknown_job(name))?;
+        Ok(self.admission(&self.leader.view()).resolve(&given))
+    }
+
     /// `?arguments=a b`, or each by itself: `?argument=a&argument=b`. Chronos has only the first form, in which a
     /// semicolon would end the command. For a shell command they are appended to it.
     fn arguments(&self, has_line: bool) -> Option<Vec<String>> {
@@ -141,7 +150,7 @@ impl ApiRequest {
 
     /// `PUT /job/success/{name}`. Chronos: the response says whether the job exists.
     async fn mark_success(&self, name: &str) -> Result<Response, Refusal> {
-        let is_done = match JobName::new(name) {
+        let is_done = match self.job_name(name) {
             Ok(job) if self.view().jobs.contains(&job) => {
                 let unknown = Refusal::from(RequestError::NoSuchJob(job.clone()));
                 match self.submit(Request::MarkSuccess(job)).await {
@@ -157,7 +166,7 @@ impl ApiRequest {
     pub(super) fn show(&self, route: &Route) -> Result<Response, Refusal> {
         let view = self.view();
         let one = |name: &str, show: fn(&View, &JobName, &JobState) -> Value| {
-            let known = job_name(name)?;
+            let known = self.job_name(name)?;
             let job = view.jobs.get(&known).ok_or_else(|| Refusal::unknown_job(name))?;
             Ok(ok(&show(&view, &known, job)))
         };

@@ -7,6 +7,7 @@ pub mod admission;
 mod jobs;
 pub mod json;
 mod metrics;
+mod names;
 mod permissions;
 pub mod refusal;
 mod routes;

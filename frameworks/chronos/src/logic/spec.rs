@@ -50,6 +50,9 @@ pub struct Spec {
     /// The role of its team, whose quota covers it; `None` uses the scheduler's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
+    /// Whether the job is stored as `TEAM.NAME`, because its name belongs to another team.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_qualified: bool,
     pub task: TaskSpec,
     #[serde(default)]
     pub about: About,
@@ -58,6 +61,8 @@ pub struct Spec {
 impl Spec {
     /// The path of the job with this name, for permissions.
     pub fn path(&self, name: &JobName) -> String {
+        let plain = name.as_str().split_once('.').filter(|_| self.is_qualified);
+        let name = plain.map_or(name.as_str(), |(_, plain)| plain);
         format!("{}/{name}", self.group)
     }
 

@@ -84,7 +84,8 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String])
         if let Err(why) = path.check_use(id.as_str()) {
             return Some(why.to_string());
         }
-        match listed.iter().find(|secret| secret["path"] == path.as_str()) {
+        let find = |path: &SecretPath| listed.iter().find(|secret| secret["path"] == path.as_str());
+        match find(&path).or_else(|| find(&path.in_top_level_of(id.as_str())?)) {
             Some(secret) => Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?)),
             None if answer["partial"] == true || planned.contains(&one.source) => None,
             None => Some(format!("there is no secret {path}; create it with `tepui secret set {path}`")),

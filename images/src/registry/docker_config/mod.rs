@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
 
 use super::config_json::ConfigJson;
 use super::error::RegistryError;
@@ -63,6 +64,15 @@ impl Credential {
             }
             Self::RegistryToken(token) => Some(format!("Bearer {token}")),
             Self::IdentityToken(_) => None,
+        }
+    }
+
+    /// An entry of `auths`.
+    fn to_json(&self) -> Value {
+        match self {
+            Self::Password { user, password } => json!({"username": user, "password": password}),
+            Self::IdentityToken(token) => json!({"identitytoken": token}),
+            Self::RegistryToken(token) => json!({"registrytoken": token}),
         }
     }
 
@@ -180,6 +190,23 @@ impl DockerConfig {
         }
     }
 
+    /// A `config.json` with only the credentials for one registry, including those from helper programs; `None` if
+    /// there are none.
+    pub async fn export(&self, registry: &str) -> Result<Option<String>, RegistryError> {
+        let of = RegistryRef {
+            registry: canonical_registry(registry),
+            repository: String::new(),
+            tag: None,
+            digest: None,
+        };
+        let own = self.auths.iter().filter(|(key, _)| host_of(key) == of.registry);
+        let mut auths: BTreeMap<&String, Value> =
+            own.map(|(key, credential)| (key, credential.to_json())).collect();
+        let of_host = self.credential(&of).await?;
+        auths.extend(of_host.map(|credential| (&of.registry, credential.to_json())));
+        Ok((!auths.is_empty()).then(|| json!({"auths": auths}).to_string()))
+    }
+
     /// The credentials in the file as bytes, to compare two configurations. Holds the secrets themselves.
     pub(crate) fn identity(&self) -> Vec<u8> {
         let lines = self.auths.iter().map(|(host, credential)| format!("{host}\0{}\0\0", credential.bytes()));
@@ -196,7 +223,10 @@ impl DockerConfig {
                 helper_program.escape_default()
             );
         }
-        format!("no credentials for {registry} are configured (add them to \"auths\" in --docker_config)")
+        format!(
+            "no credentials for {registry} are configured (tasks get them from `tepui image login \
+             {registry}`, local commands from --docker_config)"
+        )
     }
 }
 

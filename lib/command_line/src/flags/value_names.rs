@@ -90,6 +90,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "output" | "content_type" => "FORMAT",
         "behavior" | "defaults" | "image_sharing" | "recover" | "new_group_enforce_role" => "MODE",
         "restart" => "POLICY",
+        "pull_secret" => "PATH",
         "registry" => "STORE",
         "isolation" => "ISOLATORS",
         "task_overhead" | "limits" => "RESOURCES",

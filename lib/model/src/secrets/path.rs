@@ -51,6 +51,12 @@ impl SecretPath {
             .unwrap_or("/")
     }
 
+    /// What a name without a directory means for a workload if there is no such secret: the one of its team.
+    pub fn in_top_level_of(&self, user: &str) -> Option<SecretPath> {
+        let team = user.split('/').nth(1).filter(|_| self.folder() == "/")?;
+        format!("/{team}{self}").parse().ok()
+    }
+
     /// Checks that an app, job or task with this path may use the secret. DC/OS: it must be the secret's directory, or
     /// below it.
     pub fn check_use(&self, user: &str) -> Result<(), InvalidInput> {

@@ -1,5 +1,6 @@
 //! `tepui image …`: manages an agent's image store, whether or not the agent is running, and pushes to registries.
 
+mod login;
 mod on_agents;
 mod progress;
 mod prune;
@@ -76,7 +77,7 @@ pub fn describe(command: Command) -> Command {
         table.add_to(names::verb(name).about(about))
     };
     command
-        .about("Manage the image store of this machine's agent")
+        .about("Manage registry credentials, and the image store of this machine's agent")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommands([
@@ -84,6 +85,11 @@ pub fn describe(command: Command) -> Command {
                 .args(on_agents::arguments())
                 .mut_arg("context", |context| context.requires("agents"))
                 .arg(name()),
+            verb(&login::FLAGS, "login", "Store a registry's credentials for the workloads at a path")
+                .args(login::login_arguments())
+                .after_help(login::HELP),
+            verb(&login::FLAGS, "logout", "Remove a registry's credentials from a path")
+                .args(login::logout_arguments()),
             verb(&REMOTE, "push", "Push an OCI layout or an image archive to a registry")
                 .args(push::arguments()),
             verb(&REMOTE, "tags", "List the tags of a repository in a registry").arg(tags::argument()),
@@ -114,6 +120,10 @@ fn table(verb: &str) -> &'static FlagSet {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let (verb, matches) = matches.subcommand().expect("clap asks for a subcommand");
+    if matches!(verb, "login" | "logout") {
+        let flags = invocation.flags(&login::FLAGS, matches, Level::Command)?;
+        return if verb == "login" { login::login(&flags, matches) } else { login::logout(&flags, matches) };
+    }
     // A local pull doesn't read the flags of the context, whose cluster may be out of reach.
     if on_agents::is_selected(matches) {
         return on_agents::run(&invocation.flags(&on_agents::FLAGS, matches, Level::Command)?, matches);

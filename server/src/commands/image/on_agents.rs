@@ -137,7 +137,13 @@ async fn default_path(master: &Master, secret: Option<&str>) -> Path {
     if editable.iter().any(|path| path.covers(&widest)) {
         return widest;
     }
-    editable.into_iter().find(|path| widest.covers(path)).unwrap_or(widest)
+    permissions
+        .default_paths
+        .into_iter()
+        .flatten()
+        .chain(editable)
+        .find(|path| widest.covers(path))
+        .unwrap_or(widest)
 }
 
 /// Repeats the request until each agent has a result, and prints the results as they arrive.

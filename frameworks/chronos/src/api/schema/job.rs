@@ -42,6 +42,7 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
         high_priority: flag("highPriority"),
         soft_error: flag("softError"),
         group: group(job),
+        is_qualified: false,
         role: None,
         task: task(job, defaults),
         about: About {

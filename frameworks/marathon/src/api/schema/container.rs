@@ -59,7 +59,7 @@ fn read_docker(docker: &Field<'_>, kind: ContainerType) -> Option<Docker> {
     let image = docker.get("image").required("an image is needed");
     let credential = docker.get("credential");
     if credential.is_given() {
-        credential.refuse_because("must be empty", "registry credentials are configured on the agents");
+        credential.refuse_because("must be empty", "store registry credentials with `tepui image login`");
     }
     let of_docker = [docker.get("network"), docker.get("portMappings")];
     for old in of_docker.iter().filter(|old| kind == ContainerType::Mesos && old.is_given()) {

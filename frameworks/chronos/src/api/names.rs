@@ -1,0 +1,89 @@
+//! Job names per team. Chronos' API has one namespace, so a team's job whose name belongs to others is stored as
+//! `TEAM.NAME`, and the team's requests find it by either name.
+
+use security::access::{Action, Object, Path};
+
+use super::admission::Admission;
+use crate::logic::{JobName, JobState, Spec, Trigger};
+
+fn qualified(team: &Path, name: &JobName) -> Option<JobName> {
+    JobName::new(&format!("{}.{name}", &team.as_str()[1..])).ok()
+}
+
+impl Admission<'_> {
+    fn may(&self, action: Action, name: &JobName, job: &JobState) -> bool {
+        self.rights.may(action, &Object::at(Path::of(&job.spec.path(name))))
+    }
+
+    /// The team's own job with this name, as it is stored.
+    fn find_in(&self, team: &Path, name: &JobName) -> Option<JobName> {
+        let is_own = |stored: &JobName| {
+            self.view.jobs.get(stored).is_some_and(|job| Path::of(&job.spec.group).top_level() == *team)
+        };
+        let marked = qualified(team, name)
+            .filter(|stored| self.view.jobs.get(stored).is_some_and(|job| job.spec.is_qualified));
+        marked.into_iter().chain([name.clone()]).find(is_own)
+    }
+
+    /// The job that the client means by a name: preferably one that it may edit.
+    pub fn resolve(&self, name: &JobName) -> JobName {
+        if self.view.jobs.get(name).is_some_and(|job| self.may(Action::EditApp, name, job)) {
+            return name.clone();
+        }
+        let found: Vec<JobName> =
+            self.grants.team_paths().iter().filter_map(|team| self.find_in(team, name)).collect();
+        let only = |action| {
+            let mut allowed = found.iter().filter(|stored| {
+                self.view.jobs.get(*stored).is_some_and(|job| self.may(action, stored, job))
+            });
+            allowed.next().filter(|_| allowed.next().is_none())
+        };
+        let is_visible = self.view.jobs.get(name).is_some_and(|job| self.may(Action::ViewApp, name, job));
+        only(Action::EditApp)
+            .or_else(|| only(Action::ViewApp).filter(|_| !is_visible))
+            .unwrap_or(name)
+            .clone()
+    }
+
+    /// Returns the name under which a definition is stored, and replaces those of its parents likewise.
+    pub fn assign_names(&self, given: &JobName, spec: &mut Spec) -> JobName {
+        let team = Path::of(&spec.group).top_level();
+        if let Trigger::Parents(parents) = &mut spec.trigger {
+            *parents = parents
+                .iter()
+                .map(|name| self.find_in(&team, name).unwrap_or_else(|| name.clone()))
+                .collect();
+        }
+        let name = self.stored_name(given, &team);
+        spec.is_qualified =
+            name != *given || self.view.jobs.get(&name).is_some_and(|job| job.spec.is_qualified);
+        name
+    }
+
+    fn stored_name(&self, name: &JobName, team: &Path) -> JobName {
+        if team.is_root() {
+            return name.clone();
+        }
+        if let Some(own) = self.find_in(team, name) {
+            return own;
+        }
+        let is_foreign = match self.view.jobs.get(name) {
+            // A client that may edit both groups moves the job.
+            Some(job) => !self.may(Action::EditApp, name, job),
+            None => self
+                .reserving_team(name)
+                .is_some_and(|other| other != *team && !self.rights.may(Action::EditApp, &Object::at(other))),
+        };
+        qualified(team, name)
+            .filter(|stored| is_foreign && !self.view.jobs.contains(stored))
+            .unwrap_or_else(|| name.clone())
+    }
+
+    /// The team that a name starts with. `TEAM.` and, for the jobs of stacks, `TEAM-` are reserved for it.
+    fn reserving_team(&self, name: &JobName) -> Option<Path> {
+        let is_prefix = |team: &Path| {
+            name.as_str().strip_prefix(&team.as_str()[1..]).is_some_and(|rest| rest.starts_with(['.', '-']))
+        };
+        self.grants.team_paths().into_iter().rfind(is_prefix)
+    }
+}

@@ -1,0 +1,147 @@
+//! `tepui image login` and `logout`: store and remove the registry credentials of a path.
+
+use std::io::{self, IsTerminal as _};
+use std::path::PathBuf;
+
+use anyhow::{Context as _, anyhow};
+use api::registry_login::{MAX_BYTES, registry_of, secret_name};
+use clap::{Arg, ArgMatches};
+use command_line::connection::{self, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::input::read_up_to;
+use command_line::invocation::{CommandError, CommandResult, block_on, failed, finish, usage};
+use command_line::print::{self, visible};
+use command_line::process::forbid_core_files;
+use command_line::prompt::read_hidden;
+use http::Method;
+use images::DockerConfig;
+use model::secrets::SecretPath;
+use sdk::http::HttpRequest;
+use serde_json::json;
+
+pub const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
+
+pub const HELP: &str = "The credentials come from your Docker configuration and its credential helpers, or else from a \
+    prompt. They are stored as a secret, and all apps, jobs, tasks and stacks at the path and below it pull with them.\n\n\
+    Example: tepui image login ghcr.io --path=/shop";
+
+pub fn logout_arguments() -> [Arg; 2] {
+    [
+        Arg::new("registry")
+            .required(true)
+            .value_name("REGISTRY")
+            .help("HOST or HOST:PORT; Docker Hub is docker.io"),
+        Arg::new("path")
+            .long("path")
+            .value_name("PATH")
+            .help("Path of the workloads, such as /shop. Default: your team"),
+    ]
+}
+
+pub fn login_arguments() -> impl Iterator<Item = Arg> {
+    let user = "User at the registry. The password is read from a prompt or standard input";
+    let file = "Docker configuration to read. Default: config.json in $DOCKER_CONFIG or ~/.docker";
+    logout_arguments().into_iter().chain([
+        Arg::new("username").long("username").short('u').value_name("NAME").help(user),
+        Arg::new("from_file").long("from_file").value_name("FILE").conflicts_with("username").help(file),
+    ])
+}
+
+pub fn login(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    forbid_core_files();
+    let as_json = flags.json()?;
+    let registry = registry(matches)?;
+    let path = secret_path(flags, matches, &registry)?;
+    let config = match matches.get_one::<String>("username") {
+        Some(user) => ask_password(&registry, user)?,
+        None => match from_docker(matches, &registry)? {
+            Some(config) => config,
+            None => ask_password(&registry, &ask_user(&registry)?)?,
+        },
+    };
+    if config.len() > MAX_BYTES {
+        return Err(usage(format!("the credentials of a registry have at most {} kB", MAX_BYTES >> 10)));
+    }
+    let request =
+        HttpRequest::post(format!("/secrets{path}"), "application/octet-stream", config.into_bytes().into());
+    commands::secret::send(flags, &HttpRequest { method: Method::PUT, ..request })?;
+    let text = format!("{registry}: credentials stored for {} as the secret {path}", path.folder());
+    finish(print::result(as_json, &json!({"set": path.as_str()}), &text))
+}
+
+pub fn logout(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let as_json = flags.json()?;
+    let registry = registry(matches)?;
+    let path = secret_path(flags, matches, &registry)?;
+    commands::secret::send(
+        flags,
+        &HttpRequest { method: Method::DELETE, ..HttpRequest::get(format!("/secrets{path}")) },
+    )?;
+    let text = format!("{registry}: credentials removed for {}", path.folder());
+    finish(print::result(as_json, &json!({"deleted": path.as_str()}), &text))
+}
+
+/// The registry's host and port. Like `docker login`, this also accepts a URL or a repository.
+fn registry(matches: &ArgMatches) -> Result<String, CommandError> {
+    let given = matches.get_one::<String>("registry").map_or("", |text| text.trim()).to_ascii_lowercase();
+    let rest = format!("{}/", given.split_once("://").map_or(given.as_str(), |(_, rest)| rest));
+    let host = registry_of(&rest).filter(|host| secret_name(host).parse::<SecretPath>().is_ok());
+    // The text isn't quoted: a URL may contain a password.
+    host.map(str::to_owned)
+        .ok_or_else(|| usage("give the registry as HOST or HOST:PORT, such as ghcr.io or docker.io"))
+}
+
+fn secret_path(flags: &Flags, matches: &ArgMatches, registry: &str) -> Result<SecretPath, CommandError> {
+    let directory = match matches.get_one::<String>("path").map(|text| text.trim()) {
+        Some("") => return Err(usage("the path is empty; the whole cluster is /")),
+        Some(path) => path.to_owned(),
+        None => match with_master(flags, async |master| Ok(master.default_paths().await?))?.as_slice() {
+            [only] if !only.is_root() => only.to_string(),
+            _ => {
+                return Err(usage(
+                    "give the workloads' path, such as --path=/shop; with --path=/ all teams can use and read the credentials",
+                ));
+            }
+        },
+    };
+    format!("{directory}/{}", secret_name(registry)).parse::<SecretPath>().map_err(usage)
+}
+
+/// The registry's part of the user's Docker configuration, if it has one.
+fn from_docker(matches: &ArgMatches, registry: &str) -> Result<Option<String>, CommandError> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let directory = variable("DOCKER_CONFIG").or_else(|| Some(variable("HOME")?.join(".docker")));
+    let config = match (matches.get_one::<String>("from_file"), directory) {
+        (Some(file), _) => DockerConfig::load(file.as_ref()),
+        (None, Some(directory)) => DockerConfig::load_if_there(&directory.join("config.json")),
+        (None, None) => return Ok(None),
+    };
+    let config = config.map_err(failed)?;
+    block_on(async { config.export(registry).await.map_err(failed) })
+}
+
+fn ask_user(registry: &str) -> Result<String, CommandError> {
+    if !io::stdin().is_terminal() {
+        return Err(failed(anyhow!(
+            "your Docker configuration has no credentials for {registry}; give --username, and the password on standard input"
+        )));
+    }
+    print::note(format_args!("User at {registry}:"));
+    let mut user = String::new();
+    io::stdin().read_line(&mut user).map_err(failed)?;
+    Ok(user)
+}
+
+fn ask_password(registry: &str, user: &str) -> Result<String, CommandError> {
+    let user = user.trim();
+    let typed = match io::stdin().is_terminal() {
+        true => read_hidden(&format!("Password or token of {} (not shown):", visible(user)), "--from_file")?,
+        false => read_up_to("-", MAX_BYTES as u64 + 1).map_err(failed)?,
+    };
+    let typed = String::from_utf8(typed).ok().context("the password is not UTF-8").map_err(failed)?;
+    let password = typed.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    if user.is_empty() || password.is_empty() {
+        return Err(usage("the user or the password is empty; nothing was stored"));
+    }
+    Ok(json!({"auths": {registry: {"username": user, "password": password}}}).to_string())
+}
