@@ -50,7 +50,7 @@ pub(super) fn on_usage(state: &mut State, link: LinkId, usage: TeamDiskUsage) {
     let Some(agent) = state.agents.on_link(link).cloned() else { return };
     if state.now >= state.team_disk.next_prune {
         state.team_disk.next_prune = state.now + PRUNE_INTERVAL;
-        let removed = state.team_disk.reports.keys().filter(|agent| !state.agents.contains(agent));
+        let removed = state.team_disk.reports.keys().filter(|agent| !state.agents.contains(*agent));
         for agent in removed.cloned().collect::<Vec<_>>() {
             state.team_disk.remove(&agent);
         }

@@ -8,4 +8,5 @@ mod remote;
 pub mod settings;
 pub mod shop;
 pub mod site;
+mod team_disk;
 pub mod traffic;

@@ -39,7 +39,7 @@ pub(super) async fn entries(
     for peer in handle.peers() {
         let client = handle.client().clone();
         let to = HostPort { host: peer.to_string(), port: handle.ports().cluster };
-        let request = HttpRequest { timeout: PEER_TIMEOUT, ..HttpRequest::get(&format!("{PATH}?{newest}")) };
+        let request = HttpRequest { timeout: PEER_TIMEOUT, ..HttpRequest::get(format!("{PATH}?{newest}")) };
         requests.spawn(async move {
             let response = client.send_request(&to, &request).await.ok().filter(|it| it.status.is_success());
             response.and_then(|it| serde_json::from_slice(&it.body).ok()).unwrap_or_else(|| AuditEntries {

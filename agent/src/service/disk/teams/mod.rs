@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use model::problems::{Problem, Subject};
 use security::access::{Path, Restrictions, Rule};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -24,6 +25,7 @@ use crate::service::containerizer::Provisioner;
 use crate::service::named_volumes::NamedVolumes;
 use crate::sync::lock;
 pub(super) use budget::Space;
+use budget::Verdict;
 use monitor::Monitor;
 
 /// Interval between reports to the master, whose answers bring changes of quota.
@@ -96,6 +98,25 @@ impl TeamDisks {
     /// The bytes that a team may still write; none without a limit.
     pub(crate) fn room(&self, team: &Path) -> Option<u64> {
         lock(&self.teams).get(team)?.room
+    }
+
+    /// Stores a monitor's result, and lists the teams beyond their limits as problems.
+    fn record(&self, team: &Path, verdict: &Verdict, excess: Option<String>) {
+        let mut teams = lock(&self.teams);
+        let Some(team) = teams.get_mut(team) else { return };
+        team.used = verdict.used;
+        team.room = verdict.room;
+        if std::mem::replace(&mut team.excess, excess) == team.excess {
+            return;
+        }
+        let problems = teams.iter().filter_map(|(path, team)| {
+            let subject = Subject::new("team", path.as_str());
+            Some(
+                Problem::warning("team_disk", subject, team.excess.clone()?, DISK_REMEDY)
+                    .owned_by(path.as_str()),
+            )
+        });
+        serving::problems::set("disk limits of teams", problems.collect::<Vec<_>>());
     }
 
     pub(crate) fn set_quotas(&self, quotas: TeamDiskQuotas) {

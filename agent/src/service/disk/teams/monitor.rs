@@ -100,11 +100,7 @@ impl Monitor {
 
     async fn apply(&self, verdict: &Verdict) {
         let excess = verdict.exceeded.map(|limit| describe(&self.team, verdict.used, limit));
-        if let Some(team) = lock(&self.disks.teams).get_mut(&self.team) {
-            team.used = verdict.used;
-            team.room = verdict.room;
-            team.excess.clone_from(&excess);
-        }
+        self.disks.record(&self.team, verdict, excess.clone());
         for container in &verdict.stop {
             let why = excess.clone().unwrap_or_default();
             self.context.reader.send(Event::DiskQuotaExceeded { container: container.clone(), why }).await;
