@@ -33,6 +33,7 @@ pub fn change_text(change: &RegistryOperation) -> String {
             changes.iter().map(network_change_text).collect::<Vec<_>>().join(", ")
         }
         RegistryOperation::ChangeSecret(change) => format!("change secret {}", change.path),
+        RegistryOperation::ChangeVolumes(changes) => format!("change {} volumes", changes.records.len()),
         RegistryOperation::ChangeClaims(changes) => format!("change {} claims", changes.len()),
         RegistryOperation::SetGrants(grants) => format!("set grants {}", grants.version),
         RegistryOperation::ChangeVips(changes) => {

@@ -70,6 +70,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
         }
         Body::Heartbeat(_) | Body::Grants(_) => Event::LinkSilence { link, since: None },
         Body::ImageStatus(m) => Event::ImageStatus { link, status: m.into() },
+        Body::HeldVolumes(m) => Event::VolumesHeld { link, report: Box::new(m), is_polled: false },
         Body::HeldImages(m) => Event::ImagesHeld { link, images: master::logic::HeldImages::new(&m.names) },
         Body::ToTracker(m) => {
             Event::ToTracker { link, message: m.body.expect("a message has a body").into() }

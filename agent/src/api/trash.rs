@@ -15,7 +15,11 @@ use crate::service::trash::{Assignment, Trash, TrashEntry};
 async fn visible_entries(api: &Api, caller: &Caller) -> Result<Vec<TrashEntry>, ErrorResponse> {
     let trash = Trash::new(&api.context.paths);
     let mut entries = blocking(move || trash.list()).await?;
-    let rights = api.context.policy.now().rights(caller.subject());
+    let policy = api.context.policy.now();
+    let rights = policy.rights(caller.subject());
+    if !rights.may(Action::EditApp, &Object::cluster()) {
+        entries.retain(|entry| !entry.is_of_deleted_team(&policy.grants));
+    }
     entries.retain(|entry| rights.may(Action::ViewRole, &Object::role(&entry.role)));
     Ok(entries)
 }

@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn refusal(error: &NamedVolumeError) -> ErrorResponse {
     let status = match error {
-        NamedVolumeError::Missing(_) => StatusCode::NOT_FOUND,
+        NamedVolumeError::Missing(_) | NamedVolumeError::Lost(_) => StatusCode::NOT_FOUND,
         NamedVolumeError::Exists(_) | NamedVolumeError::InUse(_) | NamedVolumeError::TooMany(_) => {
             StatusCode::CONFLICT
         }
@@ -36,7 +36,7 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
     let visible = all.iter().filter(|(path, _)| rights.may(Action::ViewRole, &Object::role(path.role())));
     let rows = visible
         .map(|(path, users)| json!({"volume": path.to_string(), "role": path.role(), "containers": users}));
-    let answer = json!({"volumes": rows.collect::<Vec<_>>()});
+    let answer = json!({"volumes": rows.collect::<Vec<_>>(), "is_reported": true});
     Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
 }
 
@@ -56,13 +56,15 @@ pub(super) async fn change(
             blocking(move || store.create(&path)).await?
         }
         "delete" => {
+            let team = api.context.policy.now().grants.team_id(&object.path).cloned();
             // The ACL file names the creator here, which a named volume doesn't record.
             api.permit(caller, vec![(Action::DestroyVolume, Object { name: None, ..object })])?;
             let deadline = Instant::now() + RELEASE_TIMEOUT;
             loop {
                 let store = store.clone();
                 let path = path.clone();
-                match blocking(move || store.delete(&path)).await? {
+                let team = team.clone();
+                match blocking(move || store.delete(&path, team)).await? {
                     Err(NamedVolumeError::InUse(_)) if Instant::now() < deadline => {
                         sleep(POLL_INTERVAL).await;
                     }

@@ -121,6 +121,7 @@ fn link_options(config: &Config) -> Result<ConnectOptions, AgentError> {
         tunnels: None,
         tracker: None,
         prepuller: None,
+        volumes: None,
     })
 }
 

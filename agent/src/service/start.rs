@@ -192,12 +192,13 @@ async fn begin(
     let image_sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
     let trash =
         Background::spawn(Trash::new(&paths).run(config.volume_trash_retention, config.min_free_disk));
+    let (volumes, volume_watch) = super::named_volumes::NamedVolumes::new(&paths).watch();
     let (disk, disk_thread) = start_checkpoints(parts.store, inputs)?;
     let (garbage, garbage_out) = mpsc::unbounded_channel();
     let collector = Background::spawn(collector::run(garbage_out, paths, disk.clone(), reports.clone()));
     let (link_events, link_out) = mpsc::channel(MAX_QUEUED);
     let (link, commands) = mpsc::unbounded_channel();
-    let link_options = ConnectOptions { prepuller, ..link_options };
+    let link_options = ConnectOptions { prepuller, volumes: Some(volumes), ..link_options };
     let link_task =
         tokio::spawn(MasterLink::new(detector, link_options, commands, link_events, master).run());
     let driver = EventLoop {
@@ -228,7 +229,7 @@ async fn begin(
         stop: stop_out,
     };
     tracing::info!(address = %bound, "the agent is listening");
-    let held = Box::new((space_watch, image_sharing, trash, helpers, held));
+    let held = Box::new((space_watch, image_sharing, trash, volume_watch, helpers, held));
     let task = tokio::spawn(live(driver, recovered, event_sources, server, held));
     let stop = Some(stop);
     Ok(Running { address: bound, agent_id: agent_id_out, registered: registered_out, shut_down, stop, task })

@@ -15,8 +15,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use model::Resource;
 use model::named_volumes::VolumePath;
+use model::{Resource, Timestamp};
+use security::access::{self, AccessRecord, TeamId};
 use serde::{Deserialize, Serialize};
 
 use super::checkpoint::{CheckpointError, Directories, failed, remove_tree, replace_bytes};
@@ -47,6 +48,9 @@ pub(crate) struct TrashEntry {
     pub(crate) is_named: bool,
     pub(crate) role: String,
     pub(crate) principal: Option<String>,
+    /// The team that owned a named volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    team: Option<TeamId>,
     /// Size of the volume in MB.
     size: f64,
     /// Root of its PATH or MOUNT disk, as the agent's resources name it.
@@ -62,6 +66,17 @@ pub(crate) struct TrashEntry {
     assigned_at: f64,
     /// That CREATE has happened. The record stays until it expires, as a receipt.
     is_restored: bool,
+}
+
+impl TrashEntry {
+    /// Whether its team was deleted. A later team of the same name has no right to it.
+    pub(crate) fn is_of_deleted_team(&self, grants: &AccessRecord) -> bool {
+        let destroyed = Timestamp::ZERO + Duration::try_from_secs_f64(self.destroyed).unwrap_or_default();
+        match &self.team {
+            Some(team) => !grants.has_team(team),
+            None => grants.is_of_deleted_team(&access::Path::of_role(&self.role, None), destroyed),
+        }
+    }
 }
 
 /// The volume into which an entry is restored.
@@ -127,7 +142,12 @@ impl Trash {
     }
 
     /// Like [`Trash::add`], for a named volume.
-    pub(super) fn add_named(&self, volume: &VolumePath, directory: &Path) -> Result<(), CheckpointError> {
+    pub(super) fn add_named(
+        &self,
+        volume: &VolumePath,
+        directory: &Path,
+        team: Option<TeamId>,
+    ) -> Result<(), CheckpointError> {
         let _guard = lock(&LOCK);
         let id = hex::encode(random::<6>());
         let entry = TrashEntry {
@@ -135,6 +155,7 @@ impl Trash {
             id,
             volume: volume.to_string(),
             is_named: true,
+            team,
             role: volume.role().to_owned(),
             destroyed: now_secs(),
             ..TrashEntry::default()

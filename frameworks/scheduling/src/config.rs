@@ -126,6 +126,7 @@ impl ServiceConfig {
             webui_url: Some(self.webui_url.clone().unwrap_or_else(url)),
             hostname: Some(own.hostname.clone()),
             capabilities: capabilities(),
+            labels: sdk::launch::labels([(model::volumes::WATCH_LABEL, "*")]),
             ..FrameworkInfo::default()
         }
     }

@@ -21,6 +21,8 @@ pub enum Event<Stored, Request, Check> {
     /// The master withdrew an inverse offer.
     InverseOfferRescinded(OfferId),
     AgentLost(AgentId),
+    /// Named volumes have changed. A session gets all of them before its first offer.
+    Volumes(Box<model::volumes::VolumeUpdate>),
     /// A status update, or the answer to a reconciliation.
     Status(Status),
     /// A launch was not sent, because its latest start had passed when its record was on disk.

@@ -29,7 +29,7 @@ impl ExternalVolume {
         let field = volume.get("external");
         let field = field.object()?;
         volume.refuse_given(
-            &["hostPath", "persistent", "secret"],
+            &["hostPath", "host", "persistent", "secret"],
             "an external volume can't have another source",
         );
         let options = field.get("options");
@@ -77,15 +77,9 @@ impl ExternalVolume {
         Ok(named)
     }
 
-    /// Whether an agent that lacks the volume creates an empty one.
-    pub fn is_created_on_demand(&self) -> bool {
-        self.parse().is_ok_and(|named| named.creates)
-    }
-
-    /// The volume's path for a workload, if it is created on demand. A name without a directory is in `home`.
-    pub fn on_demand_path(&self, workload: &str, home: &str) -> Option<String> {
-        let named = self.parse().ok().filter(|named| named.creates)?;
-        Some(named.path(workload, home).ok()?.to_string())
+    /// `None` for a stored volume that is invalid.
+    pub fn named(&self) -> Option<NamedVolume> {
+        self.parse().ok()
     }
 
     /// Mesos' message for a mount of the volume. A stored one that is invalid gets no source, so that the master

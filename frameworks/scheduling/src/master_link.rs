@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::LeaderDetector;
+use model::volumes::VolumeUpdate;
 use sdk::launch;
 use sdk::scheduler::{Scheduler, SchedulerEvent, error_chain};
 use sdk::{Client, Notification, SessionOptions};
@@ -198,6 +199,12 @@ impl<L: SchedulerLogic> MasterLink<L> {
             event::Type::Update => {
                 if let Some(update) = message.update {
                     self.send_event(Event::Status(read_status(&update.status))).await;
+                }
+            }
+            event::Type::Message => {
+                if let Some(update) = message.message.and_then(|message| VolumeUpdate::from_message(&message))
+                {
+                    self.send_event(Event::Volumes(update.into())).await;
                 }
             }
             event::Type::Failure => {

@@ -34,6 +34,7 @@ pub mod text;
 pub mod time;
 pub mod user;
 pub mod virtual_addresses;
+pub mod volumes;
 
 pub use client_name::{client_name, scheduler_name};
 pub use cow_map::CowMap;

@@ -68,6 +68,21 @@ pub fn named_source(volume: &v1::Volume) -> Option<&DockerVolume> {
     source.docker_volume.as_ref().filter(|docker| !docker.name.starts_with('/'))
 }
 
+/// Whether a text can be the id of a volume.
+pub fn is_volume_id(text: &str) -> bool {
+    text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// The directory of a workload's volumes whose names have none: its team, top-level group or role. Apps and jobs
+/// outside of groups share `/`, with the tasks of the role `*`, whose path is only their principal.
+pub fn home<'a>(workload: &'a str, role: &str, is_restricted: bool) -> &'a str {
+    match workload.match_indices('/').nth(1) {
+        Some((end, _)) => &workload[..end],
+        None if is_restricted || workload.strip_prefix('/') == Some(role) => workload,
+        None => "/",
+    }
+}
+
 /// A directory and a name, such as `/shop/data`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct VolumePath(String);
@@ -229,6 +244,20 @@ mod tests {
             assert!(matches!(NamedVolume::new(name), Err(VolumeError::Name(_))), "{name}");
         }
         assert!(matches!(NamedVolume::new(&format!("{long}/{long}/a")), Err(VolumeError::TooLong(_))));
+    }
+
+    #[test]
+    fn unqualified_volume_names_are_scoped_to_team_group_or_role() {
+        for (workload, role, is_restricted, expected) in [
+            ("/", "*", false, "/"),
+            ("/web", "marathon", false, "/"),
+            ("/alice", "*", false, "/"),
+            ("/shop/eu/web", "*", false, "/shop"),
+            ("/airflow", "airflow", false, "/airflow"),
+            ("/shop", "*", true, "/shop"),
+        ] {
+            assert_eq!(home(workload, role, is_restricted), expected, "{workload}");
+        }
     }
 
     #[test]

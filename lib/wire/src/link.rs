@@ -104,6 +104,9 @@ pub const IMAGE_SHARING: &str = "tepui-image-sharing";
 /// Metadata key of links from agents that send [`Heartbeat`]s, and of responses from masters that want them.
 pub const HEARTBEATS: &str = "tepui-heartbeats";
 
+/// Metadata key of responses from masters that want [`HeldVolumes`].
+pub const VOLUMES: &str = "tepui-volumes";
+
 /// Interval between two heartbeats of an agent.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -149,6 +152,7 @@ macro_rules! bodies {
 
 bodies!(from_agent: Register, Reregister, Status, Pong, Unregister, History, Heartbeat, OperationDone);
 bodies!(from_agent: Grants, ToTracker, ImageStatus, HeldImages);
+bodies!(from_agent: HeldVolumes);
 bodies!(from_master: Registered, Refused, RunTask, KillTask, Acknowledge, Ping);
 bodies!(from_agent: TeamDiskUsage);
 bodies!(from_master: TeamDiskQuotas);

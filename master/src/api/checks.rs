@@ -67,6 +67,9 @@ impl Route {
             // The action stands for its role: edit for the whole cluster.
             Route::AcmeChallenges => Check::Gate(&[Action::ChangeNetworks]),
             Route::Ingress => Check::Gate(&[Action::ViewServers]),
+            Route::Volumes => {
+                by_method(Check::Filter(&[Action::ViewRole]), Check::Objects(&[Action::DestroyVolume]))
+            }
             Route::Vips => TASKS,
             Route::Audit => Check::Gate(&[Action::ViewRecord]),
             Route::Maintenance(page) => call_check(match page {

@@ -33,6 +33,7 @@ mod state_writer;
 mod stream;
 mod teams;
 mod vips;
+mod volumes;
 
 use std::sync::Arc;
 
@@ -229,6 +230,7 @@ impl Api {
             Route::PullImage => Box::pin(images::handle(self, request, caller)).await,
             Route::Secrets => secrets::handle(self, request, caller).await,
             Route::Networks => networks::handle(self, request, caller).await,
+            Route::Volumes => volumes::handle(self, request, caller).await,
             Route::Vips => vips::handle(self, request, caller).await,
             Route::Overview(page) => overview::page(self, page, request.uri(), caller).await,
             Route::Process(page) => process_api::page(self, page, query_of(request.uri()), connection).await,
@@ -266,7 +268,7 @@ impl Api {
             {
                 None
             }
-            Some(Route::Secrets | Route::Claims | Route::Networks | Route::Access(_))
+            Some(Route::Secrets | Route::Claims | Route::Volumes | Route::Networks | Route::Access(_))
                 if !is_read(request.method()) =>
             {
                 Some(READWRITE)

@@ -39,6 +39,7 @@ pub enum Route {
     AcmeChallenges,
     Ingress,
     Vips,
+    Volumes,
     Access(AccessPage),
     /// `/ui/…`: the web console, which has its own authentication.
     Console,
@@ -92,6 +93,7 @@ impl Route {
             | Route::Claims
             | Route::Access(_)
             | Route::Vips
+            | Route::Volumes
             | Route::Overview(_) => Some(READONLY),
         }
     }
@@ -152,6 +154,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("unreserve", Route::Operation(operation::Type::Unreserve)),
     ("version", Route::Process(ProcessPage::Version)),
     ("virtual_addresses", Route::Vips),
+    ("volumes", Route::Volumes),
     ("weights", Route::Weights),
 ];
 

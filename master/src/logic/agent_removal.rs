@@ -188,6 +188,7 @@ fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
         state.publish(|_| Some(event(agent.clone())));
         state.effects.extend(row.link.map(|link| Effect::CloseLink { link }));
     }
+    super::volumes::on_agent_removed(state, agent);
     if was_member {
         announce_failure(state, agent);
     }

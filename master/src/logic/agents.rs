@@ -289,6 +289,7 @@ pub(super) fn send_registered(state: &mut State, agent: &AgentId) {
     };
     state.send_to_agent(agent, message);
     vips::on_registered(state, agent);
+    super::volumes::on_registered(state, agent);
     super::networks::isolation::on_agent_changed(state, agent);
     maintenance::on_registered(state, agent);
 }
@@ -410,8 +411,10 @@ impl State {
 
     /// Sends a message to an agent if it is connected.
     pub(super) fn send_to_agent(&mut self, agent: &AgentId, message: impl Into<Body>) {
-        if let Some(link) = self.agents.link_of(agent) {
-            self.effects.push(Effect::ToAgent { link, message: Box::new(message.into()) });
+        if let Some(link) = self.agents.link_of(agent)
+            && let Some(message) = self.volume_work.pass(link, message.into())
+        {
+            self.effects.push(Effect::ToAgent { link, message: Box::new(message) });
         }
     }
 }

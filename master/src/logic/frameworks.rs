@@ -119,6 +119,7 @@ fn connect(state: &mut State, id: &FrameworkId, stream: StreamId, token: Arc<str
     state.effects.push(Effect::ToFramework { stream, event: subscribed });
     heartbeat(state, stream);
     operations::on_subscribed(state, id);
+    super::volumes::on_subscribed(state, id, stream);
     offers::start_offers(state, id);
 }
 

@@ -21,6 +21,7 @@ use super::state::State;
 use super::status::StatusUpdate;
 use super::tables::{Executor, ExecutorKey, Framework, LaunchKey, Offer, Task, TaskKey};
 use super::validate::{self, LaunchContext, LaunchExecutor};
+use super::volumes;
 use super::watch::OperatorEvent;
 
 /// A launch into an executor of the framework, validated.
@@ -47,14 +48,20 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         Ok(valid) => valid,
         Err(update) => return fail_task(state, framework, &info, update),
     };
+    let demands = match volumes::check_launch(context, std::slice::from_ref(&info)) {
+        Ok(demands) => demands,
+        Err(update) => return fail_task(state, framework, &info, update),
+    };
     let row = row.clone();
+    let has_launch_ids = agent.facts.runs_executors;
+    demands.iter().for_each(|demand| volumes::bind(state, &offer.agent, demand, &mut info));
     if let (Some(executor), Some(executor_info)) = (executor, info.executor.clone()) {
         let tasks = vec![(info, resources)];
         let launch = ExecutorLaunch { info: executor_info, executor, tasks, group: false };
         return into_executor(state, &row, offer, launch);
     }
     // An older agent chooses the id itself.
-    let launch = agent.facts.runs_executors.then(|| LaunchId::random(&mut state.generators.uuids));
+    let launch = has_launch_ids.then(|| LaunchId::random(&mut state.generators.uuids));
     take(offer, &resources);
     complete(&mut info, &resources);
     let task = new_task(&row, &info, launch, resources);
@@ -80,7 +87,9 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
         task.executor.get_or_insert_with(|| launch.executor.clone());
     }
     let context = LaunchContext { state, framework: row, agent: &agent.facts, offer };
-    let (resources, executor) = match admit_group(context, &mut launch) {
+    let admitted = admit_group(context, &mut launch)
+        .and_then(|valid| Ok((valid, volumes::check_launch(context, &launch.task_group.tasks)?)));
+    let ((resources, executor), demands) = match admitted {
         Ok(valid) => valid,
         Err(update) => {
             let tasks = launch.task_group.tasks.iter();
@@ -88,6 +97,9 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
         }
     };
     let row = row.clone();
+    for (task, demand) in launch.task_group.tasks.iter_mut().zip(&demands) {
+        volumes::bind(state, &offer.agent, demand, task);
+    }
     let tasks = launch.task_group.tasks.into_iter().zip(resources).collect();
     let launch = ExecutorLaunch { info: launch.executor, executor, tasks, group: true };
     into_executor(state, &row, offer, launch);

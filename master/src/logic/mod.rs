@@ -62,6 +62,7 @@ mod unreachable_queue;
 mod update_framework_info;
 mod validate;
 mod vips;
+mod volumes;
 mod watch;
 
 use model::Timestamp;
@@ -109,6 +110,8 @@ pub(crate) use tables::{executor_ids, operations_on, tasks_of};
 pub use teams::TeamRequest;
 pub(crate) use vips::address_in;
 pub use vips::{PortInstances, StoredVip, VipChange, VipOwner, VipTable};
+pub(crate) use volumes::demand_of;
+pub use volumes::{ForgottenVolume, Inventory, StoredVolumes, VolumeChanges, VolumeTable};
 pub use watch::OperatorEvent;
 
 use calls::{OperatorCall, SchedulerCall};
@@ -176,6 +179,9 @@ impl State {
             Event::NetworkNeeds { link, needs } => networks::on_needs(self, link, *needs),
             Event::TeamDiskUsage { link, usage } => team_disk::on_usage(self, link, *usage),
             Event::ImageStatus { link, status } => self.pulls.on_status(link, *status),
+            Event::VolumesHeld { link, report, is_polled } => {
+                volumes::on_report(self, link, &report, is_polled)
+            }
             Event::ImagesHeld { link, images } => images::on_held(self, link, images),
             Event::ClusterServers(servers) => networks::isolation::on_servers(self, *servers),
             Event::Pong { link, problem } => pings::on_pong(self, link, problem),
@@ -230,6 +236,7 @@ impl State {
                 Timer::Maintenance => maintenance::on_timer(self),
                 Timer::Isolation => networks::isolation::on_timer(self),
                 Timer::Networks => networks::on_timer(self),
+                Timer::Volumes => volumes::on_timer(self),
                 Timer::Vips => vips::on_timer(self),
                 Timer::OperatorHeartbeat(stream) => watch::heartbeat(self, stream),
             }
@@ -245,6 +252,7 @@ impl State {
         let before = self.effects.len();
         maintenance::finish_step(self);
         claims::finish_step(self);
+        volumes::finish_step(self);
         vips::finish_step(self);
         networks::isolation::finish_step(self);
         endpoints::finish_step(self);

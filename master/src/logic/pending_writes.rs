@@ -49,6 +49,8 @@ pub enum PendingWrite {
     },
     /// Change claims, and answer a call if one waits.
     Claims(Option<Effect>),
+    /// Change named volumes, and answer a call if one waits.
+    Volumes(Option<CallId>),
     Networks(Box<NetworkRound>),
     Vips(Vec<VipChange>),
 }
@@ -70,6 +72,7 @@ impl PendingWrite {
             PendingWrite::Maintenance { .. } => "a change of maintenance".to_owned(),
             PendingWrite::Secret { change, .. } => format!("a change of the secret {}", change.path),
             PendingWrite::Claims(_) => "a change of claims".to_owned(),
+            PendingWrite::Volumes(_) => "a change of named volumes".to_owned(),
             PendingWrite::Networks(_) => "a change of overlay networks".to_owned(),
             PendingWrite::Vips(_) => "a change of VIPs".to_owned(),
         }

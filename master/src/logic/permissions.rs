@@ -173,6 +173,10 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         OperatorAction::Operation { .. } => in_cluster(Action::ViewCluster),
         // `claims/calls.rs` checks each path.
         OperatorAction::Claims(_) => in_cluster(Action::ViewCluster),
+        OperatorAction::ForgetVolume(volume) => {
+            let directory = volume.path.rsplit_once('/').unwrap_or_default().0;
+            rights.require(Action::DestroyVolume, &Object::at(Path::of(directory)))
+        }
         OperatorAction::Secret(change) => {
             rights.require(Action::ChangeSecret, &Object::at(Path::of(change.path.folder())))
         }

@@ -34,6 +34,7 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     }
     state.networks.table = contents.networks.into();
     state.vips.addresses = contents.virtual_addresses.into();
+    super::volumes::on_elected(state, contents.volumes);
     super::claims::on_elected(state, contents.claims);
     maintenance::on_elected(state, contents.maintenance);
     state.liveness.recovered_at_election = state.agents.recovered().len();
@@ -99,6 +100,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
         PendingWrite::Roles(write) => super::roles::on_written(state, write),
         PendingWrite::Secret { change, call } => super::secrets::on_written(state, &change, call),
         PendingWrite::Claims(answer) => state.effects.extend(answer),
+        PendingWrite::Volumes(call) => super::volumes::on_written(state, call),
         PendingWrite::Networks(round) => networks::on_written(state, *round),
         PendingWrite::Vips(changes) => vips::on_written(state, &changes),
     }
@@ -133,6 +135,7 @@ fn on_agent_written(state: &mut State, write: AgentWrite) {
 fn on_pruned(state: &mut State, unreachable: &[AgentId], gone: &[AgentId]) {
     for agent in unreachable {
         state.agents.forget(agent);
+        super::volumes::on_agent_removed(state, agent);
         maintenance::on_agent_pruned(state, agent);
         // Mesos: tasks of forgotten agents become unknown.
         for key in state.tasks.unreachable_keys_on(agent) {

@@ -15,6 +15,7 @@ use super::roles::{RoleChange, RoleTable, apply_role_changes};
 use super::secrets::{SecretChange, SecretTable};
 use super::tables::LostAgent;
 use super::vips::{VipChange, VipTable};
+use super::volumes::{StoredVolumes, VolumeChanges};
 
 /// Everything that the registry stores.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -37,6 +38,7 @@ pub struct RegistryState {
     /// Grants and teams.
     pub grants: Arc<AccessRecord>,
     pub virtual_addresses: VipTable,
+    pub volumes: StoredVolumes,
     /// Secrets, encrypted.
     pub secrets: SecretTable,
     /// The names that belong to top-level paths.
@@ -67,6 +69,7 @@ pub enum RegistryOperation {
     ChangeSecret(SecretChange),
     /// Adds and removes claims.
     ChangeClaims(ClaimChanges),
+    ChangeVolumes(VolumeChanges),
     ChangeNetworks(Vec<NetworkChange>),
     ChangeVips(Vec<VipChange>),
 }
@@ -117,6 +120,7 @@ impl RegistryState {
             RegistryOperation::ChangeMaintenance(change) => self.maintenance.apply(change, is_known),
             RegistryOperation::ChangeRoles(changes) => apply_role_changes(&mut self.roles, changes),
             RegistryOperation::ChangeSecret(change) => change.apply(&mut self.secrets),
+            RegistryOperation::ChangeVolumes(changes) => self.volumes.apply(changes),
             RegistryOperation::ChangeClaims(changes) => {
                 for (number, row) in changes {
                     self.claims.remove(number);

@@ -27,6 +27,7 @@ use super::tables::{Agents, Executors, Frameworks, Offers, Operations, Tasks};
 use super::task_log::TaskLog;
 use super::timers::Timers;
 use super::vips::VipState;
+use super::volumes::{VolumeTable, VolumeWork};
 use super::watch::Subscribers;
 use crate::allocator::Allocator;
 
@@ -102,6 +103,7 @@ pub struct State {
     pub networks: NetworkState,
     pub vips: VipState,
     pub claims: ClaimState,
+    pub volumes: VolumeTable,
     pub secrets: Secrets,
     /// The ACL file, which the service sets, and the grants as the registry has them.
     pub policy: AccessPolicy,
@@ -114,6 +116,7 @@ pub struct State {
     pub(super) liveness: Liveness,
     pub(super) history_requests: HistoryRequests,
     pub(super) pulls: Pulls,
+    pub(super) volume_work: VolumeWork,
     pub(super) team_disk: super::team_disk::TeamDisk,
     pub(super) tracker: Tracker,
     pub(super) task_log: TaskLog,
@@ -168,6 +171,8 @@ impl State {
             networks: Default::default(),
             vips: Default::default(),
             claims: Default::default(),
+            volumes: Default::default(),
+            volume_work: Default::default(),
             secrets: Default::default(),
             policy: Default::default(),
             counters: Default::default(),

@@ -45,6 +45,8 @@ pub enum Timer {
     Networks,
     /// Send the next changes of VIPs.
     Vips,
+    /// Review the named volumes that launches are about to create.
+    Volumes,
     /// Send the next changes of network isolation.
     Isolation,
     /// The next heartbeat of an operator's stream.

@@ -169,6 +169,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "roles": roles::to_json(&contents.roles),
         "networks": networks::to_json(&contents.networks),
         "claims": contents.claims.values().collect::<Vec<_>>(),
+        "volumes": contents.volumes.records.values().collect::<Vec<_>>(),
         "secrets": secrets::to_json(&contents.secrets),
         "virtual_addresses": vips::to_json(&contents.virtual_addresses),
     });
@@ -240,6 +241,10 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     if let Some(claims) = all.get("claims") {
         let rows = Vec::deserialize(claims).map_err(|why| format!("its claims: {why}"))?;
         contents.claims = (1..).zip(rows).collect();
+    }
+    if let Some(volumes) = all.get("volumes") {
+        let records = Vec::deserialize(volumes).map_err(|why| format!("its volumes: {why}"))?;
+        contents.volumes.records = (1..).zip(records).collect();
     }
     contents.maintenance = maintenance::from_json(&all["maintenance"])?;
     contents.roles = roles::from_json(&all["roles"])?;
@@ -322,6 +327,7 @@ mod tests {
             roles: Default::default(),
             networks: [("vnet1".to_owned(), Arc::new(network()))].into(),
             virtual_addresses: virtual_addresses(),
+            volumes: Default::default(),
             secrets: Default::default(),
             claims: Default::default(),
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use model::named_volumes::{VolumePath, is_volume_id};
 use model::networks::MAX_HOST_ADDRESSES;
 use model::{AgentId, ExecutorId, FrameworkId, TaskState};
 use security::access::AccessRecord;
@@ -19,6 +20,8 @@ const MAX_NAME: usize = 255;
 const MAX_CHOSEN: usize = 10_000;
 /// Maximum number of teams with isolated containers on one agent.
 const MAX_TEAMS: usize = 10_000;
+/// Maximum number of named volumes of one agent.
+const MAX_VOLUMES: usize = 100_000;
 
 /// Converts a message. None if it needs no event; the error says why the message is invalid.
 pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidInput> {
@@ -59,6 +62,9 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidI
             status.source = registration::shorten(status.source);
             Event::ImageStatus { link, status: status.into() }
         }
+        Some(Body::HeldVolumes(held)) => {
+            Event::VolumesHeld { link, report: valid_volumes(held), is_polled: false }
+        }
         Some(Body::HeldImages(held)) => Event::ImagesHeld { link, images: HeldImages::new(&held.names) },
         Some(Body::ToTracker(message)) => {
             let message =
@@ -68,6 +74,16 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidI
         Some(Body::Register(_) | Body::Reregister(_) | Body::Heartbeat(_)) => return Ok(None),
         None => return Err("a message of an unknown kind".into()),
     }))
+}
+
+/// An agent's list of named volumes without the invalid ones.
+pub(super) fn valid_volumes(mut held: link::HeldVolumes) -> Box<link::HeldVolumes> {
+    held.volumes.truncate(MAX_VOLUMES);
+    held.volumes.retain(|one| {
+        let has_path = one.path.starts_with('/') && one.path.parse::<VolumePath>().is_ok();
+        has_path && (one.id.is_empty() || is_volume_id(&one.id))
+    });
+    Box::new(held)
 }
 
 /// Validates an agent's needs in overlay networks. The logic refuses invalid addresses one by one, with the reason.

@@ -290,6 +290,7 @@ impl AgentLink for AgentLinkService {
         let _ = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, drain.filled()).await;
         let mut response = Response::new(MessagesToAgent::Loop { drain, _open, _watched });
         response.metadata_mut().insert(link::HEARTBEATS, MetadataValue::from_static("1"));
+        response.metadata_mut().insert(link::VOLUMES, MetadataValue::from_static("1"));
         Ok(response)
     }
 }

@@ -19,6 +19,7 @@ use super::registry_networks::{self, NetworkRecord};
 use super::registry_roles::{self, RolesRecord};
 use super::registry_secrets::{self, SecretRecord};
 use super::registry_vips::{self, VipRecord};
+use super::registry_volumes;
 use crate::logic::{Identity, LostAgent, MaintenanceChange, NetworkTable, RegistryOperation, RegistryState};
 
 /// Name of the registry file in `--work_dir`.
@@ -139,6 +140,7 @@ impl RegistryStore {
         changes.extend(registry_networks::changes(&networks, &state.networks));
         changes.extend(registry_vips::changes(operations, &state.virtual_addresses));
         changes.extend(registry_secrets::changes(operations));
+        changes.extend(registry_volumes::changes(operations));
         changes.extend(registry_claims::changes(operations, &state.claims));
         let has_grants =
             operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
@@ -162,6 +164,7 @@ impl RegistryStore {
         changes.push(registry_maintenance::change_of(&state.maintenance.schedule));
         changes.push(registry_roles::change_of(&state.roles));
         changes.extend(registry_claims::all(&state.claims));
+        changes.extend(registry_volumes::all(&state.volumes));
         changes.extend(registry_secrets::all(&state.secrets));
         changes.extend(registry_vips::all(&state.virtual_addresses));
         changes.push(registry_grants::change(&state.grants));
@@ -192,6 +195,7 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         | RegistryOperation::SetGrants(_)
         | RegistryOperation::ChangeSecret(_)
         | RegistryOperation::ChangeClaims(_)
+        | RegistryOperation::ChangeVolumes(_)
         | RegistryOperation::ChangeNetworks(_)
         | RegistryOperation::ChangeVips(_) => Vec::new(),
     }
@@ -223,6 +227,10 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
     for (key, value) in contents.records {
         if key == registry_grants::KEY {
             state.grants = registry_grants::decode(&value)?.into();
+            continue;
+        }
+        if key.starts_with(registry_volumes::PREFIX) {
+            registry_volumes::read(&mut state.volumes, &key, &value);
             continue;
         }
         if let Some(number) = registry_claims::number_in(&key) {

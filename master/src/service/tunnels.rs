@@ -13,6 +13,7 @@ use bytes::BytesMut;
 use futures_util::Stream;
 use futures_util::stream::unfold;
 use http::StatusCode;
+use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -35,6 +36,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Additional message size for the protobuf encoding of a piece.
 const PROTOBUF_OVERHEAD: usize = 1 << 10;
+/// Maximum size of a page that the master itself reads.
+const MAX_PAGE: usize = 16 << 20;
 
 type Token = [u8; 16];
 
@@ -127,6 +130,36 @@ impl Tunnels {
         }
     }
 
+    /// Reads some pages of an agent on this master's own behalf. A page that the agent doesn't have is `None`.
+    pub(super) async fn fetch(
+        &self,
+        handle: &Handle,
+        agent: AgentId,
+        paths: &[&'static str],
+    ) -> Result<Vec<Option<Vec<u8>>>, TunnelError> {
+        let name = security::access::SERVER_PRINCIPAL.to_owned();
+        let caller = Caller { principal: Some(name.clone()), name, ..Caller::default() };
+        let rights = ClientRights { authenticated: true, may_write: false, caller };
+        let stream = TokioIo::new(self.open_stream(handle, agent, rights).await?);
+        let (mut sender, exchange) =
+            http1::handshake::<_, String>(stream).await.map_err(|_| TunnelError::Broken)?;
+        tokio::spawn(exchange);
+        let mut pages = Vec::new();
+        for path in paths {
+            let request = http::Request::get(*path).header(http::header::HOST, "agent").body(String::new());
+            sender.ready().await.map_err(|_| TunnelError::Broken)?;
+            let response = sender.send_request(request.map_err(|_| TunnelError::Broken)?).await;
+            let (head, body) = response.map_err(|_| TunnelError::Broken)?.into_parts();
+            let body = Limited::new(body, MAX_PAGE).collect().await.map_err(|_| TunnelError::Broken)?;
+            pages.push(match head.status {
+                StatusCode::OK => Some(body.to_bytes().to_vec()),
+                StatusCode::NOT_FOUND => None,
+                _ => return Err(TunnelError::Broken),
+            });
+        }
+        Ok(pages)
+    }
+
     /// Opens a tunnel to an agent's HTTP API.
     async fn open_tunnel(
         &self,
@@ -134,6 +167,20 @@ impl Tunnels {
         agent: AgentId,
         rights: ClientRights,
     ) -> Result<TunnelSender, TunnelError> {
+        let stream = self.open_stream(handle, agent, rights).await?;
+        let (sender, exchange) =
+            http1::handshake(TokioIo::new(stream)).await.map_err(|_| TunnelError::Broken)?;
+        // The task exits with the tunnel. Requests report its errors.
+        tokio::spawn(exchange);
+        Ok(sender)
+    }
+
+    async fn open_stream(
+        &self,
+        handle: &Handle,
+        agent: AgentId,
+        rights: ClientRights,
+    ) -> Result<DuplexStream, TunnelError> {
         let mut token = Token::default();
         getrandom::fill(&mut token).map_err(|_| TunnelError::Stopped)?;
         let (opened, opening) = oneshot::channel();
@@ -153,11 +200,7 @@ impl Tunnels {
         let Ok(Ok(stream)) = tokio::time::timeout(OPEN_TIMEOUT, opening).await else {
             return Err(TunnelError::Late);
         };
-        let (sender, exchange) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|_| TunnelError::Broken)?;
-        // The task exits with the tunnel. Requests report its errors.
-        tokio::spawn(exchange);
-        Ok(sender)
+        Ok(stream)
     }
 }
 

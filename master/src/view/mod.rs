@@ -50,6 +50,7 @@ pub struct View {
     pub virtual_addresses: Arc<VipTable>,
     pub secrets: Secrets,
     pub claims: ClaimTable,
+    pub volumes: crate::logic::VolumeTable,
     pub virtual_ports: CowMap<VirtualPort, PortInstances>,
     pub counters: MasterCounters,
     /// Number of offer filters by role.
@@ -85,6 +86,7 @@ impl View {
             virtual_addresses: state.vips.addresses.clone(),
             secrets: state.secrets.clone(),
             claims: state.claims.table.clone(),
+            volumes: state.volumes.clone(),
             virtual_ports: state.vips.ports.clone(),
             counters: state.counters.clone(),
             refusals: state.allocator.filters_by_role(),
@@ -121,6 +123,7 @@ impl View {
             virtual_addresses,
             secrets,
             claims,
+            volumes,
             virtual_ports,
             counters: _,
             refusals: _,
@@ -148,6 +151,7 @@ impl View {
             && Arc::ptr_eq(virtual_addresses, &state.vips.addresses)
             && Arc::ptr_eq(&secrets.table, &state.secrets.table)
             && claims.is_same(&state.claims.table)
+            && volumes.is_same(&state.volumes)
             && virtual_ports.is_same(&state.vips.ports)
     }
 

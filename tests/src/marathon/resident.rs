@@ -48,7 +48,7 @@ pub(super) fn with_volume(mut spec: Spec, size: u32) -> Spec {
     if let Some(pod) = &mut spec.pod {
         let mount = VolumeMount { name: name.clone(), mount_path: "db".to_owned(), read_only: false };
         pod.containers[0].volume_mounts.push(mount);
-        pod.volumes.push(PodVolume { name, host: None, persistent, secret: None });
+        pod.volumes.push(PodVolume { name, host: None, persistent, external: None, secret: None });
     } else {
         let volumes = vec![Volume {
             container_path: name,

@@ -68,6 +68,7 @@ pub(super) fn describe_message(body: &from_agent::Body) -> String {
         from_agent::Body::Heartbeat(_) => "send heartbeat".to_owned(),
         from_agent::Body::Grants(_) => "send grants".to_owned(),
         from_agent::Body::TeamDiskUsage(_) => "send disk usage".to_owned(),
+        from_agent::Body::HeldVolumes(_) => "send volumes".to_owned(),
         from_agent::Body::ImageStatus(_) | from_agent::Body::HeldImages(_) => "send images".to_owned(),
         from_agent::Body::ToTracker(_) => "send to tracker".to_owned(),
         from_agent::Body::Unregister(_) => "send unregister".to_owned(),

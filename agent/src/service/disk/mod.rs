@@ -22,9 +22,10 @@ use crate::logic::{Event, RunId, View, disk_quota, volume_quota};
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;
 use crate::sync::lock;
-use measure::{MeasureError, measure};
+use measure::MeasureError;
 
 pub(crate) use free_space::{is_short_of_space, pull_reserve, watch_free_space};
+pub(crate) use measure::measure;
 pub(crate) use teams::{DISK_REMEDY, TeamDisks, bounded_team};
 
 /// The latest disk usage of each running container, in bytes.

@@ -1,6 +1,7 @@
 //! The link to the leading master: finds the master through the detector, and reconnects whenever the link breaks.
 
 mod pulls;
+mod volumes;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,8 +23,10 @@ use wire::link::agent_link_client::AgentLinkClient;
 use wire::link::{self, FromAgent, from_agent, from_master};
 
 use self::pulls::LinkImages;
+use self::volumes::LinkVolumes;
 use super::containerizer::Prepuller;
 use super::image_sharing::TrackerClient;
+use super::named_volumes::VolumeReports;
 use super::random::random;
 use super::tunnels::{TunnelConnection, Tunnels, WINDOW_SIZES};
 use crate::logic::{Event, LinkId};
@@ -71,6 +74,7 @@ pub(crate) struct ConnectOptions {
     pub(crate) tracker: Option<Arc<TrackerClient>>,
     /// Pulls images ahead of their tasks.
     pub(crate) prepuller: Option<Arc<Prepuller>>,
+    pub(crate) volumes: Option<VolumeReports>,
 }
 
 /// Maintains the link. When the command channel closes, it sends the remaining messages and exits.
@@ -247,6 +251,7 @@ impl MasterLink {
         let mut connection = TunnelConnection::default();
         let answers = outbox.downgrade();
         let mut images = LinkImages::new(self.options.prepuller.clone(), &outbox);
+        let mut volumes = LinkVolumes::new(self.options.volumes.clone(), &outbox);
         let tracker = self.options.tracker.clone();
         let to_api = move |message| match (&tunnels, message) {
             (_, from_master::Body::FromTracker(message)) => {
@@ -257,6 +262,7 @@ impl MasterLink {
             (_, from_master::Body::TeamDiskQuotas(quotas)) => images.set_disk_quotas(quotas),
             (_, from_master::Body::PullImage(request)) => images.pull(request),
             (_, from_master::Body::WatchImages(_)) => images.watch(),
+            (_, from_master::Body::Registered(_)) => volumes.watch(),
             (Some(tunnels), from_master::Body::OpenTunnel(request)) => {
                 let connecting = connect(master.clone(), CONNECT_TIMEOUT, tls.clone(), Some(WINDOW_SIZES));
                 tunnels.open(request, &mut connection, connecting);
@@ -407,11 +413,11 @@ async fn receive_messages(
     progress: &LinkProgress,
     mut to_api: impl FnMut(from_master::Body),
 ) -> (String, Option<HostPort>) {
-    let mut incoming = match client.attach(outgoing).await {
+    let (wants_volumes, mut incoming) = match client.attach(outgoing).await {
         Ok(response) => {
             let wanted = response.metadata().contains_key(link::HEARTBEATS);
             progress.wants_heartbeats.store(wanted, Ordering::Relaxed);
-            response.into_inner()
+            (response.metadata().contains_key(link::VOLUMES), response.into_inner())
         }
         Err(status) => {
             let leader =
@@ -435,6 +441,9 @@ async fn receive_messages(
                 ) {
                     to_api(body);
                     continue;
+                }
+                if wants_volumes && matches!(body, from_master::Body::Registered(_)) {
+                    to_api(body.clone());
                 }
                 let event = Event::MasterMessage { link, epoch: message.epoch, body: Box::new(body) };
                 // After the event loop has exited, messages are dropped. The link stays open for the agent's last ones.

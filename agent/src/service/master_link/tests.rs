@@ -80,6 +80,7 @@ impl TestLink {
             tunnels: None,
             tracker: None,
             prepuller: None,
+            volumes: None,
         };
         let link = MasterLink::new(Arc::new(detector), options, commands, to_loop, watch::Sender::new(None));
         command.send(LinkCommand::Connect).unwrap();
@@ -144,6 +145,7 @@ async fn a_new_leader_is_tried_while_the_former_one_does_not_answer() {
         tunnels: None,
         tracker: None,
         prepuller: None,
+        volumes: None,
     };
     let link = MasterLink::new(
         Arc::new(FakeDetector(leaders.clone())),
@@ -190,6 +192,7 @@ fn only_an_immediate_retry_of_the_same_leader_skips_jitter() {
         tunnels: None,
         tracker: None,
         prepuller: None,
+        volumes: None,
     };
     let (detector, commands) = (Arc::new(FakeDetector(leaders.clone())), mpsc::unbounded_channel().1);
     let mut link = MasterLink::new(detector, options, commands, mpsc::channel(1).0, watch::Sender::new(None));

@@ -32,6 +32,8 @@ pub struct Launch {
     pub agent: Arc<Agent>,
     /// The part of the offer that the task uses.
     pub resources: Resources,
+    /// The label by which the master checks the placement, if there are named volumes.
+    pub volume_label: Option<(String, String)>,
 }
 
 /// Why a request was refused. Nothing was changed.

@@ -14,6 +14,7 @@ mod graph;
 mod history;
 mod interval;
 mod job;
+mod named_volumes;
 mod notice;
 mod offers;
 mod problems;
@@ -73,11 +74,16 @@ impl State {
         self.observe_clock(now);
         match event {
             Event::Elected(stored) => self.on_elected(now, *stored, out),
-            Event::Subscribed(framework) => self.on_subscribed(now, framework, out),
+            Event::Subscribed(framework) => {
+                self.volumes = Default::default();
+                self.on_subscribed(now, framework, out);
+            }
+            Event::Volumes(update) => self.volumes.apply(*update),
             Event::Disconnected => self.disconnected = self.disconnected.or(Some(now)),
             Event::Offers(offers) => {
                 // Time has passed since the last step: windows may have closed.
                 self.reconcile_dirty(now, out);
+                self.volumes.expire(now.into());
                 self.match_offers(now, offers, out);
             }
             Event::Status(status) => self.on_status(now, status, out),
@@ -117,6 +123,7 @@ impl State {
             framework: self.framework.clone(),
             jobs: self.jobs.clone(),
             waiting: self.waiting.clone(),
+            volumes: self.volumes.map.clone(),
         }
     }
 

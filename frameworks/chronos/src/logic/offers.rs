@@ -16,6 +16,8 @@ use super::time::Time;
 /// Why an offer doesn't fit a job: the first of several reasons, in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Mismatch {
+    /// The agent doesn't have the job's named volumes.
+    Volumes,
     /// The agent doesn't meet the constraint with this index.
     Constraint(usize),
     /// The agent is in maintenance.
@@ -107,6 +109,14 @@ impl State {
         if offer.role != *self.settings.role_of(&known.spec) {
             return None;
         }
+        let demand = super::named_volumes::demand(&self.volumes.map, &offer.role, name, &known.spec);
+        let placement = self.volumes.map.place(&demand);
+        let has_volumes =
+            |offer: &Offer| placement.as_ref().is_ok_and(|one| one.allows(offer.agent.id.as_str()));
+        if !has_volumes(offer) {
+            self.set_mismatch(name, Mismatch::Volumes);
+            return None;
+        }
         let resources = match pick(now, offer, &known.spec.task) {
             Ok(resources) => resources,
             Err(mismatch) => {
@@ -120,7 +130,7 @@ impl State {
         let fits_elsewhere = |failed: &Task| {
             let mut others =
                 others.iter().filter(|other| other.agent.id != failed.agent && other.role == offer.role);
-            others.any(|other| pick(now, other, &known.spec.task).is_ok())
+            others.any(|other| has_volumes(other) && pick(now, other, &known.spec.task).is_ok())
         };
         if failed.is_some_and(|failed| failed.agent == offer.agent.id && fits_elsewhere(failed)) {
             return None;
@@ -146,6 +156,7 @@ impl State {
         if !offer.resources.try_subtract(&resources) {
             return None;
         }
+        self.volumes.assume(now.into(), &demand, &offer.agent);
         self.last_number += 1;
         // Chronos: the last part has the arguments. Here it makes the id unique.
         let (due, attempt) = (run.due.millis(), run.failures);
@@ -166,6 +177,7 @@ impl State {
             arguments: run.arguments.clone(),
             agent: Arc::clone(&offer.agent),
             resources,
+            volume_label: demand.label(),
         };
         (run.task, run.too_late) = (Some(task), false);
         job.record.runs.push(run);

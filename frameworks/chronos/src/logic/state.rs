@@ -320,6 +320,7 @@ pub struct State {
     /// The last restore from a backup.
     pub(super) restore_point: Option<scheduling::RestorePoint>,
     pub(super) offer_demand: OfferDemand,
+    pub(super) volumes: scheduling::KnownVolumes,
     /// When offers are requested next.
     pub(super) revive_at: Option<Timestamp>,
     /// The cluster is shutting down: no more launches.
@@ -333,4 +334,5 @@ pub struct View {
     pub framework: Option<FrameworkId>,
     pub jobs: CowMap<JobName, JobState>,
     pub waiting: CowMap<JobName, Waiting>,
+    pub volumes: model::volumes::VolumeMap,
 }

@@ -44,7 +44,10 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         uris: download.into_iter().chain(task.fetch.iter().map(Fetch::to_wire)).collect(),
         options,
         container: own.map(|own| container(own, &launch.resources.ports(), for_agent)),
-        labels: task_labels(&modes.collect(), &launch.spec.path(&launch.job)),
+        labels: task_labels(
+            &modes.chain(launch.volume_label.clone()).collect(),
+            &launch.spec.path(&launch.job),
+        ),
         ..TaskDescription::default()
     };
     let mut info = described.into_task_info(&(&launch.agent.id).into(), &launch.resources);

@@ -24,6 +24,8 @@ pub struct Launch {
     pub enforces_role: bool,
     /// The oldest version of the app that is still known.
     pub first_version: Version,
+    /// The label by which the master checks the placement, if there are named volumes.
+    pub volume_label: Option<(String, String)>,
     pub settings: Arc<Settings>,
 }
 

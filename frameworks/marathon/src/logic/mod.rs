@@ -22,6 +22,7 @@ mod instance_tasks;
 mod kill;
 mod launch_delay;
 mod moves;
+mod named_volumes;
 mod notice;
 mod orphans;
 mod overdue;
@@ -51,7 +52,6 @@ mod tasks;
 mod trial;
 mod unfit;
 pub mod view;
-mod volume_hosts;
 
 use std::sync::Arc;
 
@@ -69,6 +69,7 @@ pub use event::{
 pub use health::{CheckResponse, CheckState, Health};
 pub use instance_tasks::InstanceTask;
 pub use launch_delay::LaunchDelay;
+pub use named_volumes::VolumeHosts;
 pub use notice::{InstanceInfo, Notice, NoticeKind};
 pub use place::Mismatch;
 pub use ports::PortRequest;
@@ -85,7 +86,6 @@ pub use state::{
     Phase, Rollout, RolloutLimit, Settings, State, View,
 };
 pub use unfit::Unfit;
-pub use volume_hosts::VolumeHosts;
 
 use rollback::Rollback;
 use state::Timer;
@@ -103,7 +103,7 @@ impl State {
             apps: CowMap::new(),
             instances: CowMap::new(),
             reservations: CowMap::new(),
-            volume_hosts: CowMap::new(),
+            volumes: Default::default(),
             epoch: 0,
             deployments: CowMap::new(),
             progress: Default::default(),
@@ -146,7 +146,11 @@ impl State {
     pub fn apply(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
         match event {
             Event::Elected(stored) => self.on_elected(now, *stored, out),
-            Event::Subscribed(framework) => self.on_subscribed(now, framework, out),
+            Event::Subscribed(framework) => {
+                self.volumes.known = Default::default();
+                self.on_subscribed(now, framework, out);
+            }
+            Event::Volumes(update) => self.on_volumes(*update),
             Event::Connected(master) => {
                 // The first session has the number 2.
                 let (framework, again) = (self.framework.clone(), self.session > 2);
@@ -215,7 +219,7 @@ impl State {
             apps: self.apps.clone(),
             instances: self.instances.clone(),
             reservations: self.reservations.clone(),
-            volume_hosts: self.volume_hosts.clone(),
+            volumes: self.volumes.clone(),
             pulls: self.pulls.clone(),
             quotas: self.quotas.clone(),
             deployments: self.deployments.clone(),

@@ -16,7 +16,6 @@ use super::place::mismatch;
 use super::plan::{Availability, InstanceView, capacity_bounds};
 use super::spec::{Count, Spec};
 use super::state::{App, Goal, State, Timer};
-use super::volume_hosts::is_allowed;
 
 /// Only offers of this age show that an agent has room.
 const MAX_OFFER_AGE: Duration = Duration::from_secs(10);
@@ -152,11 +151,11 @@ impl State {
     /// Whether a recent offer fits another instance of an app.
     fn has_room(&self, now: Timestamp, id: &PathId, app: &App, goal: &Goal) -> bool {
         let spread = Spread::new(&self.instances, &self.reservations, id, app, goal);
-        let hosts = self.required_hosts(id, goal);
+        let places = self.volumes.places(&self.settings, id, goal);
         let mut recent = self.last_offers.values().filter(|last| now.since(last.at) <= MAX_OFFER_AGE);
         recent.any(|last| {
             last.kept_for_gpus(&self.settings, &goal.spec).is_none()
-                && is_allowed(hosts.as_ref(), &last.offer.agent.host)
+                && places.allows(&last.offer.agent)
                 && mismatch(now, &self.settings, &goal.spec, &spread, &last.offer).is_none()
         })
     }

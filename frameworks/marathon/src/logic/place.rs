@@ -17,6 +17,7 @@ use super::amounts::{Amounts, whole};
 use super::constraints::{Spread, share_value};
 use super::event::{Agent, Offer};
 use super::failing_agents::AvoidedAgents;
+use super::named_volumes::VolumePlaces;
 use super::ports;
 use super::quota_spread::AgentSearch;
 use super::records::RecordChange;
@@ -24,7 +25,6 @@ use super::reserved_offers::{Reserved, pick_disks};
 use super::spec::{Environment, plain_variables};
 use super::spec::{PodContainer, Spec};
 use super::state::{Goal, Instance, InstanceState, LastOffer, PendingLaunch, Settings, State};
-use super::volume_hosts::{Hosts, is_allowed};
 use super::{Effect, Launch};
 
 /// Matching offers that are compared for each app: enough for a good spread at a cost that doesn't grow with the
@@ -243,6 +243,7 @@ impl State {
         };
         let mut candidates: Vec<Candidate> = offers.into_iter().map(candidate).collect();
         self.offer_demand.on_offers();
+        self.volumes.known.expire(now);
         self.learn_agents(now, candidates.iter().map(|candidate| &candidate.offer));
         for candidate in &mut candidates {
             let known = self.last_offers.get(&candidate.offer.agent.id);
@@ -326,11 +327,11 @@ impl State {
         let mut spread = Spread::new(&self.instances, &self.reservations, id, &app.record, &goal);
         let patience = self.patience(now, id, launch, round, &spread);
         let (settings, most, avoided) = (self.settings.clone(), max_launches(spec), &round.avoided);
-        let matches = |spread: &Spread, hosts: Option<&Hosts>, candidate: &Candidate| {
+        let matches = |spread: &Spread, places: &VolumePlaces, candidate: &Candidate| {
             candidate.launches.len() < most
                 && candidate.operations.len() < MAX_LAUNCHES
                 && !(candidate.has_gpus && avoids_gpus(&settings, spec))
-                && is_allowed(hosts, &candidate.offer.agent.host)
+                && places.allows(&candidate.offer.agent)
                 && candidate.free.mismatch(spec).is_none()
                 && mismatch(now, &settings, spec, spread, &candidate.offer).is_none()
                 && !avoided.has(&candidate.offer.agent.id, id)
@@ -338,13 +339,13 @@ impl State {
         // A choice that depends on the values of all agents must compare all offers.
         let limit =
             if spec.constraints.is_empty() { MAX_CANDIDATES.max(launch.count as usize) } else { count };
-        let mut hosts = self.required_hosts(id, &goal);
+        let mut places = self.volumes.places(&settings, id, &goal);
         let order = (round.start..round.start + count).map(|i| i % count);
         let offers: &mut [Candidate] = &mut round.candidates;
         // Agents with the images are compared in addition to others, since they may have instances already.
         let matching = |has_images: bool| {
             let kind = order.clone().filter(|i| (lacked(&offers[*i].offer.agent) == 0) == has_images);
-            kind.filter(|i| matches(&spread, hosts.as_ref(), &offers[*i])).take(limit).collect::<Vec<_>>()
+            kind.filter(|i| matches(&spread, &places, &offers[*i])).take(limit).collect::<Vec<_>>()
         };
         let others = if pulls.is_some() { matching(false) } else { Vec::new() };
         let mut best: BinaryHeap<Reverse<Rank>> =
@@ -354,7 +355,7 @@ impl State {
             && let Some(Reverse(old)) = best.pop()
         {
             let i = old.7;
-            if !matches(&spread, hosts.as_ref(), &offers[i]) {
+            if !matches(&spread, &places, &offers[i]) {
                 continue;
             }
             let agent = &offers[i].offer.agent;
@@ -385,7 +386,7 @@ impl State {
                 offers[i].launches.push(launched);
             }
             spread.add(spec, &offers[i].offer.agent, true);
-            hosts = self.required_hosts(id, &goal);
+            places = self.volumes.places(&settings, id, &goal);
             launch.count -= 1;
             best.push(Reverse(rank(&spread, offers, i)));
         }
@@ -411,7 +412,7 @@ impl State {
         // that may have a quota limit, since its offers come one by one.
         let waits = launch.count > 1 || spec.is_resident() || self.settings.role_of(spec) != "*";
         // Named volumes keep instances together.
-        let spreads = !has_failed && spec.external_volumes().next().is_none();
+        let spreads = !has_failed && self.volume_paths(id, spec).is_empty();
         let vacated = self.pulls.apps.get(id).into_iter().flat_map(|pulls| pulls.vacated.values());
         let mut free =
             vacated.filter(|agent| spread.on_agent(agent) == 0 && spread.mismatch(spec, agent).is_none());
@@ -457,7 +458,7 @@ impl State {
             delegated_check: spec.delegated_check(),
             reservation,
         };
-        self.record_volume_host(app, goal, &offer.agent.host, out);
+        let volume_label = self.use_volumes(now, app, goal, &offer.agent, out);
         out.push(Effect::Store(RecordChange::Instance(id.clone(), Some(Box::new(record.clone())))));
         self.dirty.insert(app.clone());
         let mut instance = InstanceState::new(record.clone(), spec.clone(), self.session, false);
@@ -475,6 +476,7 @@ impl State {
             resources,
             enforces_role,
             first_version,
+            volume_label,
             settings: self.settings.clone(),
         }
     }

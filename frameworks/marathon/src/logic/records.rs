@@ -24,10 +24,10 @@ use scheduling::RestorePoint;
 use scheduling::records::{decode, encode, set};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::named_volumes::VolumeHosts;
 use super::reservations::{Reservation, ReservationId};
 use super::spec::SharedSpec;
 use super::state::{App, ConfigId, Goal, Group, Instance};
-use super::volume_hosts::VolumeHosts;
 
 /// A change of one record; `None` removes it.
 #[derive(Clone, PartialEq, Debug)]

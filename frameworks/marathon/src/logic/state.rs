@@ -21,6 +21,7 @@ use super::health::{CheckResponse, CheckState};
 use super::instance_tasks::InstanceTask;
 use super::launch_delay::LaunchDelay;
 use super::moves::Moves;
+use super::named_volumes::NamedVolumes;
 use super::orphans::Orphans;
 use super::progress::{DeploymentPlan, Progress};
 use super::pulls::Pulls;
@@ -30,7 +31,6 @@ use super::restore::DiskRoots;
 use super::roles::Quotas;
 use super::spec::{Count, SharedSpec, Spec};
 use super::survivors::Survivors;
-use super::volume_hosts::VolumeHosts;
 
 /// A version of an app's definition without its instance count. Scaling keeps the config, a change or a restart creates
 /// a new one, and a rollback returns to an earlier one.
@@ -412,7 +412,7 @@ pub(super) enum Timer {
     OfferDemand,
 }
 
-/// The scheduler's state. `framework`, `groups`, `apps`, `instances`, `reservations` and `volume_hosts` hold the stored
+/// The scheduler's state. `framework`, `groups`, `apps`, `instances`, `reservations` and `volumes` hold the stored
 /// records; all other fields are derived. The tables are cheap to clone, see [`State::view`].
 #[derive(Debug)]
 pub struct State {
@@ -424,7 +424,7 @@ pub struct State {
     pub(super) apps: CowMap<PathId, AppState>,
     pub(super) instances: CowMap<InstanceId, InstanceState>,
     pub(super) reservations: Reservations,
-    pub(super) volume_hosts: CowMap<PathId, VolumeHosts>,
+    pub(super) volumes: NamedVolumes,
     pub(super) epoch: u64,
 
     pub(super) deployments: CowMap<DeploymentId, Deployment>,
@@ -481,7 +481,7 @@ pub struct View {
     pub apps: CowMap<PathId, AppState>,
     pub instances: CowMap<InstanceId, InstanceState>,
     pub reservations: Reservations,
-    pub(super) volume_hosts: CowMap<PathId, VolumeHosts>,
+    pub(super) volumes: NamedVolumes,
     pub(super) pulls: Pulls,
     pub quotas: Arc<Quotas>,
     pub deployments: CowMap<DeploymentId, Deployment>,

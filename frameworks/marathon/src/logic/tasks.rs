@@ -61,7 +61,8 @@ impl State {
         let StoredState { epoch, framework, groups, specs, apps, instances, reservations, survivors, .. } =
             stored;
         self.load_survivors(survivors);
-        self.volume_hosts = stored.volume_hosts.into_iter().map(|(id, one)| (id, Arc::new(one))).collect();
+        self.volumes.last_hosts =
+            stored.volume_hosts.into_iter().map(|(id, one)| (id, Arc::new(one))).collect();
         (self.epoch, self.framework, self.session) = (epoch, framework, 1);
         self.groups = groups.into_iter().map(|(id, group)| (id, Arc::new(group))).collect();
         for (id, record) in apps {

@@ -45,7 +45,7 @@ impl Unfit {
                 "Add agents without GPUs, or start Marathon with --gpu_scheduling_behavior=unrestricted."
             }
             Unfit::LacksVolumes => {
-                "The constraint hostname:IS:HOST moves the app, but not its data: a volume that HOST lacks starts empty."
+                "The app stays with its data; see `tepui volume list`. If that is lost for good, `tepui volume forget` starts over."
             }
         }
     }

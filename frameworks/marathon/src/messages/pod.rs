@@ -105,7 +105,10 @@ fn describe(
             }),
             ..v1::ContainerInfo::default()
         }),
-        labels: task_labels(&container.labels, launch.id.app.as_str()),
+        labels: task_labels(&container.labels, launch.id.app.as_str())
+            .into_iter()
+            .chain(launch.volume_label.clone())
+            .collect(),
         health_check: check.map(|(_, check)| health_check(check, ports)),
         discovery: Some(discovery(launch, ports.get(own).unwrap_or_default())),
         ..TaskDescription::default()
@@ -124,10 +127,14 @@ fn command(container: &PodContainer) -> Command {
 }
 
 fn mount(pod: &Pod, mount: &VolumeMount) -> v1::Volume {
+    let defined = pod.volumes.iter().find(|one| one.name == mount.name);
+    if let Some(external) = defined.and_then(|one| one.external.as_ref()) {
+        return external.to_wire(&mount.mount_path, !mount.read_only);
+    }
     // A persistent volume is in the executor's sandbox under its name.
     let path_of =
         |one: &PodVolume| one.host.clone().or_else(|| one.persistent.as_ref().map(|_| one.name.clone()));
-    let host = pod.volumes.iter().find(|one| one.name == mount.name).and_then(path_of);
+    let host = defined.and_then(path_of);
     let (on_host, in_sandbox) = (host.clone().filter(|path| path.starts_with('/')), host);
     let is_on_host = on_host.is_some();
     let plain = volume(&mount.mount_path, on_host, !mount.read_only);

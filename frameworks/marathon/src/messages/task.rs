@@ -59,6 +59,7 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
     }
     let volumes = launch.spec.container.iter().flat_map(|container| &container.volumes);
     labels.extend(volumes.filter_map(|volume| Some(volume.file_mode?.label(&volume.container_path))));
+    labels.extend(launch.volume_label.clone());
     // Nothing would ever open a gate that the definition sets.
     labels.retain(|(key, _)| key != READINESS_GATE);
     if launch.instance.has_readiness_gate(&launch.spec) {

@@ -5,7 +5,7 @@ use super::app::{
     FETCH, KILL_SELECTION, NETWORK, PERSISTENT, SECRET_NAME, SECRET_SOURCE, UNREACHABLE_STRATEGY,
     UPGRADE_STRATEGY, VARIABLE,
 };
-use super::shared::RESOURCE_LIMITS;
+use super::shared::{NAMED_VOLUME, RESOURCE_LIMITS};
 
 crate::object_names! {
     /// The fields of a pod.
@@ -173,6 +173,8 @@ crate::object_names! {
         host: Text,
         /// Reserves a persistent volume for each instance.
         persistent: Object(&PERSISTENT),
+        /// Mounts a named volume.
+        external: Object(&NAMED_VOLUME),
         /// Mounts this entry of `secrets` as a read-only file.
         secret: Text,
     };

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use model::named_volumes::{NamedVolume, named_source};
+use model::named_volumes::{NamedVolume, home, named_source};
+use model::volumes::{ExpectedVolumes, IDS_LABEL, read_label};
 use model::{Role, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
-use security::access::Path;
 use wire::v1::volume::Mode;
 
 use super::super::outcome::failed;
@@ -29,13 +29,6 @@ struct NamedMount {
     copies: bool,
 }
 
-/// The directory of a workload's volumes whose names have none: its team, top-level group or role. Apps and jobs
-/// outside of groups share `/`, with the tasks of the role `*`, whose path is only their principal.
-fn home(workload: &Path, role: &str, is_restricted: bool) -> Path {
-    let top = workload.top_level();
-    if is_restricted || top != *workload || top == Path::of_role(role, None) { top } else { Path::root() }
-}
-
 /// The layers of a root filesystem that no container has written to, topmost first.
 pub(in super::super) fn layers_of(rootfs: &Rootfs) -> Vec<PathBuf> {
     match rootfs {
@@ -50,14 +43,16 @@ impl WantedNamedVolumes {
     pub(in super::super) fn of(start: &Start) -> Result<WantedNamedVolumes, String> {
         let workload = &start.confinement.path;
         let role = start.launch.resources.allocated_role().map_or("*", Role::as_str);
-        let home = home(workload, role, start.confinement.restrictions().is_some());
+        let home = home(workload.as_str(), role, start.confinement.restrictions().is_some());
+        let ids: ExpectedVolumes = read_label(start.task.labels.as_ref(), IDS_LABEL);
         let mut wanted = WantedNamedVolumes::default();
         for message in parse::messages(&start.task)? {
             let Some(source) = named_source(&message) else { continue };
             let refuse = |why| format!("Can't mount a volume at {}: {why}", message.container_path);
             let volume = NamedVolume::from_wire(source).map_err(refuse)?;
-            let path = volume.path(workload.as_str(), home.as_str()).map_err(refuse)?;
-            wanted.claims.push(Claim { path, creates: volume.creates });
+            let path = volume.path(workload.as_str(), home).map_err(refuse)?;
+            let expected = ids.get(&path.to_string()).cloned();
+            wanted.claims.push(Claim { path, creates: volume.creates, expected });
             wanted.mounts.push(NamedMount {
                 target: message.container_path.as_str().into(),
                 read_only: message.mode() == Mode::Ro,
@@ -108,23 +103,4 @@ fn failure(error: &NamedVolumeError) -> LaunchFailure {
         NamedVolumeError::Disk(_) => format!("Failed to prepare a named volume: {}", error_chain(error)),
         _ => error_chain(error),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn unqualified_volume_names_are_scoped_to_team_group_or_role() {
-        for (workload, role, is_restricted, expected) in [
-            ("/", "*", false, "/"),
-            ("/web", "marathon", false, "/"),
-            ("/alice", "*", false, "/"),
-            ("/shop/eu/web", "*", false, "/shop"),
-            ("/airflow", "airflow", false, "/airflow"),
-            ("/shop", "*", true, "/shop"),
-        ] {
-            assert_eq!(home(&Path::of(workload), role, is_restricted).as_str(), expected, "{workload}");
-        }
-    }
 }

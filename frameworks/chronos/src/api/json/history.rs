@@ -55,7 +55,11 @@ impl View {
         let runs = job.record.runs.iter().rev().map(active_run).chain(job.outcomes().map(ended_run));
         let waiting = self.waiting.get(name).map(|waiting| JobWaiting {
             since: waiting.since.to_string(),
-            why: waiting.mismatch.map(|why| mismatch_text(why, job)),
+            why: match waiting.mismatch {
+                None | Some(Mismatch::Volumes) => self.volume_obstacle(name, &job.spec),
+                Some(_) => None,
+            }
+            .or_else(|| waiting.mismatch.map(|why| mismatch_text(why, job))),
         });
         json!(JobHistory {
             name: name.to_string(),
@@ -78,6 +82,7 @@ fn mismatch_text(mismatch: Mismatch, job: &JobState) -> String {
             }
             None => "no agent with enough resources meets its constraints".to_owned(),
         },
+        Mismatch::Volumes => "no agent with enough resources has its named volumes".to_owned(),
         Mismatch::Maintenance => "agents with enough resources are in maintenance".to_owned(),
         Mismatch::Cpus => format!("no agent has {} CPUs free{quota}", task.cpus),
         Mismatch::Mem => format!("no agent has {} MB of memory free{quota}", task.mem),

@@ -61,7 +61,6 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
             super::secrets::read(&job.get("secrets"), &spec.path(name), spec.task.container.as_ref());
         ExternalVolume::check_paths(&job.get("container"), &spec.path(name));
     }
-    warn_of_unpinned_volumes(job, &spec.task);
     let counters = GivenCounters {
         successes: job.get("successCount").whole(),
         errors: job.get("errorCount").whole(),
@@ -70,18 +69,6 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
         last_error: time(&job.get("lastError")),
     };
     Some((name?, Definition { spec, disabled: flag("disabled"), counters }))
-}
-
-fn warn_of_unpinned_volumes(job: &Field<'_>, task: &TaskSpec) {
-    let volumes = task.container.iter().flat_map(|container| &container.volumes);
-    let mut named = volumes.filter_map(|volume| volume.external.as_ref());
-    let is_pinned = task.constraints.iter().any(|one| matches!(one.items(), ["hostname", "EQUALS", _]));
-    if !is_pinned && named.any(ExternalVolume::is_created_on_demand) {
-        job.below("/container/volumes").ignore(
-            "a named volume stays on its agent, and a run on another agent gets an empty one; add the constraint \
-             hostname:EQUALS:HOST",
-        );
-    }
 }
 
 fn refuse_unsupported(job: &Field<'_>) {

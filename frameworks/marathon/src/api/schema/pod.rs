@@ -105,6 +105,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
         instances: count.clone(),
     };
     volumes::check_resident(pod, &fields, id.as_str().len(), &spec, instances);
+    scheduling::ExternalVolume::check_paths(pod, id.as_str());
     pod.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet");
     let definition = Definition { id, spec, instances };
     network::check_known(pod, &count, &definition, cluster);
@@ -179,6 +180,7 @@ fn read_volume(field: &Field<'_>) -> Option<PodVolume> {
         name: name(&field.get("name")),
         host: field.get("host").filled_text(),
         persistent,
+        external: scheduling::ExternalVolume::read(field),
         secret,
     })
 }

@@ -149,6 +149,8 @@ pub struct PodVolume {
     pub host: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent: Option<PersistentVolume>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<scheduling::ExternalVolume>,
     /// The name of a secret, if this is a file with its value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,

@@ -62,7 +62,9 @@ impl Spec {
     }
 
     pub fn external_volumes(&self) -> impl Iterator<Item = &ExternalVolume> {
-        self.container.iter().flat_map(|container| &container.volumes).filter_map(|one| one.external.as_ref())
+        let of_app = self.container.iter().flat_map(|container| &container.volumes);
+        let of_pod = self.pod.iter().flat_map(|pod| &pod.volumes).filter_map(|one| one.external.as_ref());
+        of_app.filter_map(|one| one.external.as_ref()).chain(of_pod)
     }
 
     /// Whether it has a named volume that an instance must not share with its replacement.

@@ -190,6 +190,16 @@ impl View {
 
     /// Adds for each agent why it doesn't fit.
     fn add_agents(&self, now: Timestamp, id: &PathId, spec: &Spec, explained: Explanation) -> Explanation {
+        let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
+        let explained = match goal.map(|goal| self.volumes.places(&self.settings, id, goal).placement) {
+            Some(Err(obstacle)) => {
+                return explained.with_remedy(format!("No agent fits, because {obstacle}."));
+            }
+            Some(Ok(placement)) if placement.only.is_some() => {
+                explained.with_remedy(format!("Its named volumes are on {placement}."))
+            }
+            _ => explained,
+        };
         let offers = self.check_offers(now, id);
         let unfit = offers.iter().filter_map(|(last, why)| Some((*last, (*why)?)));
         let unfit: Vec<(&LastOffer, Unfit)> = unfit.collect();
@@ -216,14 +226,7 @@ impl View {
             };
             unfit.iter().map(row).collect()
         };
-        let mut explained = with_table(explained, ["Agent", "In the way"], rows);
-        let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
-        if let Some(hosts) = goal.and_then(|goal| self.required_hosts(id, goal)) {
-            explained = explained.with_remedy(match &Vec::from_iter(hosts)[..] {
-                [] => "Its named volumes are on different agents.".to_owned(),
-                hosts => format!("Its named volumes are on {}.", hosts.join(", ")),
-            });
-        }
+        let explained = with_table(explained, ["Agent", "In the way"], rows);
         unfit.iter().fold(explained, |explained, (_, why)| explained.with_remedy(why.remedy()))
     }
 

@@ -13,7 +13,6 @@ use crate::logic::place::{Mismatch, mismatch};
 use crate::logic::ports::PortRequest;
 use crate::logic::state::{Goal, LastOffer, View};
 use crate::logic::unfit::Unfit;
-use crate::logic::volume_hosts::is_allowed;
 
 /// The last offer of an agent, and why the next instance of an app can't be launched there; `None` if it can.
 pub type CheckedOffer<'a> = (&'a LastOffer, Option<Unfit>);
@@ -97,9 +96,9 @@ impl View {
             mismatch(now, &self.settings, &goal.spec, &spread, next.as_ref().unwrap_or(offer))
                 .or_else(is_avoided)
         };
-        let hosts = self.required_hosts(id, goal);
+        let places = self.volumes.places(&self.settings, id, goal);
         let unfit = |last: &LastOffer| {
-            if !is_allowed(hosts.as_ref(), &last.offer.agent.host) {
+            if !places.allows(&last.offer.agent) {
                 return Some(Unfit::LacksVolumes);
             }
             last.kept_for_gpus(&self.settings, &goal.spec).or_else(|| why(&last.offer).map(Unfit::Mismatch))

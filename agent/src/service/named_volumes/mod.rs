@@ -3,43 +3,63 @@
 //! ```text
 //! <work_dir>/volumes/named/<path>        a volume, by its percent-encoded path
 //! <work_dir>/volumes/named/<path>/data   what tasks mount; missing until the first use
+//! <work_dir>/volumes/named/<path>/id     the id by which the master knows this copy
+//! <work_dir>/volumes/deleted/<id>        tells the master that a volume was deleted, not lost
 //! <work_dir>/volumes/users/<container>   the paths of a container's volumes, one on each line
 //! ```
 //!
-//! The directories are the only record, so volumes outlive the agent's id and checkpoints. The first content is built
+//! The id stays with the data, so a volume outlives the agent's id and checkpoints. The first content is built
 //! elsewhere and renamed into place: no task sees a part of it, even after a crash.
+
+mod reports;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex, MutexGuard};
 
 use images::SnapshotError;
 use model::ContainerId;
 use model::file_names::{decode, encode};
-use model::named_volumes::VolumePath;
+use model::named_volumes::{VolumePath, is_volume_id};
+use model::volumes::ExpectedVolume;
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
+use security::access::TeamId;
+use tokio::sync::watch;
+use wire::link::{HeldVolume, HeldVolumes};
 
-use super::checkpoint::{CheckpointError, Directories, failed, remove_tree};
+use super::checkpoint::{CheckpointError, Directories, failed, remove_tree, replace_bytes};
 use super::paths::Paths;
 use super::random::random;
 use super::trash::Trash;
 use super::volume_dirs::{DESTROYED, VOLUME_MODE};
 use crate::sync::lock;
 
+pub(crate) use reports::VolumeReports;
+
 /// Maximum number of volumes of one top-level path on an agent.
 const MAX_VOLUMES: usize = 1000;
+/// Maximum number of deleted volumes whose ids are remembered.
+const MAX_DELETED: usize = 2000;
+const ID_FILE: &str = "id";
 
 /// Keeps a volume from being deleted while a container claims it.
 static LOCK: Mutex<()> = Mutex::new(());
+/// Signals each change that the master should learn of.
+static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NamedVolumeError {
     #[error("This agent has no volume {0}")]
     Missing(VolumePath),
+    #[error(
+        "The volume {0} is missing on this agent, or another directory has taken its place; mount its disk, or start \
+         over with `tepui volume forget {0}`"
+    )]
+    Lost(VolumePath),
     #[error("The volume {0} exists on this agent; delete it first")]
     Exists(VolumePath),
     #[error("The volume {0} is in use; stop its tasks first")]
@@ -60,6 +80,8 @@ pub(crate) struct Claim {
     pub(crate) path: VolumePath,
     /// Whether it is created if it is missing.
     pub(crate) creates: bool,
+    /// The volume as the launch names it. An older master and custom executors name none.
+    pub(crate) expected: Option<ExpectedVolume>,
 }
 
 #[derive(Clone, Debug)]
@@ -106,13 +128,87 @@ impl NamedVolumes {
         Ok(volumes)
     }
 
-    /// Creates a volume unless it exists.
-    pub(crate) fn create(&self, path: &VolumePath) -> Result<(), NamedVolumeError> {
-        let _guard = lock(&LOCK);
-        self.create_locked(path)
+    fn deleted(&self) -> PathBuf {
+        self.paths.work_dir().join("volumes/deleted")
     }
 
-    fn create_locked(&self, path: &VolumePath) -> Result<(), NamedVolumeError> {
+    /// `None` if the volume doesn't exist, or has no id yet.
+    fn read_id(&self, path: &VolumePath) -> Result<Option<String>, CheckpointError> {
+        let file = self.directory(path).join(ID_FILE);
+        match fs::read(&file) {
+            Ok(bytes) => {
+                Ok(Some(String::from_utf8_lossy(&bytes).trim().to_owned()).filter(|id| is_volume_id(id)))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failed("read", &file, error)),
+        }
+    }
+
+    /// Gives a volume this id, or a random one.
+    fn write_id(&self, path: &VolumePath, id: Option<&str>) -> Result<String, CheckpointError> {
+        let id = id.map_or_else(|| hex::encode(random::<6>()), str::to_owned);
+        let directory = self.directory(path);
+        Directories::write_in(&directory, || {
+            replace_bytes(&directory.join(ID_FILE), format!("{id}\n").as_bytes())
+        })?;
+        Ok(id)
+    }
+
+    /// The list for the master, without sizes. Volumes of earlier versions get their ids here.
+    fn scan(&self) -> Result<HeldVolumes, NamedVolumeError> {
+        let _guard = lock(&LOCK);
+        let held = |(path, containers): (VolumePath, usize)| {
+            let id = match self.read_id(&path).ok()? {
+                Some(id) => id,
+                None if self.directory(&path).is_dir() => self.write_id(&path, None).unwrap_or_default(),
+                None => return None,
+            };
+            let containers = u32::try_from(containers).unwrap_or(u32::MAX);
+            Some(HeldVolume { path: path.to_string(), id, bytes: None, containers })
+        };
+        let volumes = self.list()?.into_iter().filter_map(held).collect();
+        let trash = Trash::new(&self.paths).list();
+        let ids = entries(&self.deleted())?
+            .into_iter()
+            .filter_map(|file| Some(file.file_name()?.to_str()?.to_owned()));
+        let paths = trash.iter().filter(|entry| entry.is_named).map(|entry| entry.volume.clone());
+        Ok(HeldVolumes { volumes, deleted: ids.chain(paths).collect(), has_trash: !trash.is_empty() })
+    }
+
+    /// Remembers that a volume was deleted, in place of the oldest ones if there are too many.
+    fn note_deletion(&self, id: &str) -> Result<(), CheckpointError> {
+        let mut known = entries(&self.deleted())?;
+        if known.len() >= MAX_DELETED {
+            known.sort_by_cached_key(|file| file.metadata().and_then(|about| about.modified()).ok());
+            known[..MAX_DELETED / 10].iter().try_for_each(|file| remove_tree(file))?;
+        }
+        let file = self.deleted().join(id);
+        Directories::write_in(&self.deleted(), || {
+            fs::write(&file, "").map_err(|error| failed("write", &file, error))
+        })
+    }
+
+    /// Requires that a volume is the one that its launch names, or may be created.
+    fn check(&self, claim: &Claim) -> Result<(), NamedVolumeError> {
+        let exists = self.directory(&claim.path).is_dir();
+        match &claim.expected {
+            Some(ExpectedVolume { id, is_new: false })
+                if !exists || id.is_some() && *id != self.read_id(&claim.path)? =>
+            {
+                Err(NamedVolumeError::Lost(claim.path.clone()))
+            }
+            None if !exists && !claim.creates => Err(NamedVolumeError::Missing(claim.path.clone())),
+            _ => Ok(()),
+        }
+    }
+
+    /// Creates a volume unless it exists.
+    pub(crate) fn create(&self, path: &VolumePath) -> Result<(), NamedVolumeError> {
+        let _guard = lock_for_change();
+        self.create_locked(path, None)
+    }
+
+    fn create_locked(&self, path: &VolumePath, id: Option<&str>) -> Result<(), NamedVolumeError> {
         let directory = self.directory(path);
         if directory.is_dir() {
             return Ok(());
@@ -124,19 +220,21 @@ impl NamedVolumes {
         }
         let mut directories = Directories::default();
         directories.make(&directory)?;
+        self.write_id(path, id)?;
         tracing::info!(volume = %path, "created a named volume");
         Ok(directories.sync()?)
     }
 
     /// Creates the missing volumes of a container, and protects all of them from deletion until [`Self::release`].
     pub(crate) fn claim(&self, container: &ContainerId, claims: &[Claim]) -> Result<(), NamedVolumeError> {
-        let _guard = lock(&LOCK);
-        if let Some(claim) =
-            claims.iter().find(|claim| !claim.creates && !self.directory(&claim.path).is_dir())
-        {
-            return Err(NamedVolumeError::Missing(claim.path.clone()));
+        let _guard = lock_for_change();
+        claims.iter().try_for_each(|claim| self.check(claim))?;
+        for claim in claims {
+            self.create_locked(
+                &claim.path,
+                claim.expected.as_ref().and_then(|expected| expected.id.as_deref()),
+            )?;
         }
-        claims.iter().try_for_each(|claim| self.create_locked(&claim.path))?;
         let mut lines: Vec<&str> = claims.iter().map(|claim| claim.path.relative()).collect();
         lines.sort_unstable();
         lines.dedup();
@@ -154,7 +252,9 @@ impl NamedVolumes {
 
     /// Removes the claims of a container, if it has any.
     pub(crate) fn release(&self, container: &ContainerId) -> Result<(), CheckpointError> {
-        remove_tree(&self.users().join(encode(container.as_str())))
+        let file = self.users().join(encode(container.as_str()));
+        let _guard = file.exists().then(lock_for_change);
+        remove_tree(&file)
     }
 
     /// The real path of a claimed volume's data. On the first use, `seed` fills an empty directory and returns whether
@@ -176,25 +276,43 @@ impl NamedVolumes {
         Ok(fs::canonicalize(&data).map_err(|error| failed("find", &data, error))?)
     }
 
-    /// Moves an unused volume to the trash.
-    pub(crate) fn delete(&self, path: &VolumePath) -> Result<(), NamedVolumeError> {
-        let _guard = lock(&LOCK);
+    /// Moves an unused volume to the trash, where it stays with its team.
+    pub(crate) fn delete(&self, path: &VolumePath, team: Option<TeamId>) -> Result<(), NamedVolumeError> {
+        let _guard = lock_for_change();
         match self.list()?.get(path) {
             None => Err(NamedVolumeError::Missing(path.clone())),
-            Some(0) => Ok(Trash::new(&self.paths).add_named(path, &self.directory(path))?),
+            Some(0) => {
+                let id = self.read_id(path)?;
+                Trash::new(&self.paths).add_named(path, &self.directory(path), team)?;
+                if let Some(Err(error)) = id.map(|id| self.note_deletion(&id)) {
+                    tracing::warn!(volume = %path, "the master will list a deleted volume as missing: {}", error.chain());
+                }
+                Ok(())
+            }
             Some(_) => Err(NamedVolumeError::InUse(path.clone())),
         }
     }
 
     /// Moves an entry of the trash back. Returns false if there is no such entry.
     pub(crate) fn restore(&self, id: &str, path: &VolumePath) -> Result<bool, NamedVolumeError> {
-        let _guard = lock(&LOCK);
+        let _guard = lock_for_change();
         let directory = self.directory(path);
         if directory.exists() {
             return Err(NamedVolumeError::Exists(path.clone()));
         }
-        Ok(Trash::new(&self.paths).move_out(id, &directory)?)
+        let is_restored = Trash::new(&self.paths).move_out(id, &directory)?;
+        if let Some(own) = self.read_id(path)? {
+            remove_tree(&self.deleted().join(own))?;
+        }
+        Ok(is_restored)
     }
+}
+
+/// The scan that this triggers waits for the lock, so it sees the result.
+fn lock_for_change() -> MutexGuard<'static, ()> {
+    let guard = lock(&LOCK);
+    CHANGES.send_replace(());
+    guard
 }
 
 /// Builds the first content of a volume in `staging`, and renames it to `data` unless that exists by then.
@@ -261,24 +379,49 @@ mod tests {
         let volumes = NamedVolumes::new(&paths);
         let path: VolumePath = "/data".parse().unwrap();
         let claim = |container: &str, creates| {
-            volumes.claim(&ContainerId::new(container), &[Claim { path: path.clone(), creates }])
+            volumes
+                .claim(&ContainerId::new(container), &[Claim { path: path.clone(), creates, expected: None }])
         };
         assert!(matches!(claim("a", false), Err(NamedVolumeError::Missing(_))));
         claim("a", true).unwrap();
         claim("b", false).unwrap();
         let data = volumes.open(&path, write("kept")).unwrap();
         for container in ["a", "b"] {
-            assert!(matches!(volumes.delete(&path), Err(NamedVolumeError::InUse(_))));
+            assert!(matches!(volumes.delete(&path, None), Err(NamedVolumeError::InUse(_))));
             volumes.release(&ContainerId::new(container)).unwrap();
         }
-        volumes.delete(&path).unwrap();
+        volumes.delete(&path, None).unwrap();
         assert!(volumes.list().unwrap().is_empty());
         let entry = Trash::new(&paths).list().remove(0);
         volumes.create(&path).unwrap();
         assert!(matches!(volumes.restore(&entry.id, &path), Err(NamedVolumeError::Exists(_))));
-        volumes.delete(&path).unwrap();
+        volumes.delete(&path, None).unwrap();
         assert!(volumes.restore(&entry.id, &path).unwrap());
         assert_eq!(fs::read_to_string(data.join("file")).unwrap(), "kept");
+    }
+
+    #[test]
+    fn a_launch_fails_unless_it_finds_the_volume_with_its_id() {
+        let work = tempfile::tempdir().unwrap();
+        let volumes = NamedVolumes::new(&Paths::new(work.path()));
+        let path: VolumePath = "/data".parse().unwrap();
+        let container = ContainerId::new("a");
+        let claim = |is_new| {
+            let expected = Some(ExpectedVolume { id: Some("0123456789ab".to_owned()), is_new });
+            volumes.claim(&container, &[Claim { path: path.clone(), creates: true, expected }])
+        };
+        assert!(matches!(claim(false), Err(NamedVolumeError::Lost(_))));
+        claim(true).unwrap();
+        claim(false).unwrap();
+        volumes.release(&container).unwrap();
+        volumes.delete(&path, None).unwrap();
+        // An empty mount point, or the volume of an earlier version.
+        fs::create_dir(volumes.directory(&path)).unwrap();
+        assert!(matches!(claim(false), Err(NamedVolumeError::Lost(_))));
+        let report = volumes.scan().unwrap();
+        assert_eq!(report.deleted, ["0123456789ab", "/data"]);
+        assert!(is_volume_id(&report.volumes[0].id) && volumes.scan().unwrap() == report);
+        assert!(matches!(claim(false), Err(NamedVolumeError::Lost(_))));
     }
 
     #[test]

@@ -1,0 +1,36 @@
+//! Sends the list of named volumes on one link.
+
+use tokio::sync::mpsc;
+use wire::link::FromAgent;
+
+use crate::service::named_volumes::VolumeReports;
+use crate::service::port::Background;
+
+pub(super) struct LinkVolumes {
+    reports: Option<VolumeReports>,
+    outbox: mpsc::WeakSender<FromAgent>,
+    _reporter: Option<Background>,
+}
+
+impl LinkVolumes {
+    pub(super) fn new(reports: Option<VolumeReports>, outbox: &mpsc::Sender<FromAgent>) -> LinkVolumes {
+        LinkVolumes { reports, outbox: outbox.downgrade(), _reporter: None }
+    }
+
+    /// Sends the list now, and whenever it changes.
+    pub(super) fn watch(&mut self) {
+        self._reporter =
+            self.reports.clone().map(|reports| Background::spawn(report(reports, self.outbox.clone())));
+    }
+}
+
+async fn report(mut reports: VolumeReports, outbox: mpsc::WeakSender<FromAgent>) {
+    reports.mark_changed();
+    while reports.changed().await.is_ok() {
+        let latest = reports.borrow_and_update().clone();
+        if let Some((message, outbox)) = latest.zip(outbox.upgrade()) {
+            // Fails only if the link is closed, and the next one starts with a report.
+            let _ = outbox.send(message.into()).await;
+        }
+    }
+}

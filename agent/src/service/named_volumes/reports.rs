@@ -1,0 +1,80 @@
+//! Keeps the list of volumes for the master up to date. Periodic scans notice a disk that is unmounted or comes back.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+use wire::link::HeldVolumes;
+
+use super::{CHANGES, NamedVolumes};
+use crate::service::disk::measure;
+use crate::service::port::Background;
+use crate::sync::lock;
+
+/// Minimum time between two scans without a known change, and between two measurements.
+const INTERVAL: Duration = Duration::from_secs(3);
+/// Periodic work pauses this many times as long as it has taken.
+const PAUSE_FACTOR: u32 = 50;
+
+/// The latest list; `None` before the first scan.
+pub(crate) type VolumeReports = watch::Receiver<Option<HeldVolumes>>;
+/// The disk usage in bytes, by path.
+type Sizes = Mutex<BTreeMap<String, u64>>;
+
+impl NamedVolumes {
+    /// Scans and measures until the task is dropped.
+    pub(crate) fn watch(self) -> (VolumeReports, Background) {
+        let (sender, reports) = watch::channel(None);
+        let task = Background::spawn(async move {
+            let sizes = Sizes::default();
+            tokio::join!(self.keep_scanning(&sizes, &sender), self.keep_measuring(&sizes));
+        });
+        (reports, task)
+    }
+
+    async fn keep_scanning(&self, sizes: &Sizes, sender: &watch::Sender<Option<HeldVolumes>>) {
+        let mut changes = CHANGES.subscribe();
+        loop {
+            let began = Instant::now();
+            let store = self.clone();
+            let Ok(scanned) = spawn_blocking(move || store.scan()).await else { return };
+            // Volumes that can't be listed can't be mounted either.
+            let mut report = scanned.unwrap_or_else(|error| {
+                tracing::warn!("reporting the named volumes as missing: {}", model::error_chain(&error));
+                HeldVolumes::default()
+            });
+            for volume in &mut report.volumes {
+                volume.bytes = lock(sizes).get(&volume.path).copied();
+            }
+            sender.send_if_modified(|last| last.replace(report) != *last);
+            let took = began.elapsed().min(INTERVAL / 4);
+            sleep(took).await;
+            let _ = timeout(INTERVAL.max(took * PAUSE_FACTOR), changes.changed()).await;
+        }
+    }
+
+    async fn keep_measuring(&self, sizes: &Sizes) {
+        loop {
+            let began = Instant::now();
+            let store = self.clone();
+            let Ok(measured) = spawn_blocking(move || store.measure_all()).await else { return };
+            if *lock(sizes) != measured {
+                *lock(sizes) = measured;
+                CHANGES.send_replace(());
+            }
+            sleep(INTERVAL.max(began.elapsed() * PAUSE_FACTOR)).await;
+        }
+    }
+
+    fn measure_all(&self) -> BTreeMap<String, u64> {
+        let paths = self.all().unwrap_or_default();
+        let sizes = paths.iter().filter_map(|path| {
+            let data = self.directory(path).join("data").canonicalize();
+            Some((path.to_string(), data.map_or(Some(0), |data| measure(&data).ok())?))
+        });
+        sizes.collect()
+    }
+}

@@ -1,0 +1,164 @@
+//! Derives from an app's definition what the placement rule of [`model::volumes`] needs to know.
+//!
+//! Earlier versions placed apps by their own record of host names. It is still written for them, since leaders of both
+//! versions alternate during an upgrade, and it is read only until the master knows which copy an app uses.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::PathId;
+use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeUpdate, named_in_parameters};
+use model::{CowMap, Timestamp};
+use scheduling::container::Parameter;
+use scheduling::{Agent, ExternalVolume, KnownVolumes};
+
+use super::Effect;
+use super::records::RecordChange;
+use super::spec::{Constraint, Operator, Spec};
+use super::state::{Goal, Settings, State};
+
+/// Stored record of the hosts where an app has used each of its named volumes, by the volume's path.
+pub type VolumeHosts = BTreeMap<String, BTreeSet<String>>;
+
+/// What the scheduler knows about named volumes. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NamedVolumes {
+    pub known: KnownVolumes,
+    pub last_hosts: CowMap<PathId, VolumeHosts>,
+}
+
+/// Where an app's named volumes let it run.
+pub(super) struct VolumePlaces {
+    pub placement: Result<Placement, Obstacle>,
+    /// The hosts of each volume, if the master is older.
+    last_hosts: Vec<BTreeSet<String>>,
+}
+
+impl VolumePlaces {
+    pub fn allows(&self, agent: &Agent) -> bool {
+        self.placement.as_ref().is_ok_and(|placement| placement.allows(agent.id.as_str()))
+            && self.last_hosts.iter().all(|hosts| hosts.contains(&agent.host))
+    }
+
+    /// Whether at most this many agents can run the app.
+    pub fn has_at_most(&self, agents: usize) -> bool {
+        let Ok(placement) = &self.placement else { return true };
+        let counts = placement.only.iter().map(BTreeMap::len);
+        counts.chain(self.last_hosts.iter().map(BTreeSet::len)).any(|count| count <= agents)
+    }
+}
+
+fn excludes(spec: &Spec, host: &str) -> bool {
+    let is_on_host = |one: &&Constraint| matches!(one.field.as_str(), "hostname" | "@hostname");
+    spec.constraints.iter().filter(is_on_host).any(|constraint| match &constraint.operator {
+        Operator::Is(wanted) | Operator::Cluster(Some(wanted)) => wanted != host,
+        Operator::Like(expression) => !expression.is_match(host),
+        Operator::Unlike(expression) => expression.is_match(host),
+        _ => false,
+    })
+}
+
+/// The least number of hosts on which the definition allows `count` instances.
+fn hosts_needed(spec: &Spec, count: u32) -> usize {
+    let needed = spec.constraints.iter().map(|constraint| match constraint.operator {
+        Operator::Unique => count,
+        Operator::MaxPer(most) => count.div_ceil(most.max(1)),
+        Operator::GroupBy(Some(groups)) => count.div_ceil(count.div_ceil(groups.max(1)).max(1)),
+        _ => 1,
+    });
+    // Reservations are made before any volume exists, and keep their agents.
+    let is_spread = spec.fixed_ports().next().is_some() || spec.is_resident();
+    needed.fold(if is_spread { count } else { 1 }, u32::max).max(1) as usize
+}
+
+impl NamedVolumes {
+    fn resolve(&self, settings: &Settings, id: &PathId, spec: &Spec) -> Demand {
+        let parameters = spec.docker().into_iter().flat_map(|docker| &docker.parameters);
+        let mut volumes = named_in_parameters(parameters.map(Parameter::as_pair));
+        volumes.extend(spec.external_volumes().filter_map(ExternalVolume::named));
+        self.known.map.demand(id.as_str(), settings.role_of(spec), &volumes, Terms::default())
+    }
+
+    pub fn demand(&self, settings: &Settings, id: &PathId, goal: &Goal) -> Demand {
+        let mut demand = self.resolve(settings, id, &goal.spec);
+        let Some(count) = goal.count.number().filter(|_| !demand.mounts.is_empty()) else { return demand };
+        demand.terms.copies = Some(hosts_needed(&goal.spec, count));
+        demand.terms.never_guesses = true;
+        let map = &self.known.map;
+        let mut last = self.usable_last_hosts(id, &goal.spec, &demand);
+        last.retain(|path, hosts| {
+            let copies = map.copies(path);
+            let may_be_there =
+                map.context.unlisted.is_some() || copies.iter().any(|copy| hosts.contains(&copy.host));
+            may_be_there && !copies.iter().any(|copy| demand.has_used(copy))
+        });
+        map.exclude(&mut demand, |copy| {
+            excludes(&goal.spec, &copy.host)
+                || last.get(&copy.path).is_some_and(|hosts| !hosts.contains(&copy.host))
+        });
+        demand
+    }
+
+    /// The recorded hosts of those volumes for which they suffice.
+    fn usable_last_hosts(&self, id: &PathId, spec: &Spec, demand: &Demand) -> VolumeHosts {
+        let mut last = self.last_hosts.get(id).map(|own| VolumeHosts::clone(own)).unwrap_or_default();
+        last.retain(|path, hosts| {
+            hosts.retain(|host| !excludes(spec, host));
+            demand.mounts.contains_key(path)
+                && demand.terms.copies.is_some_and(|needed| hosts.len() >= needed)
+        });
+        last
+    }
+
+    pub fn places(&self, settings: &Settings, id: &PathId, goal: &Goal) -> VolumePlaces {
+        let demand = self.demand(settings, id, goal);
+        let last = (!self.known.is_tracked).then(|| self.usable_last_hosts(id, &goal.spec, &demand));
+        VolumePlaces {
+            placement: self.known.map.place(&demand),
+            last_hosts: last.unwrap_or_default().into_values().collect(),
+        }
+    }
+}
+
+impl State {
+    /// The paths of an app's named volumes.
+    pub(super) fn volume_paths(&self, id: &PathId, spec: &Spec) -> BTreeSet<String> {
+        self.volumes.resolve(&self.settings, id, spec).mounts.into_keys().collect()
+    }
+
+    /// An offer that was declined may fit now.
+    pub(super) fn on_volumes(&mut self, update: VolumeUpdate) {
+        self.volumes.known.apply(update);
+        if self.pending.iter().any(|(id, launch)| !self.volume_paths(id, &launch.goal.spec).is_empty()) {
+            self.offer_demand.requests.increase();
+        }
+    }
+
+    /// Notes that an instance is launched on an agent. Returns the label for its tasks.
+    pub(super) fn use_volumes(
+        &mut self,
+        now: Timestamp,
+        id: &PathId,
+        goal: &Goal,
+        agent: &Agent,
+        out: &mut Vec<Effect>,
+    ) -> Option<(String, String)> {
+        let demand = self.volumes.demand(&self.settings, id, goal);
+        let label = demand.label()?;
+        let known = &mut self.volumes.known;
+        known.assume(now, &demand, agent);
+        let before = self.volumes.last_hosts.get(id).cloned().unwrap_or_default();
+        let mut record = VolumeHosts::clone(&before);
+        for path in demand.mounts.keys().filter(|path| demand.terms.copies.is_some() && demand.mounts[*path])
+        {
+            let hosts = record.entry(path.clone()).or_default();
+            hosts.retain(|host| !known.is_tracked && !excludes(&goal.spec, host));
+            let own = known.map.copies(path).iter().filter(|copy| demand.has_used(copy));
+            hosts.extend(own.map(|copy| copy.host.clone()));
+        }
+        if record != *before {
+            out.push(Effect::Store(RecordChange::VolumeHosts(id.clone(), record.clone())));
+            self.volumes.last_hosts.insert(id.clone(), record);
+        }
+        Some(label)
+    }
+}

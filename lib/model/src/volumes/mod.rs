@@ -1,0 +1,294 @@
+//! The master's records of named volumes, and the placement rule that the master and all schedulers apply to them.
+//!
+//! A framework with [`WATCH_LABEL`] gets the records on its event stream, before any offer that depends on them. So it
+//! needs no other credentials, and an older master is recognized by its silence.
+
+mod placement;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use wire::v1;
+use wire::v1::scheduler::event::Message;
+
+use crate::CowMap;
+use crate::docker::Parameters;
+use crate::named_volumes::{NamedVolume, home, named_source};
+
+pub use placement::{Demand, Obstacle, Placement, Terms};
+
+/// Label of a framework that wants [`VolumeUpdate`]s: `*`, or volume paths on separate lines.
+pub const WATCH_LABEL: &str = "TEPUI_VOLUMES";
+/// Label of a task with its [`Terms`]. Without it the task has its own copy of a volume on each agent, as with Docker.
+pub const TERMS_LABEL: &str = "tepui.volumes";
+/// Label that the master adds to a task, with its [`ExpectedVolumes`].
+pub const IDS_LABEL: &str = "tepui.volume-ids";
+/// The executor id of MESSAGE events with updates. No real executor can have an id with a slash.
+const UPDATE_SENDER: &str = "tepui/volumes";
+
+/// Whether a volume's agent has it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Presence {
+    /// A launch is about to create it.
+    Creating,
+    /// It was in the agent's last report.
+    #[default]
+    Present,
+    /// The agent no longer finds it, although nobody has deleted it.
+    Missing,
+    /// The agent has left the cluster.
+    Stranded,
+}
+
+/// How a record came to exist.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Origin {
+    /// The volume was on its agent when that registered.
+    #[default]
+    Adopted,
+    /// A launch or a command created it.
+    Created,
+    /// A workload with a copy on each agent created it. The record is dropped with its agent.
+    PerHost,
+}
+
+/// One copy of a named volume. It is stored in the registry, so later versions may only add fields.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeRecord {
+    /// The record's key in the registry.
+    #[serde(skip)]
+    pub number: u64,
+    /// Twelve hexadecimal digits, which the agent keeps beside the data.
+    pub id: String,
+    /// Set while the id is not on the agent's disk, because the agent is older.
+    pub is_unmarked: bool,
+    /// Such as `/shop/data`.
+    pub path: String,
+    /// The agent that has it, or had it last.
+    pub agent_id: String,
+    /// That agent's host name.
+    pub host: String,
+    /// Grows whenever the volume gets another agent.
+    pub generation: u64,
+    /// Whether the agent has it.
+    pub state: Presence,
+    /// How the record came to exist.
+    pub origin: Origin,
+    /// The paths of the apps, jobs and tasks that have mounted this copy, and return to it.
+    pub workloads: BTreeSet<String>,
+    /// Its disk usage as last reported. A change of only this or `containers` is neither stored nor published.
+    pub bytes: Option<u64>,
+    /// The number of containers that mount it.
+    pub containers: u32,
+}
+
+impl VolumeRecord {
+    /// Whether the data is not where it was.
+    pub fn is_lost(&self) -> bool {
+        matches!(self.state, Presence::Missing | Presence::Stranded)
+    }
+
+    /// The volume's directory as one of Mesos' roles.
+    pub fn role(&self) -> &str {
+        self.path.trim_start_matches('/').rsplit_once('/').map_or("*", |(role, _)| role)
+    }
+
+    /// What has happened to a lost volume.
+    pub fn loss(&self) -> String {
+        let VolumeRecord { path, host, .. } = self;
+        match self.state {
+            Presence::Stranded => {
+                format!("the volume {path} is missing: its agent on {host} was removed or replaced")
+            }
+            _ => format!("the volume {path} is missing on {host}"),
+        }
+    }
+
+    /// What to do about a lost volume.
+    pub fn loss_remedy(&self) -> String {
+        format!(
+            "mount its disk or start an agent on its work directory; `tepui volume forget {}` gives the data up and \
+             starts over",
+            self.id
+        )
+    }
+}
+
+/// All records, by path. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct VolumeMap {
+    /// The copies of each volume; never an empty list.
+    pub paths: CowMap<String, Vec<VolumeRecord>>,
+    /// What placement needs besides the records.
+    pub context: Arc<MapContext>,
+}
+
+/// The parts of a [`VolumeMap`] that concern all volumes.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MapContext {
+    /// The host of an agent that may have volumes without a record, after an upgrade or a restore.
+    pub unlisted: Option<String>,
+    /// The root and top-level paths with a workload policy, which decides the directory of a plain name.
+    pub restricted: BTreeSet<String>,
+}
+
+impl VolumeMap {
+    /// A map of these records.
+    pub fn of(records: impl IntoIterator<Item = VolumeRecord>, context: MapContext) -> VolumeMap {
+        let mut paths: BTreeMap<String, Vec<VolumeRecord>> = BTreeMap::new();
+        for record in records {
+            paths.entry(record.path.clone()).or_default().push(record);
+        }
+        let paths = paths.into_iter().map(|(path, copies)| (path, Arc::new(copies))).collect();
+        VolumeMap { paths, context: context.into() }
+    }
+
+    /// All records, ordered by path.
+    pub fn all(&self) -> impl Iterator<Item = &VolumeRecord> {
+        self.paths.values().flat_map(|copies| copies.iter())
+    }
+
+    /// The copies of one volume.
+    pub fn copies(&self, path: &str) -> &[VolumeRecord] {
+        self.paths.get(path).map_or(&[], |copies| copies.as_slice())
+    }
+
+    /// The records in a directory or below it.
+    pub fn below<'a>(&'a self, directory: &str) -> impl Iterator<Item = &'a VolumeRecord> + use<'a> {
+        let directory = directory.trim_end_matches('/');
+        // `0` follows the slash.
+        self.paths
+            .range(format!("{directory}/")..format!("{directory}0"))
+            .flat_map(|(_, copies)| copies.iter())
+    }
+
+    /// Replaces the copies of one volume.
+    pub fn set(&mut self, path: String, copies: Vec<VolumeRecord>) {
+        if copies.is_empty() {
+            self.paths.remove(&path);
+        } else {
+            self.paths.insert(path, copies);
+        }
+    }
+
+    /// Applies an update from the master.
+    pub fn apply(&mut self, update: VolumeUpdate) {
+        self.context = update.context.into();
+        update.paths.into_iter().for_each(|(path, copies)| self.set(path, copies));
+    }
+
+    /// Resolves the names of a workload's volumes. Those that it may not use are left to the agent, which refuses them.
+    pub fn demand(&self, workload: &str, role: &str, volumes: &[NamedVolume], terms: Terms) -> Demand {
+        let is_restricted = ["/", workload].into_iter().any(|path| self.context.restricted.contains(path));
+        let home = home(workload, role, is_restricted);
+        let mut mounts = BTreeMap::new();
+        for volume in volumes {
+            if let Ok(path) = volume.path(workload, home) {
+                *mounts.entry(path.to_string()).or_insert(true) &= volume.creates;
+            }
+        }
+        Demand { workload: workload.to_owned(), mounts, terms }
+    }
+}
+
+/// The valid named volumes among Mesos' messages.
+pub fn named_among<'a>(volumes: impl IntoIterator<Item = &'a v1::Volume>) -> Vec<NamedVolume> {
+    volumes.into_iter().filter_map(|volume| NamedVolume::from_wire(named_source(volume)?).ok()).collect()
+}
+
+/// The valid named volumes among parameters of `docker run`.
+pub fn named_in_parameters<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<NamedVolume> {
+    let mut parameters = Parameters::default();
+    for (key, value) in pairs {
+        // The agent refuses a task with an invalid parameter.
+        let _ = parameters.add(key, value);
+    }
+    named_among(&parameters.run.volumes)
+}
+
+/// The valid named volumes of a container, including those in its parameters.
+pub fn named_in(container: Option<&v1::ContainerInfo>) -> Vec<NamedVolume> {
+    let Some(container) = container else { return Vec::new() };
+    let parameters = container.docker.iter().flat_map(|docker| &docker.parameters);
+    let mut all = named_among(&container.volumes);
+    all.extend(named_in_parameters(parameters.map(|one| (one.key.as_str(), one.value.as_str()))));
+    all
+}
+
+/// The JSON in the last label with this key, or the default.
+pub fn read_label<T: DeserializeOwned + Default>(labels: Option<&v1::Labels>, key: &str) -> T {
+    let label = labels.into_iter().flat_map(|all| &all.labels).rfind(|label| label.key == key);
+    label.and_then(|label| serde_json::from_str(label.value()).ok()).unwrap_or_default()
+}
+
+/// The volumes that a launch must find, by path.
+pub type ExpectedVolumes = BTreeMap<String, ExpectedVolume>;
+
+/// A volume as a launch names it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ExpectedVolume {
+    /// `None` if the volume has no id on disk yet.
+    pub id: Option<String>,
+    /// Whether this is its first use, so that the agent may create it.
+    pub is_new: bool,
+}
+
+/// Changes of the [`VolumeMap`]. The first updates of a subscription have all records.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeUpdate {
+    /// All copies of the volumes that have changed.
+    pub paths: BTreeMap<String, Vec<VolumeRecord>>,
+    /// The current context.
+    pub context: MapContext,
+}
+
+impl VolumeUpdate {
+    /// The MESSAGE event that carries the update.
+    pub fn to_message(&self) -> Message {
+        Message {
+            agent_id: v1::AgentId::default(),
+            executor_id: v1::ExecutorId { value: UPDATE_SENDER.to_owned() },
+            data: serde_json::to_vec(self).expect("an update has only strings as keys").into(),
+        }
+    }
+
+    /// `None` for the message of an executor.
+    pub fn from_message(message: &Message) -> Option<VolumeUpdate> {
+        (message.executor_id.value == UPDATE_SENDER).then(|| serde_json::from_slice(&message.data).ok())?
+    }
+}
+
+/// The master's response to `GET /volumes`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeList {
+    /// The volumes that the client may see.
+    pub volumes: Vec<ListedVolume>,
+    /// The host names, by agent id, of the agents whose volumes are not known yet.
+    pub unlisted: BTreeMap<String, String>,
+    /// The agents that don't respond.
+    pub down: BTreeSet<String>,
+    /// The agents whose trash was not empty at their last report.
+    pub with_trash: BTreeSet<String>,
+}
+
+/// A row of a [`VolumeList`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ListedVolume {
+    /// The stored part.
+    #[serde(flatten)]
+    pub record: VolumeRecord,
+    /// The apps, jobs and tasks that mount it now.
+    #[serde(default)]
+    pub users: BTreeSet<String>,
+}

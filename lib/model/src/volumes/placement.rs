@@ -1,0 +1,220 @@
+//! The placement rule: a workload runs where its named volumes are, and waits if they are lost.
+//!
+//! Of several copies it takes those that it has used before, else those that other workloads use, else any. It gets a
+//! new copy only while there are fewer than its definition needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Origin, TERMS_LABEL, VolumeMap, VolumeRecord};
+
+/// Maximum number of workloads that a record remembers. Further ones follow these.
+const MAX_WORKLOADS: usize = 64;
+/// Maximum number of hosts that a message names.
+const MAX_NAMED_HOSTS: usize = 10;
+
+/// What a workload's definition says about the copies of its volumes.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Terms {
+    /// The number of agents that it needs at once; `None` for a copy on each agent.
+    pub copies: Option<usize>,
+    /// The agents with a copy that its constraints on the host name rule out.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub excluded: BTreeSet<String>,
+    /// Whether it waits if nothing tells which of several copies has its data.
+    #[serde(skip)]
+    pub never_guesses: bool,
+}
+
+impl Terms {
+    /// The terms of a workload that needs one agent.
+    pub fn single() -> Terms {
+        Terms { copies: Some(1), ..Terms::default() }
+    }
+}
+
+/// The named volumes of a workload.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Demand {
+    /// The path of the app, job or task.
+    pub workload: String,
+    /// The paths of the volumes, each with whether its first use may create it.
+    pub mounts: BTreeMap<String, bool>,
+    /// How many copies it may have, and where.
+    pub terms: Terms,
+}
+
+impl Demand {
+    /// The task label by which the master checks the placement; `None` without volumes.
+    pub fn label(&self) -> Option<(String, String)> {
+        let json = || serde_json::to_string(&self.terms).expect("terms have no maps");
+        (!self.mounts.is_empty()).then(|| (TERMS_LABEL.to_owned(), json()))
+    }
+
+    /// Whether the workload has used a copy.
+    pub fn has_used(&self, copy: &VolumeRecord) -> bool {
+        copy.workloads.contains(&self.workload)
+    }
+
+    /// The index of the copy that the workload gets on an agent. A directory that has taken the place of a lost copy
+    /// doesn't count, unless the workload is known to use it.
+    pub fn copy_on(&self, copies: &[VolumeRecord], agent: &str) -> Option<usize> {
+        let here = copies.iter().enumerate().filter(|(_, copy)| copy.agent_id == agent);
+        let best = here.max_by_key(|(_, copy)| (self.has_used(copy) && !copy.is_lost(), copy.is_lost()));
+        best.map(|(index, _)| index)
+    }
+
+    /// Binds the workload to one of a volume's copies. If it then has too many, it leaves those that it doesn't need.
+    pub fn bind(&self, copies: &mut [VolumeRecord], index: usize) {
+        let copy = &mut copies[index];
+        if self.terms.copies.is_some() && copy.origin == Origin::PerHost {
+            copy.origin = Origin::Created;
+        }
+        if copy.workloads.len() >= MAX_WORKLOADS || !copy.workloads.insert(self.workload.clone()) {
+            return;
+        }
+        let Some(needed) = self.terms.copies else { return };
+        let mut others: Vec<usize> =
+            (0..copies.len()).filter(|i| *i != index && self.has_used(&copies[*i])).collect();
+        others.sort_by_key(|i| {
+            (self.terms.excluded.contains(&copies[*i].agent_id), copies[*i].containers == 0)
+        });
+        for i in others.into_iter().skip(needed.saturating_sub(1)) {
+            copies[i].workloads.remove(&self.workload);
+        }
+    }
+}
+
+/// Why no agent can run a workload, with the remedy.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum Obstacle {
+    #[error("{}; {}", .0.loss(), .0.loss_remedy())]
+    Lost(Box<VolumeRecord>),
+    #[error(
+        "the volume {path} is on {hosts}, which the constraints exclude; change them, or start over elsewhere with \
+         `tepui volume create {path} AGENT`"
+    )]
+    Excluded { path: String, hosts: String },
+    #[error(
+        "the volume {path} may be on {host}, which has not reported its volumes yet; start or remove that agent, or \
+         make an empty volume with `tepui volume create {path} AGENT`"
+    )]
+    Unlisted { path: String, host: String },
+    #[error(
+        "{hosts} each have a volume {path}; choose one with a hostname constraint, or remove the others with \
+         `tepui volume delete`"
+    )]
+    Ambiguous { path: String, hosts: String },
+    #[error("the volumes are on different agents: {0}; move the data to one of them")]
+    Scattered(String),
+}
+
+/// The agents on which a workload may run.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Placement {
+    /// Their host names by agent id; `None` while any other agent will do, too.
+    pub only: Option<BTreeMap<String, String>>,
+    /// The agents that have lost their copy.
+    pub except: BTreeMap<String, Obstacle>,
+}
+
+impl Placement {
+    /// Whether the workload may run on an agent.
+    pub fn allows(&self, agent: &str) -> bool {
+        self.only.as_ref().is_none_or(|only| only.contains_key(agent)) && !self.except.contains_key(agent)
+    }
+}
+
+impl fmt::Display for Placement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.only.as_ref().map_or_else(|| "any agent".to_owned(), |only| list(only.values())))
+    }
+}
+
+fn list<'a>(hosts: impl Iterator<Item = &'a String>) -> String {
+    hosts.take(MAX_NAMED_HOSTS).map(String::as_str).collect::<Vec<_>>().join(", ")
+}
+
+impl VolumeMap {
+    /// Rules out the copies on the hosts that a workload's constraints exclude.
+    pub fn exclude(&self, demand: &mut Demand, is_excluded: impl Fn(&VolumeRecord) -> bool) {
+        if demand.terms.copies.is_some() {
+            let copies = demand.mounts.keys().flat_map(|path| self.copies(path));
+            demand
+                .terms
+                .excluded
+                .extend(copies.filter(|copy| is_excluded(copy)).map(|copy| copy.agent_id.clone()));
+        }
+    }
+
+    /// Where a workload may run.
+    pub fn place(&self, demand: &Demand) -> Result<Placement, Obstacle> {
+        let mut common = Placement::default();
+        let mut places = Vec::new();
+        for (path, creates) in &demand.mounts {
+            let one = self.place_one(demand, path, *creates)?;
+            places.extend(one.only.is_some().then(|| format!("{path} on {one}")));
+            common.except.extend(one.except);
+            match (&mut common.only, one.only) {
+                (Some(common), Some(only)) => common.retain(|agent, _| only.contains_key(agent)),
+                (unset @ None, only) => *unset = only,
+                (Some(_), None) => {}
+            }
+        }
+        let Some(only) = &common.only else { return Ok(common) };
+        if only.is_empty() {
+            return Err(Obstacle::Scattered(places.join(", ")));
+        }
+        let is_open = |path: &&String| self.copies(path).iter().all(|copy| copy.workloads.is_empty());
+        let is_guess = demand.terms.copies.is_some_and(|needed| only.len() > needed)
+            && demand.mounts.iter().all(|(path, creates)| *creates && is_open(&path));
+        match demand.mounts.keys().find(|path| self.copies(path).len() > 1) {
+            Some(path) if is_guess && demand.terms.never_guesses => {
+                Err(Obstacle::Ambiguous { path: path.clone(), hosts: common.to_string() })
+            }
+            _ => Ok(common),
+        }
+    }
+
+    fn place_one(&self, demand: &Demand, path: &str, creates: bool) -> Result<Placement, Obstacle> {
+        let all = self.copies(path);
+        let lost = |copy: &VolumeRecord| Obstacle::Lost(Box::new(copy.clone()));
+        let is_in_the_way = |copy: &&VolumeRecord| {
+            copy.is_lost() && demand.copy_on(all, &copy.agent_id).is_some_and(|index| all[index].is_lost())
+        };
+        let except: BTreeMap<String, Obstacle> =
+            all.iter().filter(is_in_the_way).map(|copy| (copy.agent_id.clone(), lost(copy))).collect();
+        let Some(needed) = demand.terms.copies.filter(|_| creates || !all.is_empty()) else {
+            return Ok(Placement { only: None, except });
+        };
+        let allowed = || all.iter().filter(|copy| !demand.terms.excluded.contains(&copy.agent_id));
+        let is_shared = |copy: &VolumeRecord| !copy.workloads.is_empty() && copy.origin != Origin::PerHost;
+        let mut pool: Vec<&VolumeRecord> = allowed().filter(|copy| demand.has_used(copy)).collect();
+        if pool.len() < needed {
+            pool = allowed().filter(|copy| demand.has_used(copy) || is_shared(copy)).collect();
+        }
+        if pool.len() < needed {
+            pool = allowed().collect();
+        }
+        // A constraint alone never separates a workload from its data.
+        let may_create = creates && all.iter().filter(|copy| demand.has_used(copy)).count() < needed;
+        if pool.len() < needed && may_create && self.context.unlisted.is_none() {
+            return Ok(Placement { only: None, except });
+        }
+        let usable = pool.iter().filter(|copy| !copy.is_lost() && !except.contains_key(&copy.agent_id));
+        let only: BTreeMap<_, _> = usable.map(|copy| (copy.agent_id.clone(), copy.host.clone())).collect();
+        if !only.is_empty() {
+            return Ok(Placement { only: Some(only), except });
+        }
+        let path = path.to_owned();
+        Err(match (pool.first(), &self.context.unlisted) {
+            (Some(copy), _) => except.get(&copy.agent_id).cloned().unwrap_or_else(|| lost(copy)),
+            (None, Some(host)) if may_create => Obstacle::Unlisted { path, host: host.clone() },
+            (None, _) => Obstacle::Excluded { path, hosts: list(all.iter().map(|copy| &copy.host)) },
+        })
+    }
+}

@@ -1,0 +1,80 @@
+use super::*;
+
+/// Copies such as `/a@h1`, followed by `!` if it is missing and by `=/db` if that workload has used it.
+fn map(copies: &str) -> VolumeMap {
+    let record = |text: &str| {
+        let (place, workload) = text.split_once('=').map_or((text, None), |(a, b)| (a, Some(b)));
+        let (path, host) = place.trim_end_matches('!').split_once('@').unwrap();
+        VolumeRecord {
+            path: path.to_owned(),
+            agent_id: host.to_owned(),
+            host: host.to_owned(),
+            state: if place.ends_with('!') { Presence::Missing } else { Presence::Present },
+            workloads: workload.map(str::to_owned).into_iter().collect(),
+            ..VolumeRecord::default()
+        }
+    };
+    VolumeMap::of(copies.split_whitespace().map(record), MapContext::default())
+}
+
+fn demand(map: &VolumeMap, copies: usize, excluded: &str) -> Demand {
+    let volumes = ["a", "b"].map(|name| NamedVolume::new(name).unwrap());
+    let terms = Terms { copies: Some(copies), never_guesses: true, ..Terms::default() };
+    let mut demand = map.demand("/db", "*", &volumes, terms);
+    map.exclude(&mut demand, |copy| copy.host == excluded);
+    demand
+}
+
+fn placed(map: &VolumeMap, demand: &Demand) -> String {
+    map.place(demand).map_or_else(|obstacle| obstacle.to_string(), |placement| format!("on {placement}."))
+}
+
+#[test]
+fn workloads_go_to_their_data_or_wait() {
+    for (records, copies, excluded, expected) in [
+        ("", 1, "", "on any agent."),
+        ("/a@h1=/job", 1, "", "on h1."),
+        ("/a@h1=/job /a@h2=/db", 1, "", "on h2."),
+        ("/a@h1 /a@h2=/job", 1, "", "on h2."),
+        ("/a@h1 /a@h2", 1, "", "h1, h2 each have a volume /a"),
+        ("/a@h1 /a@h2 /b@h2", 1, "", "on h2."),
+        ("/a@h1!=/db /a@h2=/job", 1, "", "the volume /a is missing on h1"),
+        ("/a@h1! /a@h1", 1, "", "the volume /a is missing on h1"),
+        ("/a@h1! /a@h1=/db", 1, "", "on h1."),
+        ("/a@h1 /b@h2", 1, "", "the volumes are on different agents: /a on h1, /b on h2"),
+        ("/a@h1=/db", 2, "", "on any agent."),
+        ("/a@h1=/db /a@h2!=/db", 2, "", "on h1."),
+        ("/a@h1=/db", 1, "h1", "the volume /a is on h1, which the constraints exclude"),
+        ("/a@h1=/db /a@h2", 1, "h1", "on h2."),
+        ("/a@h1=/other", 1, "h1", "on any agent."),
+    ] {
+        let map = map(records);
+        let text = placed(&map, &demand(&map, copies, excluded));
+        assert!(text.starts_with(expected), "{records}: {text}");
+    }
+}
+
+#[test]
+fn only_per_host_copies_are_created_while_an_agent_is_unlisted() {
+    let mut map = map("/b@h1!");
+    map.context = MapContext { unlisted: Some("h9".to_owned()), ..MapContext::default() }.into();
+    let single = demand(&map, 1, "");
+    assert!(placed(&map, &single).starts_with("the volume /a may be on h9"));
+    let per_host = map.place(&Demand { terms: Terms::default(), ..single }).unwrap();
+    assert!(per_host.allows("h2") && !per_host.allows("h1"));
+}
+
+#[test]
+fn a_moved_workload_does_not_return_to_its_stale_copy() {
+    let mut map = map("/a@h1=/db /a@h2");
+    let mut copies = map.copies("/a").to_vec();
+    demand(&map, 1, "h1").bind(&mut copies, 1);
+    map.set("/a".to_owned(), copies);
+    assert_eq!(placed(&map, &demand(&map, 1, "")), "on h2.");
+}
+
+#[test]
+fn a_directory_has_only_the_volumes_below_it() {
+    let map = map("/shop@h /shop/a@h /shop/eu/a@h /shopping/a@h");
+    assert_eq!([map.below("/shop").count(), map.below("/").count()], [2, 4]);
+}

@@ -1,0 +1,93 @@
+//! `/volumes`: lists the named volumes of all agents, and forgets one whose data is out of reach.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use http::{Method, StatusCode};
+use model::volumes::{ListedVolume, VolumeList, VolumeRecord};
+use security::Caller;
+use security::access::{Action, Object, PATH_LABEL};
+use serde::Deserialize;
+
+use super::{Api, HttpRequest, HttpResult, is_read, not_allowed, operator, query_of, routes, with_type};
+use crate::logic::{ForgottenVolume, OperatorAction, demand_of};
+use crate::view::ClientView;
+
+#[derive(Deserialize)]
+struct Change {
+    forget: ForgottenVolume,
+}
+
+pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
+    api.need_leader(request.uri())?;
+    routes::need_exact_path(request.uri().path())?;
+    if is_read(request.method()) {
+        let path = query_of(request.uri()).get("path").map(str::to_owned);
+        return api
+            .encode(&api.encoders, caller, move |_, view| {
+                let json = serde_json::to_string(&list(view, path.as_deref())).expect("all keys are strings");
+                with_type(StatusCode::OK, wire::media::JSON, json.into())
+            })
+            .await;
+    }
+    if request.method() != Method::POST {
+        return Err(not_allowed(request.method(), "GET, POST"));
+    }
+    let example = r#"{"forget": {"path": "/shop/data", "id": "0123456789ab", "agent_id": "ID"}}"#;
+    let Change { forget } = api.read_json(request, example).await?;
+    serving::audit::set_target([format!("forget {}", forget.path)]);
+    operator::operate(api, OperatorAction::ForgetVolume(forget.into()), caller).await
+}
+
+/// All volumes that the client may see, or the copies of one.
+fn list(view: &ClientView<'_>, path: Option<&str>) -> VolumeList {
+    let table = &view.whole.volumes;
+    let users = users(view);
+    let is_shown = |record: &&VolumeRecord| {
+        path.is_none_or(|path| record.path == path)
+            && view.rights.may(Action::ViewRole, &Object::role(record.role()))
+    };
+    let row = |record: &VolumeRecord| {
+        let users = users.get(record.agent_id.as_str()).and_then(|of_agent| of_agent.get(&record.path));
+        ListedVolume { record: record.clone(), users: users.cloned().unwrap_or_default() }
+    };
+    let silent = view.agents.iter().filter(|(_, row)| row.link.is_none() || row.silent_since.is_some());
+    let down = silent.map(|(id, _)| id).chain(view.recovered.keys()).chain(view.unreachable.keys());
+    let new = table.awaited.keys().filter(|id| !table.inventories.contains(*id));
+    let new = new.filter_map(|id| Some((id.to_string(), view.agents.get(id)?.facts.info.hostname.clone())));
+    VolumeList {
+        volumes: table.map.all().filter(is_shown).map(row).collect(),
+        unlisted: table
+            .unlisted
+            .iter()
+            .map(|(id, host)| (id.to_string(), String::clone(host)))
+            .chain(new)
+            .collect(),
+        down: down.map(ToString::to_string).collect(),
+        with_trash: table
+            .inventories
+            .iter()
+            .filter(|(_, known)| known.has_trash)
+            .map(|(id, _)| id.to_string())
+            .collect(),
+    }
+}
+
+/// The apps, jobs and tasks that mount volumes, by agent and path.
+fn users<'a>(view: &'a ClientView<'_>) -> BTreeMap<&'a str, BTreeMap<String, BTreeSet<String>>> {
+    let mut users: BTreeMap<&str, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
+    for task in view.tasks.values().chain(view.unreachable_tasks.values()) {
+        let framework = view.whole.frameworks.get(&task.framework);
+        let Some(demand) =
+            framework.and_then(|framework| demand_of(&view.whole.volumes.map, task, framework))
+        else {
+            continue;
+        };
+        let has_path =
+            task.info.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == PATH_LABEL);
+        let name = if has_path { demand.workload } else { task.id.to_string() };
+        for path in demand.mounts.into_keys() {
+            users.entry(task.agent.as_str()).or_default().entry(path).or_default().insert(name.clone());
+        }
+    }
+    users
+}

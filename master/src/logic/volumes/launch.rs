@@ -1,0 +1,100 @@
+//! Applies the placement rule to every launch, and names the ids of its volumes for the agent.
+
+use model::volumes::{
+    Demand, ExpectedVolume, ExpectedVolumes, IDS_LABEL, Origin, Presence, TERMS_LABEL, VolumeRecord,
+    named_in, read_label,
+};
+use model::{AgentId, TaskState};
+use wire::v1;
+use wire::v1::task_status::Reason;
+
+use crate::logic::state::State;
+use crate::logic::status::StatusUpdate;
+use crate::logic::validate::LaunchContext;
+
+/// Maximum number of named volumes of a task.
+const MAX_MOUNTS: usize = 256;
+
+/// Requires that the agent is the right one for the volumes of these tasks and their executor. Returns the volumes of
+/// each task. The error is the status of all tasks.
+pub(in crate::logic) fn check_launch(
+    context: LaunchContext<'_>,
+    tasks: &[v1::TaskInfo],
+) -> Result<Vec<Demand>, StatusUpdate> {
+    tasks.iter().map(|task| check_task(context, task)).collect()
+}
+
+fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand, StatusUpdate> {
+    let own = named_in(task.container.as_ref());
+    let mut all = named_in(task.executor.as_ref().and_then(|executor| executor.container.as_ref()));
+    all.extend(own.iter().cloned());
+    if all.is_empty() {
+        return Ok(Demand::default());
+    }
+    if all.len() > MAX_MOUNTS {
+        let why = format!("A task can have at most {MAX_MOUNTS} named volumes");
+        return Err(StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why));
+    }
+    let map = &context.state.volumes.map;
+    let workload = context.path_of(task);
+    let role = context.offer.role.as_str();
+    let demand = map.demand(workload.as_str(), role, &all, read_label(task.labels.as_ref(), TERMS_LABEL));
+    let agent = context.agent.id.as_str();
+    let why = match map.place(&demand) {
+        Ok(placement) if placement.allows(agent) => {
+            return Ok(map.demand(workload.as_str(), role, &own, demand.terms));
+        }
+        Ok(placement) => match placement.except.get(agent) {
+            Some(obstacle) => obstacle.to_string(),
+            None => format!("its named volumes are on {placement}"),
+        },
+        Err(obstacle) => obstacle.to_string(),
+    };
+    // The scheduler's copy of the records may just be behind, so it should try another offer.
+    let message = format!("The task can't run on {}: {why}", context.agent.info.hostname);
+    Err(StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message))
+}
+
+/// Records that a task uses its volumes on an agent, adds the records of new ones, and labels the task with their ids.
+pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand, task: &mut v1::TaskInfo) {
+    if let Some(labels) = &mut task.labels {
+        labels.labels.retain(|label| label.key != IDS_LABEL);
+    }
+    let mut expected = ExpectedVolumes::new();
+    for (path, creates) in &demand.mounts {
+        let new = VolumeRecord {
+            path: path.clone(),
+            agent_id: agent.to_string(),
+            host: state.agents.display_name(agent),
+            generation: 1,
+            state: Presence::Creating,
+            origin: if demand.terms.copies.is_some() { Origin::Created } else { Origin::PerHost },
+            ..VolumeRecord::default()
+        };
+        let copies = state.volumes.map.copies(path);
+        let known = demand.copy_on(copies, agent.as_str());
+        let Some(index) = known.or(creates.then_some(copies.len())) else { continue };
+        state.change_volume(path, |copies| {
+            copies.extend(known.is_none().then_some(new));
+            demand.bind(copies, index);
+        });
+        let record = &state.volumes.map.copies(path)[index];
+        let is_new = record.state == Presence::Creating;
+        let id = (!record.is_unmarked).then(|| record.id.clone());
+        expected.insert(path.clone(), ExpectedVolume { id, is_new });
+        if is_new {
+            state.volume_work.idle.remove(&record.number);
+            super::plan_review(state);
+        }
+    }
+    if expected.is_empty() {
+        return;
+    }
+    let value = serde_json::to_string(&expected).ok();
+    task.labels.get_or_insert_default().labels.push(v1::Label { key: IDS_LABEL.to_owned(), value });
+    let work = &mut state.volume_work;
+    let write = work.requested + u64::from(!work.unwritten.records.is_empty());
+    if let Some(link) = state.agents.link_of(agent).filter(|_| write > work.finished) {
+        work.gates.insert(link, write);
+    }
+}

@@ -1,0 +1,244 @@
+//! Named volumes: one record for each copy, which launches create and agents confirm.
+//!
+//! A change counts at once, and is written at the end of the step. A launch that depends on it waits for the write,
+//! together with all later messages to its agent. Only a deletion on the agent or an operator's call removes a record.
+
+mod launch;
+mod reports;
+mod table;
+mod watchers;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::volumes::{Demand, Origin, Presence, TERMS_LABEL, VolumeMap, named_in, read_label};
+use model::{AgentId, Role, Timestamp};
+use security::access::AccessRecord;
+use wire::link::from_master::Body;
+
+use super::call_error::CallError;
+use super::effect::Effect;
+use super::ids::{CallId, LinkId, StreamId};
+use super::pending_writes::PendingWrite;
+use super::registry::RegistryOperation;
+use super::state::State;
+use super::tables::{Framework, Task};
+use super::timers::Timer;
+
+pub(super) use launch::{bind, check_launch};
+pub(super) use reports::on_report;
+pub use table::{Inventory, StoredVolumes, VolumeChanges, VolumeTable};
+pub(super) use watchers::on_subscribed;
+
+/// Interval at which volumes that no launch has created are looked for.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for agents that a restored or lost registry doesn't know to find the leader. They try every few seconds.
+const RETURN_TIME: Duration = Duration::from_secs(10);
+
+/// What the leader needs to maintain the [`VolumeTable`].
+#[derive(Debug, Default)]
+pub(super) struct VolumeWork {
+    /// The paths of each agent's records.
+    by_agent: BTreeMap<String, BTreeSet<String>>,
+    last_number: u64,
+    unwritten: VolumeChanges,
+    /// Whether the registry says which agents are unlisted.
+    has_census: bool,
+    /// Whether it didn't at the election.
+    is_adopting: bool,
+    /// Until then agents may return that the registry doesn't know.
+    returning_until: Option<Timestamp>,
+    unpublished: BTreeSet<String>,
+    /// The streams that get updates, each with its paths; `None` for all.
+    watchers: BTreeMap<StreamId, Option<BTreeSet<String>>>,
+    /// The grants by which the watchers' updates were filtered.
+    grants: Arc<AccessRecord>,
+    /// The numbers of writes that were requested and finished.
+    requested: u64,
+    finished: u64,
+    /// Messages to agents, each with the number of the write that it waits for.
+    held: BTreeMap<LinkId, Vec<(u64, Body)>>,
+    /// The links whose next message waits for a write.
+    gates: BTreeMap<LinkId, u64>,
+    /// The new records that no task needed at the last review.
+    idle: BTreeSet<u64>,
+    is_review_due: bool,
+}
+
+impl VolumeWork {
+    /// Keeps a message back if an earlier launch on its link waits for the registry. Otherwise returns it.
+    pub(super) fn pass(&mut self, link: LinkId, message: Body) -> Option<Body> {
+        let Some(write) = self.gates.get(&link).filter(|_| !matches!(message, Body::Ping(_))) else {
+            return Some(message);
+        };
+        self.held.entry(link).or_default().push((*write, message));
+        None
+    }
+}
+
+/// An operator's request to drop the record of a volume whose data is out of reach.
+#[derive(Clone, Debug, serde::Deserialize)]
+pub struct ForgottenVolume {
+    pub path: String,
+    pub id: String,
+    pub agent_id: String,
+}
+
+/// The named volumes of a task in the table; `None` if it has none, or has terminated.
+pub(crate) fn demand_of(map: &VolumeMap, task: &Task, framework: &Framework) -> Option<Demand> {
+    let volumes = named_in(task.info.container.as_deref());
+    if volumes.is_empty() || task.latest_state.is_terminal() {
+        return None;
+    }
+    let workload = task.object(&framework.info).path;
+    let terms = read_label(task.info.labels.as_ref(), TERMS_LABEL);
+    Some(map.demand(workload.as_str(), task.role().map_or("*", Role::as_str), &volumes, terms))
+}
+
+fn demands_on(state: &State, agent: &AgentId) -> Vec<Demand> {
+    let demand =
+        |task: &Arc<Task>| demand_of(&state.volumes.map, task, state.frameworks.get(&task.framework)?);
+    state.tasks.on(agent).filter_map(demand).collect()
+}
+
+/// Whether an agent is connected and responds.
+fn is_up(state: &State, agent: &str) -> bool {
+    state.agents.get(agent).is_some_and(|row| row.link.is_some() && row.silent_since.is_none())
+}
+
+/// Loads the records of the registry, after its agents.
+pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
+    let work = &mut state.volume_work;
+    work.has_census = stored.unlisted.is_some();
+    work.is_adopting = !work.has_census;
+    work.last_number = stored.records.keys().next_back().copied().unwrap_or_default();
+    let mut records = Vec::new();
+    for (number, mut record) in stored.records {
+        work.by_agent.entry(record.agent_id.clone()).or_default().insert(record.path.clone());
+        record.number = number;
+        record.containers = 0;
+        records.push(record);
+    }
+    state.volumes.map = VolumeMap::of(records, Default::default());
+    let members = state.agents.recovered().keys().chain(state.agents.unreachable().keys());
+    let unlisted = members.filter(|id| stored.unlisted.as_ref().is_none_or(|all| all.contains(id.as_str())));
+    state.volumes.unlisted =
+        unlisted.map(|id| (id.clone(), Arc::new(state.agents.display_name(id)))).collect();
+    // An older leader removes agents without their volumes.
+    let holders: Vec<AgentId> = work.by_agent.keys().map(|id| AgentId::from(id.as_str())).collect();
+    holders.iter().for_each(|agent| on_agent_removed(state, agent));
+    if state.volumes.map.all().any(|record| record.state == Presence::Creating) {
+        plan_review(state);
+    }
+}
+
+/// Expects the report of an agent that has registered on a new link.
+pub(super) fn on_registered(state: &mut State, agent: &AgentId) {
+    let Some(link) = state.agents.link_of(agent) else { return };
+    if state.volumes.inventories.get(agent).is_none_or(|known| known.link != link) {
+        state.volumes.awaited.insert(agent.clone(), link);
+    }
+}
+
+/// Marks the volumes of an agent that has left the cluster. They return with any agent that reports their ids.
+pub(super) fn on_agent_removed(state: &mut State, agent: &AgentId) {
+    state.volumes.awaited.remove(agent);
+    state.volumes.inventories.remove(agent);
+    if state.agents.is_member(agent) {
+        return;
+    }
+    state.volumes.unlisted.remove(agent);
+    for path in state.volume_work.by_agent.get(agent.as_str()).cloned().unwrap_or_default() {
+        state.change_volume(&path, |copies| {
+            copies.retain(|copy| copy.agent_id != agent.as_str() || copy.origin != Origin::PerHost);
+            for copy in copies.iter_mut().filter(|copy| copy.agent_id == agent.as_str()) {
+                copy.state = Presence::Stranded;
+                copy.containers = 0;
+            }
+        });
+    }
+}
+
+/// Drops a record, so that the next launch creates an empty volume.
+pub(super) fn forget(state: &mut State, call: CallId, wanted: &ForgottenVolume) {
+    let ForgottenVolume { path, id, agent_id } = wanted;
+    let mut copies = state.volumes.map.copies(path).iter();
+    let Some(record) = copies.find(|copy| copy.id == *id && copy.agent_id == *agent_id) else {
+        return state.answer(call, Ok(()));
+    };
+    if record.state == Presence::Present && is_up(state, agent_id) {
+        let why =
+            format!("{} has the volume {path}; `tepui volume delete` moves it to the trash", record.host);
+        return state.answer(call, Err(CallError::Conflict(why)));
+    }
+    tracing::warn!(volume = path, id, host = record.host, "forgetting a named volume");
+    let number = record.number;
+    state.change_volume(path, |copies| copies.retain(|copy| copy.number != number));
+    write(state, Some(call));
+}
+
+fn plan_review(state: &mut State) {
+    if !std::mem::replace(&mut state.volume_work.is_review_due, true) {
+        state.timers.set(state.now + REVIEW_INTERVAL, Timer::Volumes);
+    }
+}
+
+/// Drops the new records whose launches have failed before they created anything. The agent's report may be on its way,
+/// so that takes two reviews.
+pub(super) fn on_timer(state: &mut State) {
+    state.volume_work.is_review_due = false;
+    state.volume_work.returning_until.take_if(|until| *until <= state.now);
+    let was_idle = take(&mut state.volume_work.idle);
+    let map = state.volumes.map.clone();
+    let mut demands = BTreeMap::new();
+    for record in map.all().filter(|record| record.state == Presence::Creating) {
+        plan_review(state);
+        let agent = AgentId::from(record.agent_id.as_str());
+        let demands = demands.entry(agent.clone()).or_insert_with(|| demands_on(state, &agent));
+        let is_needed = demands.iter().any(|demand| demand.mounts.contains_key(&record.path));
+        if is_needed || !is_up(state, &record.agent_id) || state.volumes.awaited.contains(&agent) {
+            continue;
+        }
+        if was_idle.contains(&record.number) {
+            state.change_volume(&record.path, |copies| copies.retain(|copy| copy.number != record.number));
+        } else {
+            state.volume_work.idle.insert(record.number);
+        }
+    }
+    if state.volume_work.returning_until.is_some() {
+        plan_review(state);
+    }
+}
+
+/// Writes and publishes the changes of this step.
+pub(super) fn finish_step(state: &mut State) {
+    if state.volume_work.unwritten != VolumeChanges::default() && !state.has_stepped_down() {
+        write(state, None);
+    }
+    watchers::publish(state);
+}
+
+fn write(state: &mut State, call: Option<CallId>) {
+    state.volume_work.requested += 1;
+    let change = RegistryOperation::ChangeVolumes(take(&mut state.volume_work.unwritten));
+    state.persist(change, PendingWrite::Volumes(call));
+}
+
+/// Sends the messages that have waited for a write.
+pub(super) fn on_written(state: &mut State, call: Option<CallId>) {
+    state.effects.extend(call.map(|call| Effect::Answer { call, outcome: Ok(()) }));
+    let work = &mut state.volume_work;
+    work.finished += 1;
+    let finished = work.finished;
+    work.gates.retain(|_, write| *write > finished);
+    work.held.retain(|link, messages| {
+        let due = messages.partition_point(|(write, _)| *write <= finished);
+        let due = messages.drain(..due).filter(|_| state.agents.on_link(*link).is_some());
+        state
+            .effects
+            .extend(due.map(|(_, message)| Effect::ToAgent { link: *link, message: Box::new(message) }));
+        !messages.is_empty()
+    });
+}

@@ -1,0 +1,181 @@
+//! Reconciles the records with an agent's list of its volumes.
+//!
+//! What the agent has is adopted. It takes over another agent's record only if it has that id, and the other agent has
+//! left, has lost the volume, or is an earlier agent of the same host. Otherwise both copies are kept, and workloads
+//! stay with the one that they had.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::AgentId;
+use model::volumes::{Origin, Presence, VolumeRecord};
+use wire::link::{HeldVolume, HeldVolumes};
+
+use super::{Inventory, RETURN_TIME, demands_on, is_up, plan_review};
+use crate::logic::ids::LinkId;
+use crate::logic::state::State;
+
+/// Maximum number of unlisted agents that the registry names. With more, a new leader waits for all agents again.
+const MAX_STORED_UNLISTED: usize = 1000;
+
+struct Reporter<'a> {
+    agent: &'a AgentId,
+    host: String,
+    is_polled: bool,
+    /// The origin of volumes without a record.
+    origin: Origin,
+    /// The ids of deleted volumes, and the paths of those without one.
+    deleted: BTreeSet<&'a String>,
+}
+
+/// `is_polled` is set if the master has asked an older agent, which knows no ids.
+pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &HeldVolumes, is_polled: bool) {
+    let Some(agent) = state.agents.on_link(link).cloned() else { return };
+    let is_first = state.volumes.awaited.remove(&agent).is_some();
+    let known = state.volumes.inventories.get(&agent).map(|known| **known);
+    if is_polled && !is_first && known.is_some_and(|known| !known.is_polled) {
+        return;
+    }
+    let inventory = Inventory { link, is_polled, has_trash: report.has_trash };
+    if known != Some(inventory) {
+        state.volumes.inventories.insert(agent.clone(), inventory);
+    }
+    let reporter = Reporter {
+        agent: &agent,
+        host: state.agents.display_name(&agent),
+        is_polled,
+        origin: if is_first { Origin::Adopted } else { Origin::Created },
+        deleted: report.deleted.iter().collect(),
+    };
+    let held: BTreeMap<&String, &HeldVolume> = report.volumes.iter().map(|one| (&one.path, one)).collect();
+    let mut paths = state.volume_work.by_agent.get(agent.as_str()).cloned().unwrap_or_default();
+    paths.extend(report.volumes.iter().map(|one| one.path.clone()));
+    for path in &paths {
+        let held = held.get(path).copied();
+        let found = held.and_then(|held| reporter.find_record(state, held));
+        state.change_volume(path, |copies| reporter.update(copies, held, found));
+    }
+    if !report.volumes.is_empty() {
+        adopt_workloads(state, &agent);
+    }
+    if is_first {
+        mark_listed(state, &agent);
+    }
+}
+
+impl Reporter<'_> {
+    /// The index of the record that a reported volume has, if any.
+    fn find_record(&self, state: &State, held: &HeldVolume) -> Option<usize> {
+        let copies = state.volumes.map.copies(&held.path);
+        let is_own = |copy: &VolumeRecord| copy.agent_id == self.agent.as_str();
+        let lacks_id = |copy: &VolumeRecord| copy.is_unmarked || self.is_polled;
+        let has_moved = |copy: &VolumeRecord| {
+            let is_same_host = !is_up(state, &copy.agent_id) && self.is_on_host_of(state, copy);
+            if copy.id == held.id {
+                copy.is_lost() || is_same_host
+            } else {
+                lacks_id(copy) && copy.is_lost() && is_same_host
+            }
+        };
+        (copies.iter().position(|copy| is_own(copy) && copy.id == held.id))
+            .or_else(|| {
+                copies
+                    .iter()
+                    .position(|copy| is_own(copy) && (lacks_id(copy) || copy.state == Presence::Creating))
+            })
+            .or_else(|| copies.iter().position(has_moved))
+    }
+
+    fn is_on_host_of(&self, state: &State, copy: &VolumeRecord) -> bool {
+        let names =
+            |agent: &str| state.agents.owners().get(agent).map_or(&[][..], |owner| owner.names.as_slice());
+        copy.host == self.host
+            || names(&copy.agent_id).iter().any(|name| names(self.agent.as_str()).contains(name))
+    }
+
+    /// Updates the copies of one path, of which the agent has at most one.
+    fn update(&self, copies: &mut Vec<VolumeRecord>, held: Option<&HeldVolume>, found: Option<usize>) {
+        let mut current = None;
+        if let Some(held) = held {
+            let index = found.unwrap_or(copies.len());
+            if found.is_none() {
+                copies.push(VolumeRecord {
+                    path: held.path.clone(),
+                    origin: self.origin,
+                    ..Default::default()
+                });
+            }
+            self.confirm(&mut copies[index], held);
+            current = Some(copies[index].number);
+        }
+        copies.retain_mut(|copy| {
+            if copy.agent_id != self.agent.as_str() {
+                return true;
+            }
+            copy.host.clone_from(&self.host);
+            if current == Some(copy.number) {
+                return true;
+            }
+            let is_deleted =
+                self.deleted.contains(&copy.id) || copy.is_unmarked && self.deleted.contains(&copy.path);
+            // Such as the empty mount point of a disk that is back.
+            let was_stand_in = found.is_some() && copy.workloads.is_empty() && !copy.is_lost();
+            if copy.state != Presence::Creating {
+                copy.state = Presence::Missing;
+                copy.containers = 0;
+            }
+            !is_deleted && !was_stand_in
+        });
+    }
+
+    fn confirm(&self, copy: &mut VolumeRecord, held: &HeldVolume) {
+        if copy.agent_id != self.agent.as_str() {
+            copy.agent_id = self.agent.to_string();
+            copy.generation += 1;
+        }
+        copy.is_unmarked = held.id.is_empty();
+        if !copy.is_unmarked {
+            copy.id.clone_from(&held.id);
+        }
+        copy.state = Presence::Present;
+        copy.bytes = held.bytes.or(copy.bytes);
+        copy.containers = held.containers;
+    }
+}
+
+/// Binds workloads to the copies that their running tasks mount. A task that returns from a partition doesn't take its
+/// workload away from the copy on which it has started over.
+fn adopt_workloads(state: &mut State, agent: &AgentId) {
+    for demand in demands_on(state, agent) {
+        for path in demand.mounts.keys() {
+            let copies = state.volumes.map.copies(path);
+            let is_mounted = |copy: &VolumeRecord| copy.agent_id == agent.as_str() && copy.containers > 0;
+            let Some(index) = copies.iter().position(|copy| is_mounted(copy) && !demand.has_used(copy))
+            else {
+                continue;
+            };
+            let is_successor = |copy: &&VolumeRecord| {
+                // A restored record may be older than the task.
+                let is_current = copy.containers > 0 || !state.volume_work.is_adopting;
+                demand.has_used(copy) && copy.origin == Origin::Created && is_current
+            };
+            if copies.iter().filter(is_successor).count() < demand.terms.copies.unwrap_or(1) {
+                state.change_volume(path, |copies| demand.bind(copies, index));
+            }
+        }
+    }
+}
+
+fn mark_listed(state: &mut State, agent: &AgentId) {
+    let has_changed = state.volumes.unlisted.remove(agent).is_some() || !state.volume_work.has_census;
+    if has_changed && state.volumes.unlisted.len() <= MAX_STORED_UNLISTED {
+        state.volume_work.has_census = true;
+        state.volume_work.unwritten.unlisted =
+            Some(state.volumes.unlisted.keys().map(AgentId::to_string).collect());
+    }
+    let until = state.elected + RETURN_TIME;
+    let is_returning = state.agents.get(agent).is_some_and(|row| row.reregistered.is_some());
+    if state.volume_work.is_adopting && is_returning && state.now < until {
+        state.volume_work.returning_until = Some(until);
+        plan_review(state);
+    }
+}

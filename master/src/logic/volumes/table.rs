@@ -1,0 +1,120 @@
+//! The table of named volumes, its form in the registry, and the one function that changes its records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::volumes::{VolumeMap, VolumeRecord};
+use model::{AgentId, CowMap};
+
+use crate::logic::ids::LinkId;
+use crate::logic::state::State;
+
+/// The named volumes, and what the agents have reported. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct VolumeTable {
+    pub map: VolumeMap,
+    /// The host names of the members that have not reported since an upgrade or a restore.
+    pub unlisted: CowMap<AgentId, String>,
+    /// The registered agents that have not reported on their last link.
+    pub awaited: CowMap<AgentId, LinkId>,
+    pub inventories: CowMap<AgentId, Inventory>,
+}
+
+/// An agent's last report, without its volumes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Inventory {
+    pub link: LinkId,
+    /// Whether the agent is older, so that the master has to ask it.
+    pub is_polled: bool,
+    pub has_trash: bool,
+}
+
+impl VolumeTable {
+    pub fn is_same(&self, other: &VolumeTable) -> bool {
+        self.map.paths.is_same(&other.map.paths)
+            && Arc::ptr_eq(&self.map.context, &other.map.context)
+            && self.unlisted.is_same(&other.unlisted)
+            && self.awaited.is_same(&other.awaited)
+            && self.inventories.is_same(&other.inventories)
+    }
+}
+
+/// The named volumes in the registry.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct StoredVolumes {
+    pub records: BTreeMap<u64, VolumeRecord>,
+    /// The ids of the agents that may have further volumes; `None` for all agents.
+    pub unlisted: Option<BTreeSet<String>>,
+}
+
+/// A change of [`StoredVolumes`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct VolumeChanges {
+    /// `None` removes a record.
+    pub records: BTreeMap<u64, Option<VolumeRecord>>,
+    /// Set if it has changed.
+    pub unlisted: Option<BTreeSet<String>>,
+}
+
+impl StoredVolumes {
+    pub fn apply(&mut self, changes: &VolumeChanges) {
+        for (number, record) in &changes.records {
+            self.records.remove(number);
+            self.records.extend(record.clone().map(|record| (*number, record)));
+        }
+        if changes.unlisted.is_some() {
+            self.unlisted.clone_from(&changes.unlisted);
+        }
+    }
+}
+
+impl State {
+    /// Changes the copies of a volume. New ones get a number, and an id unless they have one.
+    pub(super) fn change_volume(&mut self, path: &str, change: impl FnOnce(&mut Vec<VolumeRecord>)) {
+        let before = self.volumes.map.copies(path);
+        let mut copies = before.to_vec();
+        change(&mut copies);
+        if copies == before {
+            return;
+        }
+        let work = &mut self.volume_work;
+        let mut stale: BTreeMap<u64, &VolumeRecord> = before.iter().map(|copy| (copy.number, copy)).collect();
+        let mut written = Vec::new();
+        for copy in &mut copies {
+            if copy.number == 0 {
+                work.last_number += 1;
+                copy.number = work.last_number;
+            }
+            if copy.id.is_empty() {
+                copy.id = format!("{:012x}", self.generators.uuids.next_u64() >> 16);
+            }
+            let is_stored = |old: &&VolumeRecord| {
+                **old == *copy
+                    || **old == VolumeRecord { bytes: old.bytes, containers: old.containers, ..copy.clone() }
+            };
+            if stale.get(&copy.number).is_some_and(is_stored) {
+                stale.remove(&copy.number);
+            } else {
+                written.push(copy.clone());
+            }
+        }
+        if !stale.is_empty() || !written.is_empty() {
+            work.unpublished.insert(path.to_owned());
+        }
+        for (number, old) in stale {
+            work.unwritten.records.insert(number, None);
+            if copies.iter().all(|copy| copy.agent_id != old.agent_id)
+                && let Some(paths) = work.by_agent.get_mut(&old.agent_id)
+                && paths.remove(path)
+                && paths.is_empty()
+            {
+                work.by_agent.remove(&old.agent_id);
+            }
+        }
+        for copy in written {
+            work.by_agent.entry(copy.agent_id.clone()).or_default().insert(path.to_owned());
+            work.unwritten.records.insert(copy.number, Some(copy));
+        }
+        self.volumes.map.set(path.to_owned(), copies);
+    }
+}

@@ -1,0 +1,111 @@
+//! Sends the records to the frameworks that place tasks by them.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::sync::Arc;
+
+use model::FrameworkId;
+use model::volumes::{MapContext, VolumeUpdate, WATCH_LABEL};
+use security::access::{Action, Object, Path};
+
+use crate::logic::effect::{Effect, SchedulerEvent};
+use crate::logic::ids::StreamId;
+use crate::logic::state::State;
+
+/// Maximum number of volumes in one event.
+const MAX_PATHS_PER_EVENT: usize = 1000;
+
+/// Sends all records to a framework that asks for them.
+pub(in crate::logic) fn on_subscribed(state: &mut State, framework: &FrameworkId, stream: StreamId) {
+    let labels = state.frameworks.get(framework).and_then(|row| row.info.labels.as_ref());
+    let Some(label) = labels.and_then(|all| all.labels.iter().find(|label| label.key == WATCH_LABEL)) else {
+        return;
+    };
+    let paths = (label.value() != "*").then(|| label.value().lines().map(str::to_owned).collect());
+    let watchers = &mut state.volume_work.watchers;
+    watchers.retain(|stream, _| state.frameworks.by_stream().contains_key(stream));
+    watchers.insert(stream, paths);
+    let events = updates(state, stream, state.volumes.map.paths.keys(), true);
+    state.effects.extend(events);
+}
+
+/// Updates the map's context, and sends what has changed in this step.
+pub(super) fn publish(state: &mut State) {
+    let has_new_grants = !Arc::ptr_eq(&state.volume_work.grants, &state.policy.grants);
+    let unlisted = unlisted_host(state);
+    let has_new_context = has_new_grants || unlisted.is_some() != state.volumes.map.context.unlisted.is_some()
+        // While thousands of agents return, each would change the name.
+        || state.volumes.awaited.is_empty() && unlisted != state.volumes.map.context.unlisted;
+    if has_new_context {
+        state.volume_work.grants = state.policy.grants.clone();
+        let restricted = state.policy.grants.policies.keys().filter(|path| path.top_level() == **path);
+        state.volumes.map.context =
+            MapContext { unlisted, restricted: restricted.map(Path::to_string).collect() }.into();
+    }
+    let changed = take(&mut state.volume_work.unpublished);
+    if !has_new_context && changed.is_empty() {
+        return;
+    }
+    let mut events = Vec::new();
+    for stream in state.volume_work.watchers.keys() {
+        // A framework may have got the right to see more.
+        let all = has_new_grants.then(|| state.volumes.map.paths.keys()).into_iter().flatten();
+        events.extend(updates(state, *stream, changed.iter().chain(all), has_new_context));
+    }
+    state.effects.extend(events);
+}
+
+/// A host that may have volumes without a record.
+fn unlisted_host(state: &State) -> Option<String> {
+    let table = &state.volumes;
+    if let Some(host) = table.unlisted.values().next() {
+        return Some(String::clone(host));
+    }
+    if state.volume_work.returning_until.is_some() {
+        return Some("an agent that is still reconnecting".to_owned());
+    }
+    // A stream of new agents must not keep volumes from being created, so only returning ones count.
+    let (agent, _) = table.awaited.iter().next().filter(|_| state.volume_work.is_adopting)?;
+    let row = state.agents.get(agent).filter(|row| row.link.is_some() && row.reregistered.is_some())?;
+    (!table.inventories.contains(agent)).then(|| row.facts.info.hostname.clone())
+}
+
+/// The events for one watcher about some volumes. With `has_new_context` there is at least one.
+fn updates<'a>(
+    state: &State,
+    stream: StreamId,
+    paths: impl Iterator<Item = &'a String>,
+    has_new_context: bool,
+) -> Vec<Effect> {
+    let framework = state.frameworks.by_stream().get(&stream).and_then(|id| state.frameworks.get(id));
+    let Some((framework, wanted)) = framework.zip(state.volume_work.watchers.get(&stream)) else {
+        return Vec::new();
+    };
+    let rights = state.policy.rights(state.subject_of(framework));
+    let sees_all = rights.may(Action::ViewApp, &Object::cluster());
+    // Tasks may also mount the volumes of the directories above their path.
+    let own: BTreeSet<Path> = framework.paths().collect();
+    let sees = |directory: &str| {
+        sees_all || {
+            let directory = Path::of(directory);
+            let is_above = own.iter().any(|path| directory.covers(path));
+            is_above && (wanted.is_some() || !directory.is_root())
+                || rights.may(Action::ViewApp, &Object::at(directory))
+        }
+    };
+    let paths = paths.filter(|path| wanted.as_ref().is_none_or(|wanted| wanted.contains(*path)));
+    let paths: Vec<&String> =
+        paths.filter(|path| sees(path.rsplit_once('/').unwrap_or_default().0)).collect();
+    let map = &state.volumes.map;
+    let mut context = MapContext::clone(&map.context);
+    context.restricted.retain(|path| path == "/" || sees(path));
+    let event = |paths: &[&String]| {
+        let paths = paths.iter().map(|path| ((*path).clone(), map.copies(path).to_vec())).collect();
+        let update = VolumeUpdate { paths, context: context.clone() };
+        Effect::ToFramework { stream, event: SchedulerEvent::Message(Box::new(update.to_message())) }
+    };
+    if paths.is_empty() && has_new_context {
+        return vec![event(&[])];
+    }
+    paths.chunks(MAX_PATHS_PER_EVENT).map(event).collect()
+}

@@ -1,0 +1,62 @@
+//! Records of named volumes in the registry's store. Like those of claims, earlier versions ignore and keep them.
+
+use std::collections::BTreeMap;
+
+use coordination::RecordChange;
+use prost::Message as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::registry_store::record_change;
+use crate::logic::{RegistryOperation, StoredVolumes};
+
+/// Start of the key of a volume's record. Its number follows.
+pub(super) const PREFIX: &str = "volumes/";
+/// Key of the list of agents whose volumes are unknown.
+const UNLISTED: &str = "volumes/unlisted";
+
+/// The record. Its tag differs from all tags of an agent's record.
+#[derive(Clone, PartialEq, prost::Message)]
+struct JsonRecord {
+    #[prost(bytes = "vec", tag = "50")]
+    json: Vec<u8>,
+}
+
+fn decode<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
+    serde_json::from_slice(&JsonRecord::decode(value).ok()?.json).ok()
+}
+
+fn change_of(key: String, content: Option<&impl Serialize>) -> RecordChange {
+    let json = content.map(|content| serde_json::to_vec(content).expect("a record has no maps"));
+    record_change(key, json.map(|json| JsonRecord { json }))
+}
+
+/// Adds a stored record whose key starts with [`PREFIX`].
+pub(super) fn read(volumes: &mut StoredVolumes, key: &str, value: &[u8]) {
+    if key == UNLISTED {
+        volumes.unlisted = decode(value);
+    } else if let Some((number, record)) = key[PREFIX.len()..].parse().ok().zip(decode(value)) {
+        volumes.records.insert(number, record);
+    } else {
+        tracing::warn!(key, "ignoring a volume in the registry that this version can't read");
+    }
+}
+
+/// The changes of some operations. An agent counts as listed only after its volumes are stored.
+pub(super) fn changes(operations: &[RegistryOperation]) -> Vec<RecordChange> {
+    let mut records = BTreeMap::new();
+    let mut unlisted = None;
+    for operation in operations {
+        if let RegistryOperation::ChangeVolumes(changes) = operation {
+            records.extend(changes.records.iter().map(|(number, record)| (*number, record.as_ref())));
+            unlisted = changes.unlisted.as_ref().or(unlisted);
+        }
+    }
+    let records = records.into_iter().map(|(number, record)| change_of(format!("{PREFIX}{number}"), record));
+    records.chain(unlisted.map(|agents| change_of(UNLISTED.to_owned(), Some(agents)))).collect()
+}
+
+/// The records of an import. It may be older than the agents' volumes, so all agents are unlisted.
+pub(super) fn all(volumes: &StoredVolumes) -> impl Iterator<Item = RecordChange> {
+    volumes.records.iter().map(|(number, record)| change_of(format!("{PREFIX}{number}"), Some(record)))
+}
