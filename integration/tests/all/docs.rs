@@ -202,6 +202,8 @@ pub(crate) const COMMANDS: &[&str] = &[
     "image pull",
     "image push",
     "image tags",
+    "image login",
+    "image logout",
     "image list",
     "image show",
     "image history",

@@ -119,9 +119,17 @@ const REQUESTS: &[(&str, &str)] = &[
         "/access",
         "GET: `after=VERSION` (waits up to 30 s), `followers=true`. POST: `{grant: {who, role, path}}`, \
          `{revoke: {who, path}}`, `{team: {name, add, remove}}` or \
-         `{policy: {path, policy: {allow, networks, role} or null}}`",
+         `{policy: {path, policy: {allow, networks, role} or null}}`, `{unrestricted: {path}}`, `{remove_user: {name}}`",
     ),
-    ("/access/may", "`action`, `path`; returns `name`, `roles`, `allowed`, `reason`, `policy`"),
+    (
+        "/access/may",
+        "`action`, `path`; returns `name`, `roles`, `default_paths`, `allowed`, `reason`, `policy`",
+    ),
+    (
+        "/access/teams",
+        "POST: `{create: SETTINGS}`, `{update: SETTINGS}` or `{delete: {name}}`, with `force`. SETTINGS has `name`, \
+         `members`, `add`, `remove`, `admins`, `quota`, `clear_quota`, `allow`, `deny`, `subnet`, `adopt_secrets`",
+    ),
     ("/access/tokens", "POST: `{name, role, path, valid_seconds}`"),
     ("/audit", "`q`, `state=refused`, `offset`, `limit`"),
     (

@@ -8,6 +8,7 @@ mod many_tasks;
 mod rolling_upgrade;
 mod server_image_sharing;
 mod team_console;
+mod team_members;
 mod team_volumes;
 mod three_servers;
 mod vm;

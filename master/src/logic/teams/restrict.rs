@@ -1,5 +1,6 @@
 //! Restricted by default: in a cluster with teams, a grant at a path without a workload policy creates one.
 
+use model::problems::{Problem, Subject};
 use security::access::{AccessRecord, Grant, Path, Role, TeamChange, WorkloadPolicy};
 
 use super::{named, network, tasks_at};
@@ -26,10 +27,10 @@ pub(in crate::logic) fn restrict(
     if !affected.is_empty() {
         return Err(CallError::Conflict(format!(
             "{path} has no workload policy, so {} would be root on the agents, and a new policy would also restrict {}. \
-             An admin of the cluster must choose first: `tepui policy set {path}`, or `tepui policy set {path} \
-             --unrestricted`",
+             An admin of the cluster must first {}",
             grant.who,
-            named(&affected)
+            named(&affected),
+            remedy(path)
         )));
     }
     let name = network_name(state, draft, path);
@@ -37,6 +38,26 @@ pub(in crate::logic) fn restrict(
     draft.policies.insert(path.clone(), WorkloadPolicy { networks: vec![name], ..WorkloadPolicy::default() });
     draft.unrestricted.retain(|exempt| !path.covers(exempt));
     Ok(changes)
+}
+
+/// The grants without a workload policy that no admin has accepted.
+pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
+    let problem = |grant: &Grant| {
+        let cause = "it is unrestricted: without a workload policy its holders are root on the agents";
+        Problem::warning("unrestricted_grant", Subject::new("grant", grant), cause, remedy(&grant.path))
+    };
+    state.policy.grants.unrestricted_grants().into_iter().map(problem).collect()
+}
+
+fn remedy(path: &Path) -> String {
+    let name = &path.as_str()[1..];
+    let command = match TeamChange::check_name(name) {
+        Ok(()) => format!("team create {name}"),
+        Err(_) => format!("policy set {path} --networks=NAME"),
+    };
+    format!(
+        "restrict the path with `tepui {command}`, or exempt it with `tepui policy set {path} --unrestricted`"
+    )
 }
 
 /// The name of the top-level path, with a number if others have a network of that name.

@@ -1,0 +1,54 @@
+//! A team's own admin, job names and plain secret names, and a grant outside of all teams, through the gateway.
+
+use integration::images::busybox;
+use serde_json::json;
+
+use crate::server::site::{Site, Size, start_first_server};
+
+#[test]
+#[ignore = "needs root"]
+fn teams_manage_their_own_members_jobs_and_secrets() {
+    let site = Site::new();
+    let user = &site.user;
+    busybox().write(&user.path("image"));
+    let image = format!("oci:{}", user.path("image").display());
+    let mut server = site.host(1);
+    let line = format!("tepui server --agent --local_image_dirs={}", user.path("").display());
+    user.run(&start_first_server(&mut server, &line).login);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    user.run("tepui team create shop --admins=anna && tepui team create bank --members=ben");
+    for (name, grant) in [("anna", ""), ("ben", ""), ("carl", "--role=edit --path=/shops")] {
+        let token = format!("tepui token create user --name={name} {grant}");
+        user.run(&format!("tepui login --join=$({token}) --context={name} && tepui context use default"));
+    }
+    assert!(user.try_run("tepui run --context=carl -- true").expect(1).stderr.contains("rule no-image"));
+    user.run(&format!("tepui run --context=carl {image} true"));
+
+    for name in ["ben", "anna"] {
+        user.run(&format!("echo of-{name} | tepui secret set pw --context={name}"));
+        let job = format!("tepui job create --context={name} --image={image} --secret_env=PW=pw");
+        user.run(&format!("{job} --name=backup --schedule=@yearly --command='test $PW = of-{name}'"));
+        user.run(&format!("{job} --name=report --parents=backup --command=true"));
+        user.run(&format!("tepui job run backup --context={name}"));
+    }
+    site.wait_for("tepui job show report --context=anna", |output| output.stdout.contains("succe"));
+    user.run("tepui job delete report --context=anna && tepui job show report --context=ben");
+
+    let docker = |key, value| json!({"image": image, "parameters": [{"key": key, "value": value}]});
+    for (docker, why) in
+        [(docker("network", "host"), "host-network"), (docker("volume", "bank/d:/d"), "is for /bank")]
+    {
+        let app = json!({"id": "/shop/web", "cmd": "true", "instances": 0, "container": {"docker": docker}});
+        let refusal =
+            user.try_run(&format!("echo '{app}' >app.json; tepui app create app.json --context=anna"));
+        assert!(refusal.code != 0 && refusal.stderr.contains(why), "{}", refusal.stderr);
+    }
+
+    user.run("tepui team update shop --add=ben --context=anna");
+    assert_eq!(
+        user.run(&format!("tepui run --context=ben --quiet --secret_env=PW=pw {image} sh -c 'echo $PW'")),
+        "of-ben"
+    );
+    user.run("tepui team show shop --context=ben && tepui team update shop --remove=ben --context=anna");
+    user.try_run("tepui team show shop --context=ben").expect(1);
+}
