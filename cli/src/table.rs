@@ -69,8 +69,13 @@ pub const GROUPS: &[Group] = &[
             client!("status", status),
             client!("agents", agents),
             client!("servers", servers),
+            #[cfg(feature = "server")]
+            server!("backup", backup::stopped),
+            #[cfg(not(feature = "server"))]
             client!("backup", backup),
             server!("restore", backup::restore),
+            server!("recover", backup::recover),
+            server!("adopt", backup::adopt),
             client!("quota", quota),
             client!("role", role),
             client!("reservation", reservation),

@@ -138,6 +138,7 @@ pub fn settings(index: usize, process: u64, total: &Resources) -> Settings {
             .into(),
         incarnation: format!("{index}.{process}"),
         reconfiguration: Reconfiguration::Equal,
+        has_host_id: false,
         registration_backoff: Duration::from_secs(1),
         // Mesos: 1 min. This is short enough for short simulations.
         executor_registration_timeout: Duration::from_secs(10),

@@ -124,6 +124,8 @@ pub struct Config {
     pub domain: Option<v1::DomainInfo>,
     /// Changes of resources and attributes that are allowed after a restart.
     pub reconfiguration: Reconfiguration,
+    /// Whether a key identifies the host, so that its name may change.
+    pub has_host_id: bool,
     pub images: Images,
     pub fetcher: Fetcher,
     /// Files and directories of the host that tasks may mount.
@@ -264,6 +266,7 @@ impl Config {
             attributes: resources::attributes(flags)?,
             domain: flags.domain.parse(model::domain::parse)?,
             reconfiguration: reconfiguration(flags)?,
+            has_host_id: false,
             images: images::images(flags)?,
             fetcher: fetcher::fetcher(flags)?,
             host_volumes: dirs::host_volumes(flags)?,

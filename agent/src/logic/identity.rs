@@ -38,7 +38,7 @@ impl State {
         let has_volumes = self.operations.total.volumes().next().is_some();
         let may_rename = before.hostname.parse::<IpAddr>().is_ok() || rebooted && has_volumes;
         let mut expected = before.clone();
-        if may_rename && !has_running_containers {
+        if self.settings.has_host_id || may_rename && !has_running_containers {
             expected.hostname.clone_from(&now.hostname);
         }
         match self.settings.reconfiguration.allow(&expected, &now) {

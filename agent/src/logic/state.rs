@@ -45,6 +45,8 @@ pub struct Settings {
     pub incarnation: String,
     /// Allowed changes after a restart.
     pub reconfiguration: Reconfiguration,
+    /// Whether a key identifies the host, so that its name may change.
+    pub has_host_id: bool,
     /// First back-off of a registration; it doubles. Mesos: 1 s.
     pub registration_backoff: Duration,
     /// Maximum time that a custom executor may take from its launch to its SUBSCRIBE. Mesos: 1 min.

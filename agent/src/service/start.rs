@@ -375,6 +375,7 @@ async fn settings(config: &Config, before: Option<&v1::AgentInfo>) -> Settings {
         capabilities: CAPABILITIES.map(str::to_owned).to_vec(),
         incarnation: uuid_text(&uuid_v4(random())),
         reconfiguration: config.reconfiguration,
+        has_host_id: config.has_host_id,
         registration_backoff: config.registration_backoff,
         executor_registration_timeout: config.executors.registration_timeout,
         executor_reregistration_timeout: config.executors.reregistration_timeout,

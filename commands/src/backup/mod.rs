@@ -13,8 +13,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
-use command_line::flags::FlagSet;
-use command_line::invocation::{CommandResult, Invocation, failed, run_async};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandError, CommandResult, Invocation, failed, run_async};
 use command_line::logging::Level;
 use command_line::print;
 use sdk::http::HttpRequest;
@@ -30,11 +30,23 @@ pub const RECORD_PATH: &str = "/cluster/backups";
 /// Time for reading and transferring a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(180);
 
+/// Reads an encoded snapshot from the work directory of a stopped server; none if that server is running.
+pub type ReadStopped = fn(&Flags) -> Result<Option<Vec<u8>>, CommandError>;
+
 model::flags! {
+    /// How the ZooKeeper data of a stopped server is read.
+    pub struct ZooKeeperFlags {
+        /// On a stopped server: the `java` executable, if the server has this flag.
+        java: Option<PathBuf>,
+        /// On a stopped server: the directory of a ZooKeeper release, if the server has this flag.
+        zookeeper: Option<PathBuf>,
+    }
+
     pub struct BackupFlags {
         passphrase: PassphraseFlag,
         /// Replace the file if it exists.
         force: bool,
+        stopped: ZooKeeperFlags,
         api: ClusterApiFlags,
     }
 }
@@ -42,7 +54,7 @@ model::flags! {
 const FLAGS: FlagSet = FlagSet::of::<BackupFlags>();
 
 pub fn describe(command: Command) -> Command {
-    let about = "Save the state and the keys of a running cluster in one encrypted file";
+    let about = "Save the state and the keys of a cluster in one encrypted file";
     FLAGS.add_to(command.about(about).arg(file_argument("The file to write")))
 }
 
@@ -55,6 +67,10 @@ pub fn file_of(matches: &ArgMatches) -> &Path {
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    run_with(invocation, matches, |_| Ok(None))
+}
+
+pub fn run_with(invocation: &Invocation, matches: &ArgMatches, read_stopped: ReadStopped) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
     let own: BackupFlags = flags.typed();
     let as_json = flags.json()?;
@@ -63,12 +79,16 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let api = ClusterApi::connect(&flags)?;
     command_line::process::forbid_core_files();
     let passphrase = Passphrase::obtain(&own.passphrase, Purpose::Encrypt)?;
+    let stopped = read_stopped(&flags)?;
     run_async(async {
-        let json = api.send(snapshot_request()).await?.body;
+        let is_running = stopped.is_none();
+        let json = match stopped {
+            Some(json) => json,
+            None => api.send(snapshot_request()).await?.body.into(),
+        };
         let summary = Summary::of_snapshot(&json)?;
         archive::write(path, &json, &passphrase)?;
-        let recorded: anyhow::Result<authority::Backup> = api.post(RECORD_PATH, &()).await;
-        if let Err(error) = recorded {
+        if is_running && let Err(error) = api.post::<authority::Backup>(RECORD_PATH, &()).await {
             print::note(format_args!("warning: `tepui status` will not show this backup: {error:#}"));
         }
         let text = format!("{}: saved {summary}", path.display());

@@ -26,6 +26,7 @@ mod event;
 mod event_loop;
 mod external_volume;
 pub mod flags;
+mod full_disk;
 pub mod json;
 mod known_volumes;
 mod leader;

@@ -68,7 +68,8 @@ impl SchedulerProcess {
             proxy: LeaderProxy { client: config.client.clone(), via },
             encoders: Encoders::new(MAX_ENCODERS),
         };
-        let router = router(api).layer(axum::middleware::from_fn(log_change));
+        let router = router(api).layer(axum::middleware::from_fn(crate::full_disk::refuse_growth));
+        let router = router.layer(axum::middleware::from_fn(log_change));
         let copy = grants.clone();
         let policy = move || copy.current_access_policy().unwrap_or_default();
         let server = HttpServer::start_with_policy(config.http.clone(), router, policy)?;

@@ -127,7 +127,7 @@ pub fn fingerprints(pem: &str) -> Vec<String> {
 }
 
 /// The validity of the first certificate in a PEM text.
-pub(crate) fn validity(pem: &str) -> Option<Validity> {
+pub fn validity(pem: &str) -> Option<Validity> {
     Validity::of(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
 }
 

@@ -1,5 +1,6 @@
 //! Errors of hosts and refusals of the cluster. Each message has the cause and the remedy, and never a secret.
 
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -51,8 +52,8 @@ pub enum ClusterError {
     #[error("this host has not joined a cluster with --work_dir={}; give --join=TOKEN", .0.display())]
     NotJoined(PathBuf),
     #[error(
-        "{} already has the data of a server; move the directory away, or use another --work_dir. If a restore was \
-         interrupted, repeat it",
+        "{} already has the data of a server, but no usable cluster.json; give --join with a new server token if \
+         other servers are running, or else run `tepui restore BACKUP --replace`",
         .0.display()
     )]
     NotEmpty(PathBuf),
@@ -63,10 +64,14 @@ pub enum ClusterError {
     #[error("{0} is not an address of this host; give --ip with the one at which the other hosts reach it")]
     ForeignAddress(IpAddr),
     #[error(
-        "this host has joined as {joined}, and its address can't change; keep that address, or remove the host and join \
-         again with an empty --work_dir"
+        "this host has joined as {joined}, and now has another address; to keep its volumes at the new one, {remedy}"
     )]
-    AddressChanged { joined: IpAddr },
+    AddressChanged { joined: IpAddr, remedy: &'static str },
+    #[error(
+        "the state of this server is missing or damaged ({cause}); check that its disk is mounted. Otherwise give --join \
+         with a new server token if other servers have the state, or run `tepui restore BACKUP --replace`. Both keep its volumes"
+    )]
+    StateLost { cause: String },
     #[error("invalid name for the certificate of this server: {0}")]
     InvalidName(crate::InvalidName),
     #[error("{0} is missing")]
@@ -82,11 +87,12 @@ pub enum ClusterError {
     #[error("the new certificate isn't valid now; set the clocks of this host and of {0}")]
     NotValidNow(String),
     #[error(
-        "this server was removed from the cluster or replaced; to add it again, move {} away and join with a new server token",
+        "this server was removed from the cluster or replaced by a restore; to add it again, give --join with a new token \
+         from `tepui token create server`. It keeps the volumes in {}",
         .0.display()
     )]
     ServerRemoved(PathBuf),
-    #[error("the cluster's record '{0}' is missing or damaged; restore a backup with `tepui restore`")]
+    #[error("the cluster's record '{0}' is missing or damaged; run `tepui restore BACKUP --replace`")]
     Damaged(String),
     #[error("a task of the cluster service exited unexpectedly; restart this process")]
     Ended,
@@ -114,6 +120,22 @@ impl ClusterError {
                 ClusterError::NeedsAddress { error: self.into(), remedy: remedy.to_owned() }
             }
             other => other,
+        }
+    }
+
+    /// Adds the remedy to the error of a server that can't read its own state, unless it lacks the permission.
+    #[must_use]
+    pub fn into_lost_state(self) -> ClusterError {
+        match &self {
+            ClusterError::Authority(crate::CaError::File { source, .. })
+                if !matches!(source.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) =>
+            {
+                self
+            }
+            ClusterError::Authority(_) | ClusterError::Store(FencedStoreError::Lost { .. }) => {
+                ClusterError::StateLost { cause: model::error_chain(&self) }
+            }
+            _ => self,
         }
     }
 

@@ -42,6 +42,7 @@ use coordination::HostPort;
 pub use address::{InvalidAddress, ServerAddress};
 pub use certificates::{
     InvalidName, Names, PublicKey, canonical_name, fingerprint, fingerprints, hash, random, random_secret,
+    validity,
 };
 pub use error::{ClusterError, Reason, Refusal};
 pub use layout::{KeyFile, Keys, Layout};
@@ -52,7 +53,7 @@ pub use messages::{CreatedToken, HostInfo, HostKind, NewToken, ServerInfo, Token
 pub use requests::{Claim, Issued, JoinRequest, RENEW_PATH, REVOKED_PATH, RenewRequest, renew_message};
 pub use revocations::{follow_removals, store_revoked};
 pub use settings::{Defaults, Ports, Settings};
-pub use signer::{HostKey, KeyAndCertificate, Signer, Subject, certified_key};
+pub use signer::{HostIdentity, HostKey, KeyAndCertificate, Signer, Subject, certified_key};
 pub use token::{JoinToken, TokenKind, UnknownKind};
 pub use view::{Backup, ClusterView, Ensemble, EnsembleMember, Server, Storage};
 

@@ -86,7 +86,7 @@ pub fn has_authority(dir: &Path, fingerprint: &str) -> Result<bool, CaError> {
     match files::read_optional(&path)? {
         Some(pem) if !fingerprints(&pem).iter().any(|known| known == fingerprint) => Err(files::invalid(
             &path,
-            "this is the certificate of another authority; use a different --ssl_dir, remove the directory, or append \
+            "this is the certificate of another authority; use a different --ssl_dir, or append \
              the ca.pem of `tepui ca` to this file to trust both",
         )),
         pem => Ok(pem.is_some()),

@@ -47,19 +47,12 @@ impl Membership {
         }))
     }
 
-    /// Reads the work directory, and checks it against the command and `--ip`.
-    pub fn reopen(
-        layout: &Layout,
-        kind: HostKind,
-        ip: Option<IpAddr>,
-    ) -> Result<Option<Membership>, ClusterError> {
+    /// Reads the work directory, and checks it against the command.
+    pub fn reopen(layout: &Layout, kind: HostKind) -> Result<Option<Membership>, ClusterError> {
         let Some(member) = Membership::read(layout)? else { return Ok(None) };
         if member.kind != kind {
             let role = if member.is_server() { "server" } else { "agent" };
             return Err(ClusterError::OtherRole { dir: layout.root().to_owned(), role });
-        }
-        if ip.is_some_and(|ip| !ip.is_unspecified() && ip.to_canonical() != member.address) {
-            return Err(ClusterError::AddressChanged { joined: member.address });
         }
         Ok(Some(member))
     }

@@ -16,6 +16,8 @@ pub const LOGIN_PATH: &str = "/cluster/login";
 pub const USER_VIEW_PATH: &str = "/cluster/view";
 pub const JOIN_PATH: &str = "/join";
 pub const VIEW_PATH: &str = "/view";
+/// A restored cluster posts its view here on its former servers.
+pub const FENCE_PATH: &str = "/internal/fence";
 pub const CALL_PATH: &str = "/internal/call";
 /// Time after which a request for [`VIEW_PATH`] that waits for a change gets the unchanged view. It bounds how long an
 /// agent stays with a server whose host has vanished.

@@ -11,7 +11,8 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use security::tls::{KEY_FILE, SERVER_URI};
+use security::tls::{FIRST_ADDRESS_URI, HOST_URI, KEY_FILE, SERVER_URI};
+use serde::{Deserialize, Serialize};
 
 use crate::certificates::{self, Names, PublicKey};
 use crate::{CaError, files};
@@ -29,6 +30,15 @@ pub struct Subject<'a> {
     pub key: &'a PublicKey,
     /// Whether the certificate gets the marker of a cluster's servers.
     pub is_server: bool,
+}
+
+/// What identifies a host of a cluster, whatever its address is. The master binds an agent's id to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostIdentity {
+    /// The hash of the key with which the host joined.
+    pub id: String,
+    /// Identifies the host in records that are older than host ids.
+    pub first_address: IpAddr,
 }
 
 /// The key of a CA.
@@ -62,7 +72,23 @@ impl Signer {
 
     /// Issues a host's certificate for TLS servers and clients, in PEM. `lifetime` is in seconds.
     pub fn issue(&self, subject: &Subject<'_>, now: u64, lifetime: u64) -> Result<String, CaError> {
+        self.issue_with_identity(subject, None, now, lifetime)
+    }
+
+    /// As [`Signer::issue`], with the identity of a cluster's host.
+    pub fn issue_with_identity(
+        &self,
+        subject: &Subject<'_>,
+        identity: Option<&HostIdentity>,
+        now: u64,
+        lifetime: u64,
+    ) -> Result<String, CaError> {
         let mut params = certificates::leaf_params(subject.names, now, lifetime)?;
+        if let Some(HostIdentity { id, first_address }) = identity {
+            for uri in [format!("{HOST_URI}{id}"), format!("{FIRST_ADDRESS_URI}{first_address}")] {
+                params.subject_alt_names.push(SanType::URI(uri.as_str().try_into()?));
+            }
+        }
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         if subject.is_server {
             params.subject_alt_names.push(SanType::URI(SERVER_URI.try_into()?));

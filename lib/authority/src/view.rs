@@ -20,6 +20,9 @@ pub struct ClusterView {
     /// Absent in clusters that were created before there were settings.
     #[serde(default)]
     pub settings: Settings,
+    /// The servers before a restore that have not joined again. They may still have the old state.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_servers: Vec<IpAddr>,
 }
 
 impl ClusterView {

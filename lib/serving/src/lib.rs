@@ -64,6 +64,7 @@ pub mod clock;
 pub mod clusterd;
 mod events;
 pub mod files;
+pub mod full_disk;
 pub mod gzip;
 mod handlers;
 mod http_server;

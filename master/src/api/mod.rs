@@ -207,6 +207,9 @@ impl Api {
             none => none.into(),
         })?;
         self.check_route(route, request.method(), request.uri(), &caller).await?;
+        if route.adds_records(request.method()) {
+            serving::full_disk::require_room()?;
+        }
         match route {
             Route::Access(page) => Box::pin(access::handle(self, page, request, caller, &connection)).await,
             Route::Scheduler => scheduler::handle(self, request, caller, connection).await,

@@ -64,6 +64,17 @@ pub enum LegacyEndpoint {
 }
 
 impl Route {
+    /// Whether a request is refused on a full disk. Changes of access and of agents are not: they may be urgent.
+    pub fn adds_records(self, method: &http::Method) -> bool {
+        match self {
+            Route::Secrets => method == http::Method::PUT,
+            Route::Networks | Route::Quota | Route::Weights => {
+                !method.is_safe() && method != http::Method::DELETE
+            }
+            _ => false,
+        }
+    }
+
     /// The realm in which requests may need authentication. Mesos: endpoints without information about the cluster are
     /// never protected. Requests that change networks or grants use the read-write realm instead.
     pub fn realm(self) -> Option<&'static str> {

@@ -2,6 +2,7 @@
 //! the id nor take the agent's address while it is known there (threats M5).
 
 use security::Certificate;
+use security::tls::HOST_URI;
 
 /// Principal and certificate names of the agent that registered, as far as they were verified.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -40,6 +41,13 @@ impl PeerAuthentication {
         })
     }
 
+    /// Whether this peer has moved from the address of an agent that was registered before hosts had ids.
+    fn has_moved_from(&self, known: &Identity) -> bool {
+        let first = self.certificate.as_ref().and_then(Certificate::first_address);
+        first.is_some_and(|address| known.names.contains(&address))
+            && !known.names.iter().any(|name| name.starts_with(HOST_URI))
+    }
+
     /// Explains why this peer is not the one that registered an agent; none if it is. A renewed certificate may have
     /// other names than the old one: one common name is enough.
     pub(super) fn contradicts(&self, known: &Identity) -> Option<String> {
@@ -53,7 +61,7 @@ impl PeerAuthentication {
         }
         let shared =
             own.names.iter().chain(self.earlier_addresses(known)).any(|name| known.names.contains(name));
-        if self.by_certificate && !known.names.is_empty() && !shared {
+        if self.by_certificate && !known.names.is_empty() && !shared && !self.has_moved_from(known) {
             let names = known.names.join(", ");
             let other = match &own.names[..] {
                 [] => "none".to_owned(),

@@ -59,8 +59,11 @@ pub(super) fn check(
         if state.frameworks.is_completed(&id) {
             return Err("Framework has been removed".to_owned());
         }
+        // After `tepui adopt`, agents report the principal that a server's scheduler had as a separate daemon.
+        let is_server = info.principal.as_deref() == Some(security::access::SERVER_PRINCIPAL);
         if let Some(known) = state.frameworks.get(&id)
             && known.info.principal != info.principal
+            && !(is_server && known.recovered)
         {
             return Err("Changing framework's principal is not allowed".to_owned());
         }

@@ -112,6 +112,22 @@ pub async fn reset_access(at: &RegistryLocation) -> Result<(), RegistryTransferE
     Ok(store.apply(&[RegistryOperation::SetGrants(grants.into())]).await?)
 }
 
+/// Prepares a copy of a separate master's registry for `tepui server`, where agents have new certificates and
+/// `everyone admin /` would make each user an admin. Returns the number of secrets.
+pub async fn prepare_for_server(directory: &Path) -> Result<usize, RegistryTransferError> {
+    let mut store = open(directory).await?;
+    let mut state = store.lead(0).await?;
+    state.owners.clear();
+    let mut access = (*state.grants).clone();
+    if access.grants.is_open() {
+        access.grants.rows.retain(|row| row.who != security::access::Who::Everyone || !row.path.is_root());
+        access.grants.version += 1;
+    }
+    state.grants = access.into();
+    store.replace(&state).await?;
+    Ok(state.secrets.len())
+}
+
 /// Describes a location for errors. Fails for a missing file, since opening it would create it.
 fn existing_location(at: &RegistryLocation) -> Result<String, RegistryTransferError> {
     match at {

@@ -35,8 +35,7 @@ pub enum RegistryError {
     #[error(transparent)]
     Store(#[from] FencedStoreError),
     #[error(
-        "the registry's record of agent '{agent}' is damaged; import a backup (`tepui registry import --force`), or move the \
-         registry away: agents then register as new ones"
+        "the registry's record of agent '{agent}' is damaged; import a backup (`tepui registry import --force`)"
     )]
     Damaged { agent: String, source: prost::DecodeError },
     #[error(

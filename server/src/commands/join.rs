@@ -13,7 +13,7 @@ use security::tls::SERVER_URI;
 use tokio::sync::watch;
 
 /// The key with which an agent signs the tokens of its executors.
-const EXECUTOR_KEY_FILE: &str = "executors.key";
+pub const EXECUTOR_KEY_FILE: &str = "executors.key";
 
 model::flags! {
     pub struct JoinFlag {
@@ -59,7 +59,8 @@ pub fn agent_config(
     values.set(flags.advertise_ip.name(), membership.address.to_string());
     values.set(flags.tls.server.client.ssl_dir.name(), membership.layout.tls().display().to_string());
     close_agent(values, membership)?;
-    let config = agent::Config::from_flags(values)?;
+    let mut config = agent::Config::from_flags(values)?;
+    config.has_host_id = true;
     // An agent outside the servers' network can't reach their DNS service, and keeps its host's resolvers.
     if flags.dns.text().is_none() && membership.external.is_empty() {
         let master = master.leader();

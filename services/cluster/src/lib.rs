@@ -9,7 +9,7 @@
 //! - Every server has the cluster's [`Keys`], so it authenticates requests and signs certificates itself. Only
 //!   decisions go to the leader. No HTTP request is forwarded, so none can gain the identity of a server.
 //! - A host joins with a [`JoinToken`], as with `tepui ca`: it checks the CA's fingerprint before it sends the secret.
-//!   From then on its address belongs to its key, until an operator removes the host.
+//!   From then on its key identifies it. With a new token it can change its address, or join again after a removal.
 //! - Every host caches the [`ClusterView`], and starts from that copy while no server answers. Views are ordered, so
 //!   a host can accept a newer one from any server.
 //! - Servers sign their own certificates, which carry the server marker. A cluster that was off until they expired
@@ -38,7 +38,9 @@ pub use authority::{
     TokenInfo, TokenKind, User,
 };
 use authority::{DAY, host_port, messages, token};
-pub use host::{Follower, HostOptions, change_settings, open_agent, open_server, restore};
+pub use host::{
+    Follower, HostOptions, change_settings, open_agent, open_server, replace_state, restore, state_entries,
+};
 pub use logic::stored_view;
 pub use service::{Backend, Handle, Service, ServiceConfig};
 

@@ -134,7 +134,9 @@ async fn each_failure_of_a_join_names_its_cause() {
         join(other.handle().create_token(NewToken::agent()).await.unwrap()).await,
         "another cluster",
     );
-    assert_fails(hosts.agent("a", 5, &token).await, "address can't change");
+    assert_fails(hosts.agent("a", 5, &token).await, "give --join with a new token");
+    let new_token = server.handle().create_token(NewToken::agent()).await.unwrap();
+    assert_eq!(hosts.agent("a", 5, &new_token).await.unwrap().address, hosts.ip(5));
     assert_fails(hosts.agent("server1", 1, &token).await, "`tepui server`");
 }
 

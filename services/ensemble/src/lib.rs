@@ -21,6 +21,7 @@ mod administrator;
 mod api;
 mod backup;
 mod config;
+mod data_copy;
 mod flags;
 mod installation;
 pub mod logic;
@@ -32,6 +33,7 @@ mod tunnel;
 
 pub use backup::{BackupError, BackupSummary, RestoreError, backup, restore};
 pub use config::Config;
+pub use data_copy::{DataCopy, DataCopyError};
 pub use flags::{BackupFlags, Flags, ReplaceFlags, RestoreFlags, StatusFlags};
 pub use installation::{Installation, NotInstalled, is_installed};
 pub use replace::{ReplaceError, Replacement, replace};

@@ -59,6 +59,7 @@ pub(crate) fn settings() -> Settings {
         capabilities: vec!["MULTI_ROLE".to_owned()],
         incarnation: "i1".to_owned(),
         reconfiguration: crate::logic::Reconfiguration::Equal,
+        has_host_id: false,
         registration_backoff: Duration::from_secs(1),
         executor_registration_timeout: Duration::from_secs(60),
         executor_reregistration_timeout: Duration::from_secs(2),

@@ -222,6 +222,7 @@ mod tests {
             servers: vec![server(1), server(2)],
             storage: Storage::Embedded { server: server(1).address },
             last_backup: None,
+            former_servers: Vec::new(),
             settings: authority::Settings::default(),
         };
         let preferred = Some(server(2).address);

@@ -83,6 +83,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "soa_rname" => "EMAIL",
         "framework" => "ID",
         "join" => "TOKEN",
+        "master_state" | "marathon_state" | "chronos_state" => "DIR|URL",
         "cmd" => "COMMAND",
         "entrypoint" => "PROGRAM",
         "epsilon" => "DURATION",

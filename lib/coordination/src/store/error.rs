@@ -22,10 +22,11 @@ pub enum FencedStoreError {
         reads: u64,
     },
     /// The store contains something else, or a part is missing.
-    #[error(
-        "{place} is damaged or was written by another program; remove it if you don't need it, or choose another path"
-    )]
+    #[error("{place} is damaged or was written by another program; restore a backup, or choose another path")]
     Damaged { place: String },
+    /// A file that had records is missing or damaged. Its owner adds the remedy.
+    #[error("{}: {why}", .path.display())]
+    Lost { path: PathBuf, why: String },
     /// The key is empty or too long.
     #[error("'{}' can't be the key of a record; it must have 1 to {MAX_KEY} bytes", .key.escape_default())]
     InvalidKey { key: String },
@@ -36,7 +37,7 @@ pub enum FencedStoreError {
     Directory { path: PathBuf, source: std::io::Error },
     #[error("{} is in use by another process; stop that process, or choose another --work_dir", .path.display())]
     InUse { path: PathBuf },
-    #[error("can't open {}; if it is damaged, restore a backup, or move it away to start without it", .path.display())]
+    #[error("can't open {}; if it is damaged, restore a backup into another --work_dir", .path.display())]
     Open { path: PathBuf, source: Box<redb::Error> },
     #[error("can't {doing} {}; check the free space and the health of its disk", .path.display())]
     File {

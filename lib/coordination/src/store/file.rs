@@ -2,12 +2,16 @@
 //! It uses `redb`: one file, one writer, ACID.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use redb::{Database, DatabaseError, ReadableTable as _, TableDefinition, WriteTransaction};
 
-use super::{FencedStore, FencedStoreError, RecordChange, StoreContents, StoreFuture, next_epoch};
+use super::{
+    FencedStore, FencedStoreError, RecordChange, StoreContents, StoreFuture, next_epoch, reserved_room,
+};
 
 /// Version of the tables below. Older versions of tepui read this number and refuse a newer file.
 const FORMAT: u64 = 2;
@@ -34,7 +38,11 @@ pub struct FileStore {
 #[derive(Debug)]
 struct File {
     path: PathBuf,
-    database: Database,
+    /// None after the disk was full: redb refuses all work until the file is opened again.
+    database: Mutex<Option<Database>>,
+    /// Whether the file reserves room to grow.
+    has_reserve: bool,
+    has_run_out_of_space: AtomicBool,
     old_tables: Option<OldTables>,
 }
 
@@ -57,15 +65,68 @@ impl FileStore {
             std::fs::create_dir_all(directory)
                 .map_err(|source| FencedStoreError::Directory { path: directory.to_owned(), source })?;
         }
-        let database =
-            Database::builder().set_cache_size(CACHE_BYTES).create(path).map_err(|error| match error {
-                DatabaseError::DatabaseAlreadyOpen => FencedStoreError::InUse { path: path.to_owned() },
-                other => FencedStoreError::Open { path: path.to_owned(), source: Box::new(other.into()) },
-            })?;
-        let file = File { path: path.to_owned(), database, old_tables };
+        // redb would take an empty file for a new one.
+        let is_new = !path.exists();
+        let opened = if is_new { builder().create(path) } else { builder().open(path) };
+        if is_new && matches!(opened, Err(DatabaseError::Storage(_))) {
+            // The next start must not find a damaged file. The first error is the one to report.
+            let _ = std::fs::remove_file(path);
+        }
+        FileStore::new(path, opened.map_err(|error| not_opened(path, error))?, old_tables, false)
+    }
+
+    /// Opens a file that must exist, and verifies all its checksums. It reserves room for writes on a full disk. Blocks.
+    pub fn open_existing(path: &Path) -> Result<FileStore, FencedStoreError> {
+        let lost = |why: String| FencedStoreError::Lost { path: path.to_owned(), why };
+        let verified = || -> Result<Database, DatabaseError> {
+            let mut database = builder().open(path)?;
+            if !database.check_integrity()? {
+                tracing::warn!(path = %path.display(), "repaired a store");
+            }
+            Ok(database)
+        };
+        // redb panics on some damaged pages.
+        let opened = std::panic::catch_unwind(verified).map_err(|_| lost("invalid pages".to_owned()))?;
+        let database = opened.map_err(|error| match &error {
+            DatabaseError::DatabaseAlreadyOpen => not_opened(path, error),
+            DatabaseError::Storage(redb::StorageError::Io(cause))
+                if !matches!(
+                    cause.kind(),
+                    ErrorKind::NotFound | ErrorKind::InvalidData | ErrorKind::UnexpectedEof
+                ) =>
+            {
+                FencedStoreError::File {
+                    doing: "write",
+                    path: path.to_owned(),
+                    source: Box::new(error.into()),
+                }
+            }
+            _ => lost(error.to_string()),
+        })?;
+        FileStore::new(path, database, None, true)
+    }
+
+    fn new(
+        path: &Path,
+        database: Database,
+        old_tables: Option<OldTables>,
+        has_reserve: bool,
+    ) -> Result<FileStore, FencedStoreError> {
+        let file = File {
+            path: path.to_owned(),
+            database: Mutex::new(Some(database)),
+            has_reserve,
+            has_run_out_of_space: AtomicBool::new(false),
+            old_tables,
+        };
         // Changes nothing, so that read-only commands leave the file usable for the version that wrote it.
         file.check_format()?;
         Ok(FileStore { file: Arc::new(file), epoch: None })
+    }
+
+    /// Whether a write has failed on a full disk since the last call. A new leader can then try again.
+    pub fn take_out_of_space(&self) -> bool {
+        self.file.has_run_out_of_space.swap(false, Ordering::Relaxed)
     }
 
     /// The same file for another leader of this process.
@@ -113,6 +174,19 @@ impl FencedStore for FileStore {
     }
 }
 
+fn builder() -> redb::Builder {
+    let mut builder = Database::builder();
+    builder.set_cache_size(CACHE_BYTES);
+    builder
+}
+
+fn not_opened(path: &Path, error: DatabaseError) -> FencedStoreError {
+    match error {
+        DatabaseError::DatabaseAlreadyOpen => FencedStoreError::InUse { path: path.to_owned() },
+        other => FencedStoreError::Open { path: path.to_owned(), source: Box::new(other.into()) },
+    }
+}
+
 /// The format of the file; none if it is new.
 fn stored_format(transaction: &WriteTransaction) -> Result<Option<u64>, redb::Error> {
     Ok(transaction.open_table(META)?.get("format")?.map(|format| format.value()))
@@ -125,8 +199,10 @@ impl File {
         work: impl FnOnce(&WriteTransaction) -> Result<T, redb::Error>,
         commit: bool,
     ) -> Result<T, FencedStoreError> {
-        let all = || {
-            let transaction = self.database.begin_write()?;
+        let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = || -> Result<T, redb::Error> {
+            let open = database.take().map_or_else(|| builder().open(&self.path), Ok)?;
+            let transaction = database.insert(open).begin_write()?;
             let done = work(&transaction)?;
             if commit {
                 transaction.commit()?;
@@ -135,10 +211,23 @@ impl File {
             }
             Ok(done)
         };
+        let outcome = all();
+        if matches!(&outcome, Err(redb::Error::Io(cause)) if matches!(cause.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
+        {
+            self.has_run_out_of_space.store(true, Ordering::Relaxed);
+            *database = None;
+        }
+        // A commit may shrink the file, which frees its reserve. Some file systems can't reserve blocks.
+        if commit
+            && self.has_reserve
+            && let Err(error) = reserved_room::reserve(&self.path)
+        {
+            tracing::debug!(path = %self.path.display(), %error, "failed to reserve room");
+        }
         let doing = if commit { "write" } else { "read" };
         let failed =
             |source| FencedStoreError::File { doing, path: self.path.clone(), source: Box::new(source) };
-        all().map_err(failed)
+        outcome.map_err(failed)
     }
 
     /// Refuses a file whose format this version can't read.
@@ -254,6 +343,30 @@ mod tests {
         assert!(matches!(error, FencedStoreError::Open { .. }), "{error:?}");
         let error = open(&path.join("sub/records.redb")).unwrap_err();
         assert!(matches!(error, FencedStoreError::Directory { .. }), "{error:?}");
+    }
+
+    #[tokio::test]
+    async fn a_missing_truncated_or_altered_file_is_not_taken_for_a_new_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("records.redb");
+        let is_lost = || matches!(FileStore::open_existing(&path), Err(FencedStoreError::Lost { .. }));
+        assert!(is_lost() && !path.exists());
+        let mut store = open(&path).unwrap();
+        store.lead(1).await.unwrap();
+        store
+            .write(vec![RecordChange::Put { key: "key".to_owned(), value: b"the value".to_vec() }])
+            .await
+            .unwrap();
+        drop(store);
+        FileStore::open_existing(&path).unwrap();
+        let whole = std::fs::read(&path).unwrap();
+        let mut altered = whole.clone();
+        altered[whole.windows(9).position(|bytes| bytes == b"the value").unwrap()] = 0;
+        for damaged in [&altered[..], &whole[..whole.len() / 2], &whole[..100], &whole[..0]] {
+            std::fs::write(&path, damaged).unwrap();
+            assert!(is_lost(), "{} bytes", damaged.len());
+        }
+        assert!(open(&path).is_err());
     }
 
     #[test]

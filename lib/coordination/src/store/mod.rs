@@ -22,6 +22,7 @@
 mod error;
 mod file;
 mod memory;
+mod reserved_room;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -30,6 +30,10 @@ pub const KEY_FILE: &str = "key.pem";
 pub const REVOKED_FILE: &str = "revoked-keys";
 /// The URI SAN that marks the certificate of a host that runs `tepui server`.
 pub const SERVER_URI: &str = "urn:tepui:server";
+/// Prefix of the URI with a host's id, which stays the same when its address changes.
+pub const HOST_URI: &str = "urn:tepui:host:";
+/// Prefix of the URI with the address at which a host first joined.
+pub const FIRST_ADDRESS_URI: &str = "urn:tepui:first-address:";
 
 /// TLS settings from flags.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]

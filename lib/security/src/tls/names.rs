@@ -8,7 +8,7 @@ use rustls::CommonState;
 use rustls::pki_types::{CertificateDer, ServerName};
 use webpki::EndEntityCert;
 
-use super::SERVER_URI;
+use super::{FIRST_ADDRESS_URI, SERVER_URI};
 
 /// Maximum number of names of a certificate, and maximum length of a name in bytes.
 const MAX_NAMES: usize = 100;
@@ -42,6 +42,13 @@ impl Certificate {
         certificate.is_ok_and(|certificate| certificate.valid_uri_names().any(|uri| uri == SERVER_URI))
     }
 
+    /// The address at which the holder first joined its cluster. Another host may have it now.
+    pub fn first_address(&self) -> Option<String> {
+        let certificate = EndEntityCert::try_from(&*self.0).ok()?;
+        let mut uris = certificate.valid_uri_names();
+        uris.find_map(|uri| uri.strip_prefix(FIRST_ADDRESS_URI)).map(str::to_owned)
+    }
+
     /// Whether the certificate is valid for one of these names, which may include [`SERVER_URI`].
     pub fn has_one(&self, names: &[String]) -> bool {
         if names.iter().any(|name| name == SERVER_URI) && self.is_server() {
@@ -59,8 +66,11 @@ impl Certificate {
         let Ok(certificate) = EndEntityCert::try_from(&*self.0) else { return Vec::new() };
         let hosts = certificate.valid_dns_names().filter(|name| !name.eq_ignore_ascii_case("localhost"));
         let hosts = hosts.map(str::to_ascii_lowercase);
-        // All servers have the marker, so it identifies none of them.
-        let uris = certificate.valid_uri_names().filter(|uri| *uri != SERVER_URI).map(str::to_owned);
+        // Several hosts can have the same marker or first address, so these identify none of them.
+        let uris = certificate
+            .valid_uri_names()
+            .filter(|uri| *uri != SERVER_URI && !uri.starts_with(FIRST_ADDRESS_URI))
+            .map(str::to_owned);
         let mut names: Vec<String> = hosts
             .chain(uris)
             .filter(|name| name.len() <= MAX_NAME_LENGTH && !name.chars().any(char::is_control))

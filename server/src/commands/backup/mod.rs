@@ -1,9 +1,13 @@
-//! `tepui restore`, the snapshots that `tepui backup` saves, and the scheduled backups of `tepui server`.
+//! Backups, and the commands that give a stopped server its state: `restore`, `recover` and `adopt`.
 
+pub mod adopt;
 mod api;
+pub mod recover;
 pub mod restore;
 mod schedule;
 mod snapshot;
+mod staging;
+pub mod stopped;
 #[cfg(test)]
 mod tests;
 

@@ -1,13 +1,11 @@
 //! `tepui restore`: turns a backup into the work directory of a cluster's only server. It contacts no other host.
 
-use std::fs;
 use std::net::IpAddr;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::{ArgMatches, Command};
-use cluster::{HostOptions, Layout, Membership, SERVER_DIR};
+use cluster::{AGENT_DIR, HostOptions, Layout, Membership, SERVER_DIR};
 use command_line::flags::{FlagSet, JsonFlag};
 use command_line::invocation::{CommandResult, Invocation, failed, run_async};
 use command_line::logging::Level;
@@ -20,18 +18,18 @@ use scheduling::RestorePoint;
 use serde_json::json;
 
 use super::snapshot::Snapshot;
+use super::staging::{Staging, link_agent};
 use crate::commands::server::Component;
-
-/// What a server keeps in its work directory. `agent`, which may have volumes, is not among them and stays as it is.
-const SERVER_ENTRIES: [&str; 5] = ["cluster.json", "ensemble", "keys", "stores", "tls"];
 
 model::flags! {
     pub struct RestoreFlags {
         passphrase: PassphraseFlag,
-        /// Work directory of the new server. It must not have the state of a server.
+        /// Work directory of the new server.
         work_dir: PathBuf = "/var/lib/tepui/server",
         /// Address of the new server. Default: the source address of the route to the former servers.
         ip: Option<IpAddr>,
+        /// Replace the state of the stopped server in --work_dir. That state is set aside, and volumes stay in place.
+        replace: bool,
         /// Only verify the file and the passphrase, and show what the backup contains.
         dry_run: bool,
         json: JsonFlag,
@@ -50,6 +48,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let own: RestoreFlags = flags.typed();
     let as_json = flags.json()?;
     let dry_run = own.dry_run.get()?;
+    let may_replace = own.replace.get()?;
     let layout = Layout::new(own.work_dir.non_empty());
     let host = HostOptions { ip: own.ip.get()?, ..HostOptions::default() };
     let path = file_of(matches);
@@ -65,60 +64,60 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         if dry_run {
             return Ok(print::result(as_json, &json, &format!("{}: intact, with {summary}", name()))?);
         }
-        let member = restore(&snapshot, &layout, &host).await?;
+        ensure!(
+            may_replace || cluster::state_entries(&layout).is_empty(),
+            "{} already has the state of a server; stop it and give --replace, which sets that state aside and keeps \
+             the volumes. If the state is intact and only other servers are lost, run `tepui recover` instead",
+            layout.root().display()
+        );
+        let member = Box::pin(restore(&snapshot, &layout, &host)).await?;
         json["address"] = json!(member.address);
         let text = format!("restored {summary}\n{}", next_steps(&member));
         Ok(print::result(as_json, &json, &text)?)
     })
 }
 
-fn next_steps(member: &Membership) -> String {
+/// The command that starts this server.
+pub(super) fn start_command(member: &Membership) -> String {
     let root = member.layout.root();
     let flag =
         if root == Path::new(SERVER_DIR) { String::new() } else { format!(" --work_dir={}", root.display()) };
     let agent = if member.layout.agent().is_dir() { " --agent" } else { "" };
+    format!("tepui server{agent}{flag}")
+}
+
+pub(super) fn next_steps(member: &Membership) -> String {
     format!(
-        "Make sure that the former servers stay off, then start this one:\n  tepui server{agent}{flag}\n\
-         Add the former server's other flags. Without them, it uses the ports in the backup, such as --cluster_port={}.\n\
-         If {} is a new address, restart each agent with a token from `tepui token create agent`. Its tasks keep running.",
-        member.view.settings.ports.cluster, member.address
+        "Stop any other server that still runs, then start this one:\n  {}\n\
+         Add the former server's other flags. Without them, it uses the stored ports, such as --cluster_port={}.\n\
+         If {} is a new address, restart each agent with a token from `tepui token create agent`. Its tasks keep running.\n\
+         Former servers join again with a token from `tepui token create server`, and keep their volumes.",
+        start_command(member),
+        member.view.settings.ports.cluster,
+        member.address
     )
 }
 
-/// Restores everything, or else removes what it has written.
+/// Restores everything, or else changes nothing.
 pub(super) async fn restore(
     snapshot: &Snapshot,
     layout: &Layout,
     host: &HostOptions,
 ) -> anyhow::Result<Membership> {
-    let root = layout.root();
-    let mut found = SERVER_ENTRIES.to_vec();
-    found.retain(|name| root.join(name).symlink_metadata().is_ok());
-    ensure!(
-        found.is_empty(),
-        "{} already has the state of a server; stop that server and move {} out of it, or give another --work_dir",
-        root.display(),
-        found.join(", ")
-    );
-    let is_new = !root.exists();
-    authority::files::create_dir(root)?;
-    // This fails if another restore or a server has started meanwhile, whose files must not be removed below.
-    let stores = root.join("stores");
-    fs::DirBuilder::new()
-        .mode(0o700)
-        .create(&stores)
-        .with_context(|| format!("failed to create {}", stores.display()))?;
-    let restored = write_all(snapshot, layout, host).await;
-    if restored.is_err() {
-        // The first error is the one to report.
-        for name in SERVER_ENTRIES {
-            let _ = fs::remove_dir_all(root.join(name));
-        }
-        if is_new {
-            let _ = fs::remove_dir(root);
-        }
+    let staging = Staging::begin(layout).await?;
+    // A host with several addresses keeps the one that its agents know.
+    let own = Membership::read(layout).ok().flatten().map(|member| member.address);
+    let own = own.filter(|address| std::net::UdpSocket::bind((*address, 0)).is_ok());
+    let host = HostOptions { ip: host.ip.or(own), ..host.clone() };
+    let member = write_all(snapshot, &staging.layout(), &host).await?;
+    let member = staging.commit(member)?;
+    let agent = Membership::read(&Layout::new(AGENT_DIR)).ok().flatten();
+    if agent.is_some_and(|agent| agent.address == member.address && agent.view.id == member.view.id)
+        && !layout.agent().exists()
+    {
+        link_agent(layout, Path::new(AGENT_DIR))?;
     }
-    restored
+    Ok(member)
 }
 
 async fn write_all(snapshot: &Snapshot, layout: &Layout, host: &HostOptions) -> anyhow::Result<Membership> {

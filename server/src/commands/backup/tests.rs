@@ -108,8 +108,11 @@ async fn a_restore_writes_everything_or_nothing() {
     let json = serde_json::to_vec(&snapshot_of_new_cluster(&old).await).unwrap();
     let snapshot = Snapshot::decode(&json).unwrap();
     let local = host(Ipv4Addr::LOCALHOST);
-    let error = restore(&snapshot, &old, &local).await.unwrap_err();
-    assert!(error.to_string().contains("move cluster.json, keys, stores, tls out of it"), "{error}");
+    restore(&snapshot, &old, &local).await.unwrap();
+    let kept = fs::read_dir(old.root())
+        .unwrap()
+        .filter(|entry| Layout::new(entry.as_ref().unwrap().path()).cluster_store().exists());
+    assert_eq!(kept.count(), 1, "the replaced state is set aside");
 
     let new = Layout::new(dir.path().join("new"));
     fs::create_dir_all(new.agent()).unwrap();

@@ -224,7 +224,10 @@ impl<'a> Components<'a> {
 
     fn agent(&self, membership: &Membership) -> Result<AgentPart, CommandError> {
         let mut own: agent::Flags = self.flags_of(&AGENT);
-        own.work_dir.set(membership.layout.agent().display());
+        // A link leads to the directory of a separate agent, whose checkpoints have that path.
+        let dir = membership.layout.agent();
+        let target = dir.is_symlink().then(|| dir.canonicalize().ok()).flatten();
+        own.work_dir.set(target.unwrap_or(dir).display());
         own.port.set(self.flags.ports.agent_port.get()?);
         let master = self.handle.detector();
         let config = join::agent_config(&mut own.values(), membership, self.handle.view(), &*master)?;

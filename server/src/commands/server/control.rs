@@ -12,9 +12,10 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use cluster::{Backend, Service, Storage};
+use cluster::{Backend, ClusterError, Service, Storage};
 use command_line::invocation::{CommandError, failed};
 use coordination::ZooKeeper;
 
@@ -22,6 +23,9 @@ use super::components::{Components, Records};
 use super::ensemble::Access;
 use super::stores::{Component, Files, SESSION_TIMEOUT, Source, Stores};
 use crate::process::Running;
+
+/// Pause before the control plane starts again on a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(3);
 
 pub struct Control<'a> {
     components: &'a Components<'a>,
@@ -46,7 +50,11 @@ impl<'a> Control<'a> {
             Control { components, service, access, stores, files: None, plane: Running::default() };
         let holder = handle.view().borrow().storage.embedded_server();
         if holder == Some(handle.address()) {
-            let files = Files::open(handle.layout()).map_err(failed)?;
+            // A server that was restored or has moved has a later number.
+            let is_new =
+                handle.view().borrow().servers.iter().all(|server| server.number == 1 && !server.has_started);
+            let files = Files::open(handle.layout(), is_new);
+            let files = files.map_err(|error| failed(ClusterError::from(error).into_lost_state()))?;
             control.start_embedded(&files).await?;
             control.stores.set(Source::Files(files.clone()));
             control.files = Some(files);
@@ -91,7 +99,13 @@ impl<'a> Control<'a> {
     async fn move_to_zookeeper(&mut self, files: &Files) -> Result<(), CommandError> {
         let access = self.access.clone();
         loop {
-            self.supervise(access.move_is_due()).await?;
+            if let Err(error) = self.supervise(access.move_is_due()).await {
+                if !files.take_out_of_space() {
+                    return Err(error);
+                }
+                self.restart_on_full_disk(files).await?;
+                continue;
+            }
             tracing::info!("moving the cluster's state into ZooKeeper; tasks and ingress keep running");
             self.plane.stop().await?;
             self.service.set_backend(Backend::Forward).await;
@@ -102,6 +116,20 @@ impl<'a> Control<'a> {
             );
             self.start_embedded(files).await?;
         }
+    }
+
+    /// A store has used up its reserved room. Only the control plane restarts, so ingress and DNS keep serving.
+    async fn restart_on_full_disk(&mut self, files: &Files) -> Result<(), CommandError> {
+        let dir = self.components.handle.layout().root().display();
+        tracing::error!("the disk of {dir} is full; master and schedulers resume when space is freed");
+        self.plane = Running::default();
+        self.service.set_backend(Backend::Forward).await;
+        while let Ok(error) = tokio::time::timeout(FULL_DISK_PAUSE, self.service.ended()).await {
+            if !matches!(error, ClusterError::Store(_)) {
+                return Err(failed(error));
+            }
+        }
+        self.start_embedded(files).await
     }
 
     async fn join_election(&mut self) -> Result<(), CommandError> {

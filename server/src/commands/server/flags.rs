@@ -20,7 +20,7 @@ model::flags! {
         agent: bool,
         /// Directory for the keys and the state of the cluster.
         work_dir: PathBuf = "/var/lib/tepui/server",
-        /// IP address at which other hosts reach this one. It can't be changed later. Default: the address of the
+        /// IP address at which other hosts reach this one. Default: the one with which it joined, else that of the
         /// route to the other servers, or of the default route.
         ip: Option<IpAddr>,
         /// Additional host names and addresses for this server's certificate, separated by commas, such as the name

@@ -6,6 +6,7 @@ pub mod ensemble;
 mod flags;
 mod instructions;
 pub mod ports;
+mod reserve;
 mod stores;
 
 use std::fs::{self, Permissions};
@@ -42,7 +43,7 @@ use control::Control;
 use flags::ServerFlags;
 use instructions::{TOKEN_HINT, Tokens};
 
-pub use stores::{Component, Stores};
+pub use stores::{Component, SESSION_TIMEOUT, Stores, is_serving};
 
 pub(crate) const TABLE: FlagSet =
     FlagSet::of::<ServerFlags>().ignoring(&[LOGGING]).with_components(component_flags);
@@ -106,9 +107,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let host = flags.host()?;
     let layout = Layout::new(std::path::absolute(flags.work_dir.non_empty()).map_err(failed)?);
     let installer = Installer::from_flags(Unit::Server, &TABLE, &values, matches, layout.root())?;
+    reserve::make_room_for_start(&layout);
     block_on(Box::pin(async {
-        let mut membership =
-            cluster::open_server(&layout, &host, token.as_deref()).await.map_err(join::not_opened)?;
+        let mut membership = Box::pin(cluster::open_server(&layout, &host, token.as_deref()))
+            .await
+            .map_err(join::not_opened)?;
         options.ensemble.check(&membership).map_err(failed)?;
         let settings = flags.settings(&membership.view)?;
         if !installer.as_ref().is_some_and(Installer::is_running) {
@@ -153,6 +156,7 @@ async fn serve(
     membership: &Membership,
 ) -> Result<(), CommandError> {
     create_directories(&membership.layout).map_err(failed)?;
+    let _serving = stores::mark_serving(&membership.layout).map_err(failed)?;
     let mut stop = ShutdownSignal::listen().map_err(failed)?;
     let stores = Stores::default();
     let access = Access::default();
@@ -165,6 +169,7 @@ async fn serve(
     // This comes last, since it completes the first start: after a failure above, the next one prints the tokens.
     let mut control = Control::start(&components, service, access, stores.clone()).await?;
     let mut background = JoinSet::new();
+    background.spawn(reserve::keep(membership.layout.clone(), membership.address));
     if defaults != membership.view.settings.defaults {
         background.spawn(store_defaults(handle.clone(), defaults));
     }

@@ -1,5 +1,6 @@
 //! The four stores of a cluster, and read access to them while their components run.
 
+use std::fs::{File, TryLockError};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,11 @@ impl Component {
 
     /// The file of its embedded store.
     pub fn file(self, layout: &Layout) -> PathBuf {
-        layout.store(self.name()).join(format!("{}.redb", self.store_name()))
+        layout.store(self.name()).join(self.file_name())
+    }
+
+    pub fn file_name(self) -> String {
+        format!("{}.redb", self.store_name())
     }
 
     /// The ZooKeeper node of its store, below the path of its election.
@@ -52,15 +57,39 @@ impl Component {
     }
 }
 
+/// Marks the stores as in use until the result is dropped, wherever their records are.
+pub(super) fn mark_serving(layout: &Layout) -> std::io::Result<File> {
+    let dir = File::open(layout.store(Component::Cluster.name()))?;
+    dir.lock_shared()?;
+    Ok(dir)
+}
+
+/// Whether a server runs in this work directory.
+pub fn is_serving(layout: &Layout) -> bool {
+    let dir = File::open(layout.store(Component::Cluster.name()));
+    dir.is_ok_and(|dir| matches!(dir.try_lock(), Err(TryLockError::WouldBlock)))
+}
+
 /// The embedded stores. A file can be opened only once, so components, backups and the copy to ZooKeeper share these.
 #[derive(Clone, Debug)]
 pub struct Files(Arc<[FileStore]>);
 
 impl Files {
-    /// Opens or creates all files. Blocks.
-    pub fn open(layout: &Layout) -> Result<Files, FencedStoreError> {
-        let files = Component::ALL.iter().map(|component| FileStore::open(&component.file(layout)));
-        files.collect::<Result<_, _>>().map(Files)
+    /// Opens and verifies all files. Only the first start of a cluster may create any. Blocks.
+    pub fn open(layout: &Layout, is_new_cluster: bool) -> Result<Files, FencedStoreError> {
+        let open = |component: &Component| {
+            let path = component.file(layout);
+            if is_new_cluster {
+                FileStore::open(&path)?;
+            }
+            FileStore::open_existing(&path)
+        };
+        Component::ALL.iter().map(open).collect::<Result<_, _>>().map(Files)
+    }
+
+    /// Whether a write has failed on a full disk since the last call.
+    pub fn take_out_of_space(&self) -> bool {
+        self.0.iter().filter(|store| store.take_out_of_space()).count() > 0
     }
 
     pub fn share(&self, component: Component) -> FileStore {
@@ -116,7 +145,7 @@ mod tests {
         let layout = Layout::new(dir.path());
         let stores = Stores::default();
         assert!(stores.reader(Component::Master).await.is_err());
-        let files = Files::open(&layout).unwrap();
+        let files = Files::open(&layout, true).unwrap();
         stores.set(Source::Files(files.clone()));
         for component in Component::ALL {
             let mut own = files.share(component);

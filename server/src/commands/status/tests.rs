@@ -51,6 +51,7 @@ fn healthy(count: u8) -> Facts {
             _ => Storage::ZooKeeper { ensemble: Ensemble::Own { members } },
         },
         last_backup: None,
+        former_servers: Vec::new(),
         settings: cluster::Settings::default(),
     };
     let mut probes = Vec::new();

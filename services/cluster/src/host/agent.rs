@@ -1,22 +1,21 @@
 //! Prepares the work directory of an agent: joins a cluster, or reopens it.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use authority::client::Servers;
-use authority::files;
+use authority::{HostKey, files};
 use model::error_chain;
 use security::tls::CERT_FILE;
 
-use super::{check_in, choose_address, join, resolve};
+use super::{CHECK_IN_TIMEOUT, check_in, choose_address, has_moved, join, resolve};
 use crate::messages::Admission;
 use crate::{ClusterError, ClusterView, HostKind, JoinToken, Layout, Membership, Reason, ServerAddress};
 
-/// How long an agent waits for the servers before it starts from its cached view.
-const CHECK_IN_TIMEOUT: Duration = Duration::from_secs(8);
+/// The link to the checkpoints of the agent's current id, below its work directory.
+const AGENT_ID_LINK: &str = "meta/slaves/latest";
 
 /// Reopens the work directory, or joins with the token in `token_text`. An agent that has joined needs no server to
-/// start. It uses a token only for the addresses in it, or to join again after its removal.
+/// start. It uses a token only for the addresses in it, to change its own, or to join again after its removal.
 pub async fn open_agent(
     layout: &Layout,
     ip: Option<IpAddr>,
@@ -24,13 +23,18 @@ pub async fn open_agent(
 ) -> Result<Membership, ClusterError> {
     files::create_dir(layout.root())?;
     let _lock = files::lock(layout.root())?;
-    let known = Membership::reopen(layout, HostKind::Agent, ip)?;
+    let known = Membership::reopen(layout, HostKind::Agent)?;
     let Some(mut member) = known.filter(|_| layout.tls().join(CERT_FILE).exists()) else {
         let text = token_text.ok_or_else(|| ClusterError::NotJoined(layout.root().to_owned()))?;
         let token = JoinToken::read(text)?;
         return join_as_agent(layout, &token, choose_address(ip, &resolve(&token).await)?).await;
     };
     let token = member.spare_token(token_text)?;
+    if has_moved(member.address, ip) {
+        let remedy = "give --join with a new token from `tepui token create agent`";
+        let token = token.ok_or(ClusterError::AddressChanged { joined: member.address, remedy })?;
+        return join_as_agent(layout, &token, choose_address(ip, &resolve(&token).await)?).await;
+    }
     let mut servers = member.endpoints();
     for hint in token.iter().flat_map(JoinToken::endpoints) {
         if !servers.contains(&hint) {
@@ -42,14 +46,17 @@ pub async fn open_agent(
     };
     match (outcome, token) {
         (Ok(admission), token) => {
-            store_certificate(layout, &admission)?;
+            let stored = store_certificate(layout, &admission);
             if admission.view.is_newer_than(&member.view) {
                 member.view = admission.view;
             }
             if let Some(token) = token {
                 member.external = needed_addresses(&token, &member.view).await.unwrap_or(member.external);
             }
-            member.write()?;
+            // An agent must start on a full disk, since it is needed to free space.
+            if let Err(error) = stored.and_then(|()| member.write()) {
+                tracing::warn!("starting with the previous certificate: {}", error_chain(&error));
+            }
         }
         (Err(error), Some(token)) if error.reason() == Some(Reason::NotMember) => {
             return join_as_agent(layout, &token, member.address).await;
@@ -66,7 +73,15 @@ async fn join_as_agent(
     token: &JoinToken,
     address: IpAddr,
 ) -> Result<Membership, ClusterError> {
-    let admission = join(layout, token, address, HostKind::Agent).await?;
+    let read_key = || HostKey::read(&layout.tls()).map(|key| key.public()).ok();
+    let former_key = read_key();
+    let admission = join(layout, token, address, HostKind::Agent).await;
+    // The key of a removed host is replaced. Its agent was marked gone, so it needs a new id too. Volumes stay.
+    let link = layout.root().join(AGENT_ID_LINK);
+    if former_key.is_some() && former_key != read_key() && link.is_symlink() {
+        files::remove(&link)?;
+    }
+    let admission = admission?;
     store_certificate(layout, &admission)?;
     let member = Membership {
         layout: layout.clone(),

@@ -3,14 +3,17 @@
 mod agent;
 mod cached_view;
 mod follower;
+mod rejoin;
 mod server;
+mod server_dir;
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::time::Duration;
 
 use authority::client::Servers;
 use authority::{Claim, HostKey, JoinRequest, files};
 use security::tls::{CA_FILE, CERT_FILE};
-use serving::address::{is_own, own_addresses, source_for};
+use serving::address::{own_addresses, source_for};
 
 use crate::messages::{Admission, Applicant, JOIN_PATH};
 use crate::{ClusterError, HostKind, JoinToken, Layout, Reason};
@@ -21,19 +24,22 @@ pub(crate) use cached_view::CachedView;
 pub use follower::Follower;
 pub(crate) use server::write_server_certificate;
 pub use server::{HostOptions, change_settings, open_server, restore};
+pub(crate) use server_dir::mark_fenced;
+pub use server_dir::{replace_state, state_entries};
 
 /// A documentation address, which only the default route covers. No packet is sent to it.
 const ANYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 /// How often a join is repeated while the cluster has no leader. A failover takes longer than one request waits.
 const FAILOVER_RETRIES: usize = 2;
 
+/// How long a host waits for the servers before it starts from its cached view.
+const CHECK_IN_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// Chooses the address of this host: `--ip`, else that of the route to a server, that of the default route, or the
 /// only one.
 fn choose_address(given: Option<IpAddr>, servers: &[IpAddr]) -> Result<IpAddr, ClusterError> {
     if let Some(address) = given.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_unspecified()) {
-        // The route to a secondary address has the primary one as its source, so `is_own` misses it.
-        let is_local = is_own(address) || own_addresses().into_iter().any(|own| own == address);
-        return if is_local { Ok(address) } else { Err(ClusterError::ForeignAddress(address)) };
+        return if is_local(address) { Ok(address) } else { Err(ClusterError::ForeignAddress(address)) };
     }
     let only = || {
         let all = own_addresses();
@@ -41,6 +47,15 @@ fn choose_address(given: Option<IpAddr>, servers: &[IpAddr]) -> Result<IpAddr, C
     };
     let routed = servers.iter().chain([&ANYWHERE]).find_map(|target| source_for(*target));
     routed.or_else(only).ok_or(ClusterError::NoAddress)
+}
+
+fn is_local(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0)).is_ok()
+}
+
+/// Whether a host that has joined at this address has lost it, or was given another `--ip`.
+fn has_moved(joined: IpAddr, given: Option<IpAddr>) -> bool {
+    given.is_some_and(|ip| !ip.is_unspecified() && ip.to_canonical() != joined) || !is_local(joined)
 }
 
 /// The IP addresses of a token's servers. A name that doesn't resolve is reported by the first request.

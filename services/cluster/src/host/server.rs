@@ -7,7 +7,8 @@ use authority::{HostKey, Names, Subject, files, now};
 use coordination::{FencedStore as _, FileStore, RecordChange};
 use security::tls::{CA_FILE, CERT_FILE};
 
-use super::{applicant, choose_address, join, resolve};
+use super::server_dir::{self, ServerRecord};
+use super::{applicant, choose_address, join, rejoin, resolve};
 use crate::logic::State;
 use crate::{
     CERTIFICATE_LIFETIME, ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Keys, Layout, Membership,
@@ -31,17 +32,21 @@ pub async fn open_server(
 ) -> Result<Membership, ClusterError> {
     files::create_dir(layout.root())?;
     let _lock = files::lock(layout.root())?;
-    if let Some(member) = Membership::reopen(layout, HostKind::Server, host.ip)? {
-        member.spare_token(join)?;
-        write_server_certificate(layout, member.address, &host.names)?;
-        return Ok(member);
-    }
-    if layout.store("master").exists() || layout.ensemble().exists() {
-        return Err(ClusterError::NotEmpty(layout.root().to_owned()));
-    }
-    match join {
-        Some(text) => join_as_server(layout, host, &JoinToken::read(text)?).await,
-        None => create(layout, host).await,
+    match (server_dir::read_membership(layout), join) {
+        (Ok(Some(member)), _) => Box::pin(rejoin::reopen(member, host, join)).await,
+        (Ok(None), Some(text)) => join_as_server(layout, host, &JoinToken::read(text)?).await,
+        (Ok(None), None) if server_dir::has_run(layout) => {
+            Err(ClusterError::NotEmpty(layout.root().to_owned()))
+        }
+        (Ok(None), None) => create(layout, host).await,
+        (Err(lost @ ClusterError::StateLost { .. }), Some(text)) => {
+            let joined = async { join_as_server(layout, host, &JoinToken::read(text)?).await };
+            joined.await.map_err(|error| {
+                tracing::warn!("failed to join again: {}", model::error_chain(&error));
+                lost
+            })
+        }
+        (Err(error), _) => Err(error),
     }
 }
 
@@ -54,7 +59,8 @@ async fn create(layout: &Layout, host: &HostOptions) -> Result<Membership, Clust
     commit(layout, host, address, &Keys::generate(now())?, state.view().clone())
 }
 
-async fn join_as_server(
+/// Joins with a token. Stores from an earlier membership are set aside.
+pub(super) async fn join_as_server(
     layout: &Layout,
     host: &HostOptions,
     token: &JoinToken,
@@ -62,7 +68,23 @@ async fn join_as_server(
     let address = choose_address(host.ip, &resolve(token).await)?;
     // An invalid name must not use up the token.
     certificate_names(address, &host.names)?;
+    let known = Membership::read(layout).ok().flatten();
+    if known.is_some() && HostKey::read(&layout.tls()).is_err() {
+        new_key(layout)?;
+    }
     let admission = join(layout, token, address, HostKind::Server).await?;
+    let known = known.map(|member| member.view).filter(|view| view.id == admission.view.id);
+    if known.as_ref().is_some_and(|view| view.generation > admission.view.generation) {
+        return Err(ClusterError::OtherCluster(layout.root().to_owned()));
+    }
+    // The leader has the same record of this server as before, so it still counts on this server's data.
+    let number = |view: &ClusterView| view.server(address).map(|server| (view.generation, server.number));
+    let is_same = known.is_some_and(|view| number(&view) == number(&admission.view));
+    if !is_same && server_dir::has_run(layout) {
+        let aside = server_dir::set_stores_aside(layout)?;
+        tracing::info!(%address, "joined the cluster again; the previous state of this server is in {}", aside.display());
+    }
+    ServerRecord::remember_token(layout, address, token)?;
     let keys = admission.keys.ok_or_else(|| ClusterError::Damaged("keys".to_owned()))?;
     commit(layout, host, address, &keys, admission.view)
 }
@@ -91,7 +113,7 @@ pub async fn restore(
 
 /// Stores new settings, before the service of a [standalone](ClusterView::is_standalone) server starts.
 pub async fn change_settings(member: &mut Membership, settings: Settings) -> Result<(), ClusterError> {
-    let mut store = FileStore::open(&member.layout.cluster_store())?;
+    let mut store = open_store(&member.layout)?;
     let mut state = State::load(&store.lead(1).await?.records)?;
     state.begin_term(&member.view, false);
     member.view = state.set_settings(settings)?.clone();
@@ -101,6 +123,11 @@ pub async fn change_settings(member: &mut Membership, settings: Settings) -> Res
     }
     store.write(changes).await?;
     member.write()
+}
+
+pub(super) fn open_store(layout: &Layout) -> Result<FileStore, ClusterError> {
+    FileStore::open_existing(&layout.cluster_store())
+        .map_err(|error| ClusterError::from(error).into_lost_state())
 }
 
 fn new_key(layout: &Layout) -> Result<HostKey, ClusterError> {
@@ -134,6 +161,7 @@ fn commit(
         is_new: true,
     };
     member.write()?;
+    server_dir::lift_fence(layout)?;
     Ok(member)
 }
 
@@ -151,6 +179,12 @@ pub(crate) fn write_server_certificate(
     let _lock = files::lock(&dir)?;
     let key = HostKey::read(&dir)?.public();
     let subject = Subject { names: &certificate_names(address, names)?, key: &key, is_server: true };
-    let certificate = Keys::read(layout)?.signer()?.issue(&subject, now(), CERTIFICATE_LIFETIME)?;
+    let identity = ServerRecord::open(layout, address)?.identity;
+    let certificate = Keys::read(layout)?.signer()?.issue_with_identity(
+        &subject,
+        Some(&identity),
+        now(),
+        CERTIFICATE_LIFETIME,
+    )?;
     Ok(files::replace(&dir.join(CERT_FILE), &certificate, files::PUBLIC)?)
 }

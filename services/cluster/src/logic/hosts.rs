@@ -1,5 +1,6 @@
-//! Admits, renews and removes hosts. An address belongs to one key until the host is removed, so a stolen agent token
-//! yields no certificate for the address of another host, not even of one that is switched off.
+//! Admits, renews and removes hosts. A host is identified by its key. An address belongs to one key until that host
+//! moves or is removed, so a stolen agent token yields no certificate for the address of another host, not even of one
+//! that is switched off.
 
 use core::net::IpAddr;
 
@@ -31,14 +32,22 @@ fn address_taken(holder: &HostInfo<String>, by: HostKind) -> Refusal {
             format!("{address} is the address of the running server {name}; stop that one first, or give another --ip")
         }
         (HostKind::Agent, _) => format!(
-            "{address} is the address of the agent {name}; if this host replaces it, run {} and join with a new token",
+            "{address} is the address of the agent {name}; if this host replaces it, run {} and join with a new token. If that agent has a new \
+             address, restart it with a new token first",
             remove_command(holder)
         ),
     })
 }
 
+fn not_a_member(address: IpAddr) -> Refusal {
+    Reason::NotMember.because(format!(
+        "{address} was removed from the cluster; to add it again, give --join with a new token from `tepui token create \
+         agent`. It keeps its volumes"
+    ))
+}
+
 impl State {
-    fn host(&self, address: IpAddr) -> Option<&Host> {
+    pub(super) fn host(&self, address: IpAddr) -> Option<&Host> {
         self.ledger.hosts.rows().get(&address.to_string())
     }
 
@@ -53,12 +62,12 @@ impl State {
         let known = self.host(address).filter(|host| host.key == new.key && host.info.kind == new.kind);
         let is_repeated = known.is_some_and(|host| host.token.as_deref() == Some(token));
         let token_version = self.ledger.valid_token(token, new.kind.into(), is_repeated, now)?.version;
-        let key = new.key.clone();
         if known.is_some() {
             self.ledger.hosts.update(&address.to_string(), |host| host.token = Some(token.to_owned()));
             self.extend_certificate(address, now + CERTIFICATE_LIFETIME);
         } else {
-            self.check_applicant(&new, token_version)?;
+            self.check_applicant(&new, token, token_version)?;
+            self.free_address_for_swap(&new, now);
             self.check_room(&new, dead_server)?;
             self.revoke_host(address, now);
             self.add_host(new, Some(token), now);
@@ -66,10 +75,15 @@ impl State {
         if !is_repeated {
             self.ledger.count_use(token);
         }
-        Ok(Accepted { key, view: self.view.clone() })
+        self.accepted(address)
     }
 
-    fn check_applicant(&self, new: &Applicant, token_version: u64) -> Result<(), Refusal> {
+    fn accepted(&self, address: IpAddr) -> Result<Accepted, Refusal> {
+        let host = self.host(address).ok_or_else(|| not_a_member(address))?;
+        Ok(Accepted { key: host.key.clone(), first_address: host.first_address, view: self.view.clone() })
+    }
+
+    fn check_applicant(&self, new: &Applicant, token: &str, token_version: u64) -> Result<(), Refusal> {
         let address = new.address;
         let is_local_cluster = self.view.servers.iter().all(|server| server.address.is_loopback());
         let is_special =
@@ -80,30 +94,31 @@ impl State {
             return Err(Reason::Invalid.because(why));
         }
         // Otherwise a removed host would return at its next start, with the token in its configuration.
-        if self
-            .ledger
-            .removed
-            .rows()
-            .values()
-            .any(|host| host.address.parse() == Ok(address) && host.version > token_version)
-        {
+        if self.ledger.removed.rows().values().any(|host| {
+            !host.may_return && host.address.parse() == Ok(address) && host.version > token_version
+        }) {
             return Err(Reason::Denied.because(format!(
                 "{address} was removed from the cluster after the join token was created; create a new one with `tepui \
                  token create {}`",
                 crate::TokenKind::from(new.kind)
             )));
         }
-        if self.ledger.removed.rows().contains_key(&new.key.hash()) {
+        if self.is_revoked(&new.key) {
             return Err(Reason::NotMember.because("the key of this host was revoked; join with a new key"));
         }
-        match self.ledger.hosts.rows().values().find(|host| host.key == new.key) {
-            Some(Host { info, .. }) => Err(Reason::Conflict.because(format!(
-                "this host has already joined as {}; give that as --ip, or run {} first",
+        let Some(Host { info, token: first_token, .. }) = self.host_with_key(&new.key) else { return Ok(()) };
+        let has_records =
+            self.view.storage.embedded_server().is_some_and(|server| info.address.parse() == Ok(server));
+        // A cloned machine has the key and the token of the original, and must not take its place by booting.
+        if first_token.as_deref() == Some(token) || info.kind != new.kind || has_records {
+            return Err(Reason::Conflict.because(format!(
+                "this host has already joined as {}; to move it to {address} with its volumes, give --join with a new \
+                 token from `tepui token create {}`. If it is a clone of that host, give it another --work_dir",
                 info.address,
-                remove_command(info)
-            ))),
-            None => Ok(()),
+                crate::TokenKind::from(info.kind)
+            )));
         }
+        Ok(())
     }
 
     /// A server token gives all keys of the cluster, so it may as well take over the address of a dead server.
@@ -116,6 +131,9 @@ impl State {
             let is_replaced = is_server && is_dead && !has_records;
             return if is_replaced { Ok(()) } else { Err(address_taken(&holder.info, new.kind)) };
         }
+        if self.host_with_key(&new.key).is_some() {
+            return Ok(());
+        }
         if self.ledger.hosts.rows().len() >= MAX_HOSTS || is_server && self.view.servers.len() >= MAX_SERVERS
         {
             let why = format!(
@@ -126,8 +144,13 @@ impl State {
         Ok(())
     }
 
+    /// Adds a host at a free address. One with a known key leaves its previous address.
     pub(super) fn add_host(&mut self, new: Applicant, token: Option<&str>, now: u64) {
         let Applicant { address, name, kind, key } = new;
+        let first_address = self.take_previous_record(&key);
+        if self.view.former_servers.contains(&address) {
+            self.change_view().former_servers.retain(|former| *former != address);
+        }
         let name: String = name.chars().filter(char::is_ascii_graphic).take(MAX_NAME_LENGTH).collect();
         if kind == HostKind::Server {
             let view = self.change_view();
@@ -145,9 +168,10 @@ impl State {
             joined: now,
             certificate_until: now + CERTIFICATE_LIFETIME,
         };
-        self.ledger
-            .hosts
-            .insert(address.to_string(), Host { info, key, names: None, token: token.map(str::to_owned) });
+        self.ledger.hosts.insert(
+            address.to_string(),
+            Host { info, key, names: None, first_address, token: token.map(str::to_owned) },
+        );
     }
 
     fn extend_certificate(&mut self, address: IpAddr, until: u64) {
@@ -160,28 +184,16 @@ impl State {
         address: IpAddr,
         signature: &str,
         certified: Option<PublicKey>,
+        issued: u64,
         now: u64,
     ) -> Result<Accepted, Refusal> {
         let has_signed = |key: &PublicKey| key.has_signed(&renew_message(&address.to_string()), signature);
-        // An agent that has joined after the backup from which the cluster was restored.
-        if self.host(address).is_none()
-            && let Some(key) = certified
-                .filter(|key| has_signed(key) && !self.ledger.removed.rows().contains_key(&key.hash()))
-        {
-            self.add_host(
-                Applicant { address, name: address.to_string(), kind: HostKind::Agent, key },
-                None,
-                now,
-            );
+        if let Some(key) = certified.filter(has_signed) {
+            self.adopt(address, key, issued, now);
         }
-        let Some(host) = self.ledger.renew(&address.to_string(), signature, now + CERTIFICATE_LIFETIME)
-        else {
-            return Err(Reason::NotMember.because(format!(
-                "{address} was removed from the cluster; to add it again, move its --work_dir away, and give --join \
-                 with a new token from `tepui token create agent`"
-            )));
-        };
-        Ok(Accepted { key: host.key.clone(), view: self.view.clone() })
+        let renewed = self.ledger.renew(&address.to_string(), signature, now + CERTIFICATE_LIFETIME);
+        renewed.ok_or_else(|| not_a_member(address))?;
+        self.accepted(address)
     }
 
     /// Returns whether the server is still a member.

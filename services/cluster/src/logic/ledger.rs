@@ -1,5 +1,6 @@
 //! The state of a CA, for `tepui server` and `tepui ca` alike: its hosts, tokens and revoked keys.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use authority::{Names, PublicKey, renew_message};
@@ -24,6 +25,9 @@ pub(super) struct Host {
     /// The names in its certificate, if its token has determined them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) names: Option<Names>,
+    /// The address at which it joined, if it has moved since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) first_address: Option<IpAddr>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -34,6 +38,9 @@ pub(super) struct RemovedHost {
     /// When its certificates, and the tokens that it may have, have all expired. None for a server, which can sign
     /// new certificates for its key.
     pub(super) keep_until: Option<u64>,
+    /// Whether it has only lost its address. Its key is valid again once it has one.
+    #[serde(default)]
+    pub(super) may_return: bool,
 }
 
 impl RemovedHost {
@@ -90,7 +97,10 @@ impl Ledger {
         if let Some(hash) = old.map(|(hash, _)| hash.clone()) {
             self.removed.remove(&hash);
         }
-        self.removed.insert(key.hash(), RemovedHost { address: info.address, version, keep_until });
+        self.removed.insert(
+            key.hash(),
+            RemovedHost { address: info.address, version, keep_until, may_return: false },
+        );
     }
 
     pub(crate) fn revoked_keys(&self, now: u64) -> Vec<String> {

@@ -9,6 +9,7 @@
 
 mod hosts;
 mod ledger;
+mod moves;
 pub(crate) mod named;
 mod table;
 #[cfg(test)]
@@ -42,11 +43,13 @@ pub(crate) enum Call {
         host: Applicant,
         dead_server: Option<u64>,
     },
-    /// `certified` is the key of a valid certificate for the address, if the host has sent one.
+    /// `certified` is the key of a valid certificate for the address, if the host has sent one, and `issued` its time.
     Renew {
         address: IpAddr,
         signature: String,
         certified: Option<PublicKey>,
+        #[serde(default)]
+        issued: u64,
     },
     /// A server has started, or has signed a new certificate for itself.
     ServerStarted {
@@ -88,6 +91,8 @@ pub(crate) enum Call {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Accepted {
     pub(crate) key: PublicKey,
+    /// Set if the host has moved.
+    pub(crate) first_address: Option<IpAddr>,
     pub(crate) view: ClusterView,
 }
 
@@ -114,6 +119,7 @@ impl State {
             servers: Vec::new(),
             storage,
             last_backup: None,
+            former_servers: Vec::new(),
             settings: Settings { defaults: Defaults::Production, ..Settings::default() },
         };
         let mut state = State::empty(view);
@@ -134,6 +140,7 @@ impl State {
 
     /// Makes `server` the only server of a restored state. Tokens are dropped, as they may have been revoked since.
     pub(crate) fn restore(&mut self, server: Applicant, now: u64) {
+        self.remember_former_servers();
         for address in self.view.addresses().into_iter().chain([server.address]) {
             self.revoke_host(address, now);
         }
@@ -178,8 +185,8 @@ impl State {
     pub(crate) fn apply(&mut self, call: Call, now: u64) -> Result<Value, Refusal> {
         Ok(match call {
             Call::Join { token, host, dead_server } => json!(self.join(&token, host, dead_server, now)?),
-            Call::Renew { address, signature, certified } => {
-                json!(self.renew(address, &signature, certified, now)?)
+            Call::Renew { address, signature, certified, issued } => {
+                json!(self.renew(address, &signature, certified, issued, now)?)
             }
             Call::ServerStarted { number, certificate_until } => {
                 json!(self.record_start(number, certificate_until))

@@ -50,7 +50,7 @@ impl Member {
             joined: 0,
             certificate_until: self.until,
         };
-        Host { info, key: self.key, token: None, names: Some(self.names) }
+        Host { info, key: self.key, token: None, names: Some(self.names), first_address: None }
     }
 }
 
@@ -93,7 +93,12 @@ impl Records {
             let keep_until = Some(member.until.saturating_add(REVOCATION_MARGIN));
             ledger.removed.insert(
                 hash.clone(),
-                RemovedHost { address: member.names.first().to_owned(), version: 0, keep_until },
+                RemovedHost {
+                    address: member.names.first().to_owned(),
+                    version: 0,
+                    keep_until,
+                    may_return: false,
+                },
             );
         }
         ledger

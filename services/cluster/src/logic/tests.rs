@@ -71,7 +71,12 @@ impl Cluster {
 
     fn renew(&mut self, last: u8, key: &HostKey, is_certified: bool) -> Result<Value, Refusal> {
         let signature = key.sign(&renew_message(&ip(last).to_string())).unwrap();
-        self.call(Call::Renew { address: ip(last), signature, certified: is_certified.then(|| key.public()) })
+        self.call(Call::Renew {
+            address: ip(last),
+            signature,
+            certified: is_certified.then(|| key.public()),
+            issued: self.now,
+        })
     }
 
     fn remove(&mut self, last: u8) -> Result<Value, Refusal> {

@@ -29,7 +29,7 @@ use crate::{
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Time in which a server must answer to count as reachable.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct PendingCall {
@@ -56,6 +56,10 @@ pub(super) struct Shared {
     pub(super) other_leader: watch::Sender<Option<IpAddr>>,
     /// The revoked keys; none until the leader has sent them.
     pub(super) revoked: watch::Sender<Option<Arc<Vec<String>>>>,
+    /// Unix time of this server's start.
+    pub(super) started: u64,
+    /// Notified when a restored cluster has replaced this server.
+    pub(super) fenced: tokio::sync::Notify,
     client: HttpClient,
 }
 
@@ -69,6 +73,8 @@ impl Shared {
             leading: watch::Sender::new(None),
             other_leader: watch::Sender::new(embedded.filter(|server| *server != member.address)),
             revoked: watch::Sender::new(None),
+            started: authority::now(),
+            fenced: tokio::sync::Notify::new(),
             client: member.client()?,
             member,
         })
@@ -211,7 +217,7 @@ impl Handle {
         }
     }
 
-    async fn poll(&self, server: IpAddr) -> Option<Announcement> {
+    pub(super) async fn poll(&self, server: IpAddr) -> Option<Announcement> {
         let request = HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(VIEW_PATH) };
         exchange(self.client(), &host_port(server, self.ports().cluster), &request).await.ok()
     }

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use authority::{
-    Claim, Issued, JoinRequest, Names, RENEW_PATH, REVOKED_PATH, RenewRequest, Subject, files, now,
+    Claim, HostIdentity, Issued, JoinRequest, Names, RENEW_PATH, REVOKED_PATH, RenewRequest, Subject, files,
+    now,
 };
 use axum::extract::State;
 use axum::response::IntoResponse;
@@ -25,15 +26,16 @@ use super::Handle;
 use crate::host::json_request;
 use crate::logic::{Accepted, Call};
 use crate::messages::{
-    Admission, Announcement, CA_PATH, CALL_PATH, JOIN_PATH, LOGIN_PATH, LONG_POLL, LoginRequest, TIME_HEADER,
-    VIEW_PATH,
+    Admission, Announcement, CA_PATH, CALL_PATH, FENCE_PATH, JOIN_PATH, LOGIN_PATH, LONG_POLL, LoginRequest,
+    TIME_HEADER, VIEW_PATH,
 };
 use crate::{
     ApiError, CERTIFICATE_LIFETIME, ClusterError, DAY, HostKind, KeyFile, Keys, Login, Reason, Refusal, User,
     host_port, token,
 };
 
-pub(super) const PATHS: &[&str] = &[CA_PATH, LOGIN_PATH, JOIN_PATH, RENEW_PATH, REVOKED_PATH, VIEW_PATH];
+pub(super) const PATHS: &[&str] =
+    &[CA_PATH, LOGIN_PATH, JOIN_PATH, RENEW_PATH, REVOKED_PATH, VIEW_PATH, FENCE_PATH];
 /// Lifetime of a user's JWT in seconds. Revoking the user's grants ends the rights earlier.
 const LOGIN_LIFETIME: u64 = 365 * DAY;
 /// How long a login waits for a master, which may be starting.
@@ -48,6 +50,7 @@ pub(super) fn routes() -> Router<Handle> {
         .route(RENEW_PATH, post(renew))
         .route(REVOKED_PATH, get(revoked))
         .route(VIEW_PATH, get(view))
+        .route(FENCE_PATH, post(super::former_servers::fence))
         .route(CALL_PATH, post(call))
 }
 
@@ -103,23 +106,28 @@ async fn renew(
     audit::set_target([address]);
     let keys = Keys::read(handle.layout())?;
     let ca = keys.get(KeyFile::CaCertificate);
+    let validity = request.certificate.as_deref().and_then(authority::validity);
+    let issued = validity.map_or(0, |validity| validity.until.saturating_sub(CERTIFICATE_LIFETIME));
     let certified = request.certificate.and_then(|pem| authority::certified_key(ca, &pem, address, now()));
-    let accepted = handle.call(Call::Renew { address, signature: request.signature, certified }).await?;
+    let accepted =
+        handle.call(Call::Renew { address, signature: request.signature, certified, issued }).await?;
     Ok(Json(admit(&handle, &keys, address, accepted).await?))
 }
 
-/// Signs a certificate for the address alone. It never has the server marker: servers sign their own.
+/// Signs a certificate for the host's address and identity. It never has the server marker: servers sign their own.
 async fn admit(
     handle: &Handle,
     keys: &Keys,
     address: IpAddr,
     accepted: Accepted,
 ) -> Result<Admission, ClusterError> {
-    let Accepted { key, view } = accepted;
+    let Accepted { key, first_address, view } = accepted;
     handle.0.view.accept(view.clone()).await?;
     let names = Names::from(address);
     let subject = Subject { names: &names, key: &key, is_server: false };
-    let certificate = keys.signer()?.issue(&subject, now(), CERTIFICATE_LIFETIME)?;
+    let identity = HostIdentity { id: key.hash(), first_address: first_address.unwrap_or(address) };
+    let certificate =
+        keys.signer()?.issue_with_identity(&subject, Some(&identity), now(), CERTIFICATE_LIFETIME)?;
     Ok(Admission { issued: Issued { names, certificate }, view, keys: None })
 }
 

@@ -10,6 +10,7 @@
 mod admin_api;
 mod audit_api;
 mod backend;
+mod former_servers;
 mod handle;
 mod host_api;
 mod upkeep;
@@ -67,6 +68,7 @@ impl Service {
             .map_err(|error| ClusterError::Server(error.into()))?;
         let mut upkeep = JoinSet::new();
         upkeep.spawn(upkeep::follow_peers(handle.clone()));
+        upkeep.spawn(former_servers::watch(handle.clone()));
         upkeep.spawn(upkeep::follow_revocations(handle.clone()));
         upkeep.spawn(upkeep::keep_certificate(handle.clone(), config.names));
         let files = handle.client().follow_files();

@@ -3,7 +3,7 @@
 pub(crate) mod data_dir;
 pub(crate) mod java;
 pub(crate) mod probe;
-mod supervisor;
+pub(crate) mod supervisor;
 pub(crate) mod waiting;
 
 use std::io;

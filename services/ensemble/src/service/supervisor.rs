@@ -32,7 +32,7 @@ const WRITE_TEST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// JVM options for all servers. Vote retries back off to two seconds instead of a minute, so that servers
 /// find each other quickly after a long outage.
-const OPTIONS: [&str; 4] = [
+pub(crate) const OPTIONS: [&str; 4] = [
     "-XX:+ExitOnOutOfMemoryError",
     "-Dorg.slf4j.simpleLogger.showShortLogName=true",
     "-Dorg.slf4j.simpleLogger.showThreadName=false",

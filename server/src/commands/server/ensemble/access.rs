@@ -14,11 +14,16 @@ use super::super::stores::{Component, Files, SESSION_TIMEOUT};
 use super::{EnsembleError, Options, RetryLog, membership, plan};
 
 /// The cluster's node in its own ensemble.
-const ROOT: &str = "/tepui";
+pub const ROOT: &str = "/tepui";
 /// Interval between checks whether a new ensemble serves.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a failed copy. Each attempt interrupts the control plane.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
+
+/// The cluster's `user:password` in ZooKeeper.
+pub fn credentials(keys: &Keys) -> String {
+    format!("tepui:{}", keys.get(KeyFile::ZooKeeper))
+}
 
 /// Access to the cluster's ensemble. It has none until [`Manager`](super::Manager) has started. Cheap to clone.
 #[derive(Clone, Default)]
@@ -30,7 +35,6 @@ pub(super) struct Shared {
     pub(super) tls: EnsembleTls,
     /// One for each position in the list of members.
     tunnels: Vec<Tunnel>,
-    /// The cluster's `user:password` in ZooKeeper.
     credentials: String,
     has_copy_failed: AtomicBool,
 }
@@ -49,7 +53,7 @@ impl Access {
             })
         };
         let tunnels = (0..plan::SIZE).map(open).collect::<Result<_, _>>().map_err(EnsembleError::Tunnel)?;
-        let credentials = format!("tepui:{}", keys.get(KeyFile::ZooKeeper));
+        let credentials = credentials(&keys);
         let shared =
             Shared { handle, options, tls, tunnels, credentials, has_copy_failed: AtomicBool::new(false) };
         Ok(self.0.get_or_init(|| Arc::new(shared)).clone())

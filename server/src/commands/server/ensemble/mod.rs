@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use ::ensemble::logic::{Membership, Ports, Server};
 use cluster::EnsembleMember;
 
-pub use access::Access;
+pub use access::{Access, ROOT, credentials};
 pub use manager::Manager;
 pub use options::{EnsembleFlags, Options};
 

@@ -95,6 +95,7 @@ mod tests {
             servers,
             storage,
             last_backup: None,
+            former_servers: Vec::new(),
             settings: cluster::Settings::default(),
         }
     }

@@ -1,0 +1,83 @@
+//! `tepui recover`: makes a stopped server the cluster's only one. Its copy of the state may lack the last changes, so
+//! that copy is restored like a backup.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use clap::{ArgMatches, Command};
+use cluster::{HostOptions, Layout, Membership};
+use command_line::flags::{FlagSet, JsonFlag};
+use command_line::invocation::{CommandResult, Invocation, run_async};
+use command_line::logging::Level;
+use command_line::print;
+use commands::backup::ZooKeeperFlags;
+use serde_json::json;
+use tokio::task::JoinSet;
+
+use super::restore::{next_steps, restore};
+use super::stopped;
+use crate::commands::join::not_opened;
+
+model::flags! {
+    pub struct RecoverFlags {
+        /// Work directory of the stopped server.
+        work_dir: PathBuf = "/var/lib/tepui/server",
+        /// Address of this server, if it has changed.
+        ip: Option<IpAddr>,
+        stopped: ZooKeeperFlags,
+        json: JsonFlag,
+    }
+}
+
+const FLAGS: FlagSet = FlagSet::of::<RecoverFlags>();
+
+pub fn describe(command: Command) -> Command {
+    FLAGS.add_to(
+        command.about("Make this stopped server the only one, with its own state, after the others are lost"),
+    )
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
+    let own: RecoverFlags = flags.typed();
+    let as_json = flags.json()?;
+    let layout = Layout::new(own.work_dir.non_empty());
+    let host = HostOptions { ip: own.ip.get()?, ..HostOptions::default() };
+    let former = Membership::read(&layout).map_err(not_opened)?.filter(Membership::is_server);
+    command_line::process::forbid_core_files();
+    run_async(Box::pin(async {
+        let former = former.with_context(|| {
+            format!("{} has no server; give its --work_dir, or restore a backup", layout.root().display())
+        })?;
+        require_stopped(&former).await?;
+        let snapshot = stopped::read(&former, &own.stopped).await?;
+        let summary = snapshot.summary()?;
+        let member = restore(&snapshot, &layout, &host).await?;
+        let mut json = summary.to_json();
+        json["address"] = json!(member.address);
+        Ok(print::result(as_json, &json, &format!("recovered {summary}\n{}", next_steps(&member)))?)
+    }))
+}
+
+/// Another server that runs would make a second cluster, and may have newer state.
+async fn require_stopped(member: &Membership) -> anyhow::Result<()> {
+    ensure!(
+        !stopped::is_running(member).await,
+        "this server is running; stop it first. Its tasks keep running"
+    );
+    let mut probes = JoinSet::new();
+    for address in member.view.addresses() {
+        let member = member.clone();
+        probes.spawn(
+            async move { stopped::has_server_at(&member, address).await.then(|| address.to_string()) },
+        );
+    }
+    let running: Vec<String> = probes.join_all().await.into_iter().flatten().collect();
+    ensure!(
+        running.is_empty(),
+        "other servers are running ({}); start this one to restore their majority, or stop them first",
+        running.join(", ")
+    );
+    Ok(())
+}

@@ -1,0 +1,141 @@
+//! Reads the state of a stopped server, for `tepui backup` and `tepui recover`.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use authority::client::Servers;
+use clap::ArgMatches;
+use cluster::{ClusterError, Ensemble, KeyFile, Keys, Layout, Membership, SERVER_DIR, Storage};
+use command_line::cluster_api::ClusterApiFlags;
+use command_line::flags::Flags;
+use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
+use command_line::print;
+use commands::backup::ZooKeeperFlags;
+use coordination::{FencedStore as _, FileStore, Session, StoreContents, ZooKeeperStore, ZooKeeperUrl};
+use ensemble::{DataCopy, Installation};
+
+use super::snapshot::{EncodedStore, Snapshot};
+use crate::commands::server::ensemble::{ROOT, credentials};
+use crate::commands::server::{Component, SESSION_TIMEOUT, is_serving};
+
+pub use commands::backup::describe;
+
+/// Time for ZooKeeper to load a member's data.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(180);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+type Contents = BTreeMap<String, EncodedStore>;
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    commands::backup::run_with(invocation, matches, read_if_stopped)
+}
+
+fn read_if_stopped(flags: &Flags) -> Result<Option<Vec<u8>>, CommandError> {
+    let ClusterApiFlags { work_dir, .. } = flags.typed();
+    let layout = Layout::new(work_dir.path().unwrap_or_else(|| SERVER_DIR.into()));
+    let Some(member) = Membership::read(&layout).ok().flatten().filter(Membership::is_server) else {
+        return Ok(None);
+    };
+    block_on(Box::pin(async {
+        if is_running(&member).await {
+            return Ok(None);
+        }
+        if flags.context.is_some() {
+            let dir = layout.root().display();
+            print::note(format_args!(
+                "using the current context; to save the stopped server on this host, give --work_dir={dir}"
+            ));
+            return Ok(None);
+        }
+        print::note("this server is stopped, so the backup has the state as of its stop");
+        let snapshot = read(&member, &flags.typed()).await.map_err(failed)?;
+        serde_json::to_vec(&snapshot).map(Some).map_err(failed)
+    }))
+}
+
+/// Whether a server of this cluster answers at an address.
+pub(super) async fn has_server_at(member: &Membership, address: IpAddr) -> bool {
+    let mut server =
+        Servers::of_cluster(vec![authority::host_port(address, member.view.settings.ports.cluster)]);
+    let fetched = server.fetch_ca(&member.fingerprint().unwrap_or_default()).await;
+    matches!(fetched, Ok(_) | Err(ClusterError::Clock { .. }))
+}
+
+/// Older versions hold no lock, and a server that has lost its address doesn't answer.
+pub(super) async fn is_running(member: &Membership) -> bool {
+    is_serving(&member.layout) || has_server_at(member, member.address).await
+}
+
+pub(super) async fn read(member: &Membership, flags: &ZooKeeperFlags) -> anyhow::Result<Snapshot> {
+    let Membership { layout, address, view, .. } = member;
+    let keys = Keys::read(layout)?;
+    let stores = match &view.storage {
+        Storage::Embedded { server } | Storage::Moving { from: server, .. } if server != address => {
+            bail!("only the server {server} has the cluster's state; run this there, or restore a backup")
+        }
+        Storage::Embedded { .. } | Storage::Moving { .. } => read_files(layout).await?,
+        Storage::ZooKeeper { ensemble: Ensemble::External { url } } => {
+            Box::pin(read_zookeeper(url.trim_start_matches("zk://"), &keys)).await?
+        }
+        Storage::ZooKeeper { ensemble: Ensemble::Own { members } } => {
+            let own = members.iter().find(|member| member.address == *address);
+            let own =
+                own.context("this server is a spare without a copy of the state; run this on another one")?;
+            Box::pin(read_member(&layout.ensemble().join(own.id.to_string()), &keys, flags)).await?
+        }
+    };
+    let millis = jiff::Timestamp::now().as_millisecond();
+    let snapshot = Snapshot { cluster_id: view.id.clone(), millis, keys, stores };
+    snapshot.summary().context("the apps or jobs of this server are damaged; restore a backup")?;
+    Ok(snapshot)
+}
+
+async fn read_files(layout: &Layout) -> anyhow::Result<Contents> {
+    let mut stores = Contents::new();
+    for component in Component::ALL {
+        let opened = FileStore::open_existing(&component.file(layout));
+        let mut store = opened.map_err(|error| ClusterError::from(error).into_lost_state())?;
+        stores.insert(component.name().to_owned(), store.read().await?.unwrap_or_default().into());
+    }
+    Ok(stores)
+}
+
+async fn read_member(data_dir: &Path, keys: &Keys, flags: &ZooKeeperFlags) -> anyhow::Result<Contents> {
+    let installation = Installation::find(flags.java.path().as_deref(), flags.zookeeper.path().as_deref())?;
+    let scratch = tempfile::tempdir().context("failed to create a temporary directory; set TMPDIR")?;
+    let mut copy = DataCopy::start(data_dir, scratch.path(), keys.get(KeyFile::CaKey), &installation).await?;
+    let location = format!("{}{ROOT}", copy.address());
+    let read = async {
+        let url = url_of(&location, keys, Component::Cluster)?;
+        while Session::open(&url, SESSION_TIMEOUT).await.is_err() {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        read_zookeeper(&location, keys).await
+    };
+    tokio::select! {
+        stores = tokio::time::timeout(LOAD_TIMEOUT, read) => stores.context("ZooKeeper did not load its data in time")?,
+        error = copy.ended() => Err(error.into()),
+    }
+}
+
+/// `location` is `HOSTS/PATH`.
+fn url_of(location: &str, keys: &Keys, component: Component) -> anyhow::Result<ZooKeeperUrl> {
+    Ok(format!("zk://{}@{location}/{}", credentials(keys), component.name()).parse()?)
+}
+
+async fn read_zookeeper(location: &str, keys: &Keys) -> anyhow::Result<Contents> {
+    let mut stores = Contents::new();
+    for component in Component::ALL {
+        let session = Session::open(&url_of(location, keys, component)?, SESSION_TIMEOUT).await?;
+        let found: Option<StoreContents> = ZooKeeperStore::new(session, &component.node()).read().await?;
+        let name = component.name();
+        let found = found.with_context(|| {
+            format!("ZooKeeper lacks the {name} store; use another server, or restore a backup")
+        })?;
+        stores.insert(name.to_owned(), found.into());
+    }
+    Ok(stores)
+}

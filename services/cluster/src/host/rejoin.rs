@@ -1,0 +1,104 @@
+//! Reopens the work directory of a server that may have a new address, or may have been removed or replaced.
+
+use authority::{HostKey, now};
+use coordination::FencedStore as _;
+use model::error_chain;
+
+use super::server::{join_as_server, open_store};
+use super::server_dir::{ServerRecord, is_fenced};
+use super::{
+    CHECK_IN_TIMEOUT, HostOptions, applicant, check_in, choose_address, has_moved, write_server_certificate,
+};
+use crate::logic::State;
+use crate::{ClusterError, ClusterView, HostKind, JoinToken, Membership, Reason, host_port};
+
+/// The caller holds the lock of the work directory.
+pub(super) async fn reopen(
+    mut member: Membership,
+    host: &HostOptions,
+    join: Option<&str>,
+) -> Result<Membership, ClusterError> {
+    let layout = member.layout.clone();
+    let record = ServerRecord::open(&layout, member.address)?;
+    // A used token stays in the configuration, and must not delay every start.
+    let token = member.spare_token(join)?.filter(|token| record.token != Some(token.id()));
+    let has_moved = has_moved(member.address, host.ip);
+    let has_stores = member.view.storage.embedded_server() == Some(member.address);
+    let options = HostOptions { ip: if has_moved { host.ip } else { Some(member.address) }, ..host.clone() };
+    if is_fenced(&layout) {
+        let token = token.ok_or_else(|| ClusterError::ServerRemoved(layout.root().to_owned()))?;
+        return join_as_server(&layout, &options, &token).await;
+    }
+    if let Some(token) = &token
+        && ((has_moved && !has_stores) || must_join_again(&mut member, token).await?)
+    {
+        match join_as_server(&layout, &options, token).await {
+            // The token may be an old one, which leads to a former server.
+            Err(error) if !has_moved && error.reason() == Some(Reason::Denied) => {
+                tracing::error!("failed to join again: {}", error_chain(&error));
+            }
+            outcome => return outcome,
+        }
+    }
+    if has_moved {
+        // Without --ip, the address may only be late at boot.
+        if !has_stores || host.ip.is_none() {
+            let remedy = if has_stores {
+                "start it with `tepui server --ip=ADDRESS`"
+            } else {
+                "give --join with a new token from `tepui token create server`, or run `tepui recover` if no majority \
+                 of the servers is left"
+            };
+            return Err(ClusterError::AddressChanged { joined: member.address, remedy });
+        }
+        change_address(&mut member, host).await?;
+    }
+    write_server_certificate(&layout, member.address, &host.names)?;
+    Ok(member)
+}
+
+/// Asks the token's servers whether this one is still a member. If so, it adopts their view, which may have new
+/// addresses.
+async fn must_join_again(member: &mut Membership, token: &JoinToken) -> Result<bool, ClusterError> {
+    let mut servers = token.endpoints();
+    servers.retain(|server| *server != host_port(member.address, member.view.settings.ports.cluster));
+    let view = match tokio::time::timeout(CHECK_IN_TIMEOUT, check_in(member, servers)).await {
+        Ok(Ok(admission)) => admission.view,
+        Ok(Err(error)) if error.reason() == Some(Reason::NotMember) => return Ok(true),
+        Ok(Err(error)) => {
+            tracing::warn!("starting without the servers in --join: {}", error_chain(&error));
+            return Ok(false);
+        }
+        Err(_) => return Ok(false),
+    };
+    if view.is_newer_than(&member.view) {
+        // A join that was interrupted is repeated.
+        let number = |view: &ClusterView| view.server(member.address).map(|server| server.number);
+        if number(&view) != number(&member.view) {
+            return Ok(true);
+        }
+        member.view = view;
+        member.write()?;
+    }
+    ServerRecord::remember_token(&member.layout, member.address, token)?;
+    Ok(false)
+}
+
+/// Changes the address of the server with the embedded stores. It can be repeated after a crash.
+async fn change_address(member: &mut Membership, host: &HostOptions) -> Result<(), ClusterError> {
+    let address = choose_address(host.ip, &[])?;
+    let key = HostKey::read(&member.layout.tls())?;
+    let mut store = open_store(&member.layout)?;
+    let mut state = State::load(&store.lead(1).await?.records)?;
+    state.begin_term(&member.view, false);
+    state.move_embedded_server(applicant(address, HostKind::Server, &key), now())?;
+    store.write(state.take_changes()).await?;
+    tracing::warn!(
+        "this server has moved from {} to {address}; restart each other host with a new join token. Users run `tepui \
+         context use NAME --server={address}`",
+        member.address
+    );
+    member.address = address;
+    member.view = state.view().clone();
+    member.write()
+}

@@ -1,0 +1,97 @@
+//! Fences the servers that a restore has replaced. They would take users' writes and serve stale routes.
+//!
+//! Only a server that was started after the restore stops. One that has been running all along may be the production
+//! cluster beside a trial restore, so it is reported instead.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use axum::extract::State;
+use http::StatusCode;
+use model::problems::{Problem, Subject};
+use sdk::http::HttpRequest;
+use security::TlsPeer;
+use serving::server::ConnectionHandle;
+use serving::{ErrorResponse, Json, audit};
+use tokio::task::JoinSet;
+
+use super::Handle;
+use super::handle::PROBE_TIMEOUT;
+use crate::host::{exchange, json_request, mark_fenced};
+use crate::messages::FENCE_PATH;
+use crate::{ApiError, ClusterError, ClusterView, host_port};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Fences or reports former servers, until this server is fenced itself.
+pub(super) async fn watch(handle: Handle) -> ClusterError {
+    // Servers that joined after the backup are known only to their peers.
+    let mut watched = BTreeSet::new();
+    loop {
+        let view = handle.0.view.current();
+        watched.extend(view.former_servers.iter().copied());
+        watched.retain(|address| view.server(*address).is_none());
+        let mut probes: JoinSet<_> = watched.iter().map(|address| probe(handle.clone(), *address)).collect();
+        let mut running = BTreeSet::new();
+        while let Some(found) = probes.join_next().await {
+            if let Ok(Some(former)) = found {
+                running.extend((!former.is_fenced).then_some(former.address));
+                watched.extend(former.peers);
+            }
+        }
+        serving::problems::set("former servers", running.into_iter().map(problem));
+        if tokio::time::timeout(POLL_INTERVAL, handle.0.fenced.notified()).await.is_ok() {
+            return ClusterError::ServerRemoved(handle.layout().root().to_owned());
+        }
+    }
+}
+
+fn problem(address: IpAddr) -> Problem {
+    Problem::critical(
+        "former_server",
+        Subject::new("server", address),
+        "it still runs with the state from before the restore, so changes that are made there get lost",
+        "stop it, or restart it with --join and a new token from `tepui token create server`",
+    )
+}
+
+struct FormerServer {
+    address: IpAddr,
+    peers: Vec<IpAddr>,
+    is_fenced: bool,
+}
+
+async fn probe(handle: Handle, address: IpAddr) -> Option<FormerServer> {
+    let own = handle.0.view.current();
+    let theirs = handle.poll(address).await?.view;
+    if theirs.id != own.id || theirs.generation >= own.generation {
+        return None;
+    }
+    let request = HttpRequest { timeout: PROBE_TIMEOUT, ..json_request(FENCE_PATH, &own) };
+    let to = host_port(address, handle.ports().cluster);
+    let is_fenced = exchange::<bool>(handle.client(), &to, &request).await.unwrap_or(false);
+    Some(FormerServer { address, peers: theirs.addresses(), is_fenced })
+}
+
+/// Receives the view of a restored cluster, and answers whether this server stops.
+pub(super) async fn fence(
+    State(handle): State<Handle>,
+    client: ConnectionHandle,
+    Json(restored): Json<ClusterView>,
+) -> Result<Json<bool>, ApiError> {
+    if !matches!(client.tls_peer(), TlsPeer::Certified(certificate) if certificate.is_server()) {
+        return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers may make this call").into());
+    }
+    let own = handle.0.view.current();
+    let is_replaced =
+        restored.id == own.id && (own.generation + 1..=handle.0.started).contains(&restored.generation);
+    audit::set_is_change(is_replaced);
+    if is_replaced {
+        tracing::error!(servers = ?restored.addresses(), "the cluster was restored on another host; if that was a trial, stop it and run `tepui recover` here");
+        let marked = mark_fenced(handle.layout());
+        handle.0.fenced.notify_one();
+        marked?;
+    }
+    Ok(Json(is_replaced))
+}

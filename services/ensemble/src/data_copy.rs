@@ -1,0 +1,92 @@
+//! Reads the data of a stopped member without a quorum: a standalone ZooKeeper serves a copy of it to this process.
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use coordination::HostPort;
+
+use crate::logic::Settings;
+use crate::logic::configuration::MemberSettings;
+use crate::logic::log_line::Severity;
+use crate::service::data_dir::{DATA, DataDir, has_data};
+use crate::service::java::{self, JavaProcess};
+use crate::service::supervisor::OPTIONS;
+use crate::{CertificateError, EnsembleError, EnsembleTls, Installation, Tunnel};
+
+#[derive(Debug, thiserror::Error)]
+pub enum DataCopyError {
+    #[error("{} has no data; use another server, or restore a backup", .0.display())]
+    NoData(PathBuf),
+    #[error("failed to start ZooKeeper on a temporary copy of its data; check the free space in TMPDIR")]
+    Io(#[from] io::Error),
+    #[error("ZooKeeper failed to load this server's data ({0}); use another server, or restore a backup")]
+    Exited(String),
+    #[error(transparent)]
+    Directory(#[from] EnsembleError),
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+}
+
+/// The standalone server. Dropping it kills it.
+#[derive(Debug)]
+pub struct DataCopy {
+    process: JavaProcess,
+    tunnel: Tunnel,
+}
+
+impl DataCopy {
+    /// Copies `data_dir` into `scratch` and starts the server, which requires mTLS like a member. Blocks while it copies.
+    pub async fn start(
+        data_dir: &Path,
+        scratch: &Path,
+        ca_key: &str,
+        installation: &Installation,
+    ) -> Result<DataCopy, DataCopyError> {
+        if !has_data(data_dir) {
+            return Err(DataCopyError::NoData(data_dir.to_owned()));
+        }
+        let original = DataDir::open(data_dir)?;
+        let copy = DataDir::open(&scratch.join("data"))?;
+        fs::create_dir(copy.path().join(DATA))?;
+        for entry in fs::read_dir(original.path().join(DATA))? {
+            let entry = entry?;
+            fs::copy(entry.path(), copy.path().join(DATA).join(entry.file_name()))?;
+        }
+        let client = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+        let tls = EnsembleTls::issue(&scratch.join("tls"), ca_key, client.ip())?;
+        let settings = Settings {
+            tick: Duration::from_secs(2),
+            snapshots: 3,
+            listens_everywhere: false,
+            is_secure: true,
+            others: tls.settings().into_iter().collect(),
+        };
+        let directory = copy.path().to_string_lossy();
+        let configuration = scratch.join("zoo.cfg");
+        fs::write(
+            &configuration,
+            settings.text(MemberSettings { data_dir: &directory, client: Some(client), members: None }),
+        )?;
+        let command = java::command(
+            &installation.java,
+            &installation.class_path,
+            &OPTIONS.map(str::to_owned),
+            &configuration,
+        );
+        let process = JavaProcess::start(command, Severity::Error).await?;
+        let target = move || Some(HostPort { host: client.ip().to_string(), port: client.port() });
+        Ok(DataCopy { process, tunnel: Tunnel::open(tls, target)? })
+    }
+
+    /// The address for clients in this process. It answers once the data is loaded.
+    pub fn address(&self) -> SocketAddr {
+        self.tunnel.address()
+    }
+
+    /// Waits until the server fails.
+    pub async fn ended(&mut self) -> DataCopyError {
+        DataCopyError::Exited(self.process.ended().await.description)
+    }
+}
