@@ -141,8 +141,11 @@ pub async fn addresses(marathon: &Marathon, app: &str) -> Vec<String> {
 }
 
 pub fn describe(address: &Address) -> String {
-    let Address { address: name, url, command, ip } = address;
+    let Address { address: name, url, command, ip, routed_to } = address;
     match (url.as_str(), command.as_str()) {
+        _ if !routed_to.is_empty() => {
+            format!("{name} is routed to {routed_to} instead (older, or a larger weight)")
+        }
         ("", "") if ip.is_empty() => format!("{name} within the cluster"),
         ("", "") => format!("{name} ({ip}) within the cluster"),
         ("", command) => format!("{name} through the gateway: {command}"),

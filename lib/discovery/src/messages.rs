@@ -127,6 +127,7 @@ fn task(task: &v1::Task) -> (TaskKey, Task) {
         agent: (&task.agent_id).into(),
         is_running: state == TaskState::Running,
         is_ending: state == TaskState::Killing,
+        requests_host_network: requests_host_network(task),
         // A task with a check counts as unhealthy until its first success.
         is_healthy: newest.and_then(|status| status.healthy).or(task.health_check.as_ref().map(|_| false)),
         host_ports: Ranges::from_pairs(ports.map(|range| (range.begin, range.end)).collect()),
@@ -135,6 +136,18 @@ fn task(task: &v1::Task) -> (TaskKey, Task) {
         labels,
     };
     (((&task.framework_id).into(), (&task.task_id).into()), row)
+}
+
+/// A task with an executor has the network of that executor, which is unknown here.
+fn requests_host_network(task: &v1::Task) -> bool {
+    use v1::container_info::docker_info::Network;
+    let has_own_network = task.container.as_ref().is_some_and(|container| {
+        let docker = container.docker.as_ref();
+        !container.network_infos.is_empty()
+            || docker
+                .is_some_and(|docker| docker.network() != Network::Host || !docker.port_mappings.is_empty())
+    });
+    task.executor_id.is_none() && !has_own_network
 }
 
 /// Mesos-DNS: a `DiscoveryInfo` without a name is ignored.
@@ -225,6 +238,7 @@ mod tests {
             published: None,
             is_running: true,
             is_ending: false,
+            requests_host_network: true,
             is_healthy: Some(false),
             host_ports: Ranges::one(1, 2),
             discovery: Some(Discovery { name: "a.b".to_owned(), ports: vec![port] }),

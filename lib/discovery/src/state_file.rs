@@ -100,6 +100,7 @@ mod tests {
             published: Some(Endpoint { status: EndpointStatus::Ready, host: [10, 0, 0, 1].into() }),
             is_running: true,
             is_ending: false,
+            requests_host_network: false,
             is_healthy: None,
             host_ports: Ranges::one(31_000, 31_001),
             discovery: None,

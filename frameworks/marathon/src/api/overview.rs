@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::Refusal;
 use super::admission::check_policy;
-use super::json::{addresses, dns_names, vip_ports};
+use super::json::{addresses, dns_names, mark_lost_addresses, vip_ports};
 use super::server::{Api, ApiRequest, ok};
 use crate::logic::{PathId, View};
 
@@ -28,6 +28,7 @@ impl Api {
             false => self.context.master.get("/virtual_addresses", MASTER_TIMEOUT).await.unwrap_or_default(),
         };
         let mut answer = addresses(&goal.spec, framework, gateway, &known);
+        mark_lost_addresses(&view, &id, &mut answer["addresses"]);
         answer["names"] = json!(dns_names(&id, &goal.spec, framework));
         Ok(ok(&answer))
     }

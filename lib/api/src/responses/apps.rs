@@ -153,6 +153,7 @@ crate::responses! {
         url: String,
         command: String,
         ip: String,
+        routed_to: String,
     }
 }
 

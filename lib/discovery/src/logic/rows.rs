@@ -41,6 +41,9 @@ pub struct Task {
     pub is_running: bool,
     /// Whether it is in TASK_KILLING.
     pub is_ending: bool,
+    /// Whether its own definition, which its workload policy has admitted, selects the host's network.
+    #[serde(default)]
+    pub requests_host_network: bool,
     /// Last result of its health check; none without one.
     pub is_healthy: Option<bool>,
     /// Ports of the agent's host that are allocated to the task.
@@ -143,6 +146,7 @@ mod tests {
             published: None,
             is_running: true,
             is_ending: false,
+            requests_host_network: false,
             is_healthy: None,
             host_ports: Ranges::from_pairs(vec![(31_000, 31_000), (31_007, 31_008)]),
             discovery: None,

@@ -24,6 +24,7 @@ fn directory() -> Directory {
         published: None,
         is_running: true,
         is_ending: false,
+        requests_host_network: false,
         is_healthy: None,
         host_ports: Ranges::one(31_000, 31_000),
         discovery: None,

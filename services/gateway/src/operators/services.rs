@@ -215,6 +215,7 @@ mod tests {
             published: None,
             is_running: true,
             is_ending: false,
+            requests_host_network: false,
             is_healthy: None,
             host_ports: Ranges::from_pairs(vec![(port, port + 1)]),
             discovery: None,

@@ -53,6 +53,7 @@ fn directory(leader: SocketAddr, app: SocketAddr) -> Directory {
         published: None,
         is_running: true,
         is_ending: false,
+        requests_host_network: false,
         is_healthy: None,
         host_ports: Ranges::one(app.port().into(), app.port().into()),
         discovery: None,

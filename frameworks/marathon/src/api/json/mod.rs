@@ -14,6 +14,7 @@ mod overview;
 mod pod_status;
 mod pods;
 mod queue;
+mod route_conflicts;
 mod stats;
 mod tasks;
 
@@ -24,3 +25,4 @@ pub(super) use deployments::steps_json;
 pub use events::light_event;
 pub use groups::GroupEmbed;
 pub use queue::Queue;
+pub use route_conflicts::mark_lost_addresses;

@@ -3,9 +3,10 @@
 //! Both route to a host port, and only to instances whose task status is healthy. So an exposed port gets a host port
 //! even if the definition requests none, and the agent runs the app's first health check.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::virtual_addresses;
+use routing::labels::{self, PortChoice};
 
 use super::{HealthCheck, Spec};
 
@@ -20,6 +21,16 @@ impl Spec {
     /// The TCP ports on which an instance with these host ports should listen, in its own network. Marathon gives each
     /// app a port by default, so a port counts only if it is fixed or exposed.
     pub(crate) fn served_ports(&self, host_ports: &[u16]) -> Vec<u16> {
+        // On the host's network, the gateway uses a port in Traefik's labels instead of the allocated ones.
+        let routes = labels::read(&self.labels, "").http.into_iter();
+        let fixed = routes.filter_map(|route| match route.port {
+            PortChoice::Number(number) if self.is_on_host_network() && !self.is_pod() => Some(number),
+            _ => None,
+        });
+        let fixed: BTreeSet<u16> = fixed.collect();
+        if !fixed.is_empty() {
+            return fixed.into_iter().collect();
+        }
         let definitions = self.port_definitions.iter().flatten().enumerate().map(|(index, one)| {
             let is_served = self.require_ports && one.port > 0 || exposes(&self.labels, &one.labels, index);
             (is_served && one.protocol.contains("tcp")).then_some(0)

@@ -17,6 +17,7 @@ fn task(name: &str, ip: u8, port: DiscoveryPort) -> (TaskKey, Task) {
         published: None,
         is_running: true,
         is_ending: false,
+        requests_host_network: false,
         is_healthy: None,
         host_ports: Ranges::default(),
         discovery: Some(Discovery { name: name.to_owned(), ports: vec![port] }),

@@ -46,6 +46,7 @@ fn task(name: &str) -> Task {
         published: None,
         is_running: true,
         is_ending: false,
+        requests_host_network: false,
         is_healthy: None,
         host_ports: Ranges::default(),
         discovery: None,

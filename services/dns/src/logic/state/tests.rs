@@ -50,6 +50,7 @@ fn task(id: &str, on: u8) -> (TaskKey, Task) {
         published: None,
         is_running: true,
         is_ending: false,
+        requests_host_network: false,
         is_healthy: None,
         host_ports: Default::default(),
         discovery: None,

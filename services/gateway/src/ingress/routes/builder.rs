@@ -59,6 +59,8 @@ pub(in crate::ingress) struct TableBuilder {
     group: String,
     /// Ports that apps may open.
     pub(in crate::ingress) allowed_ports: Ranges,
+    /// The gateway's own addresses. A route to one of them would be a loop.
+    pub(in crate::ingress) own_listeners: BTreeSet<SocketAddr>,
     apps: BTreeMap<AppId, App>,
     next_number: u64,
     instances: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
@@ -121,7 +123,11 @@ impl TableBuilder {
                 }
                 *used += routes;
             }
-            claims.add(&id.name, app.number, app.claims(tasks, directory, &mut instances));
+            claims.add(
+                &id.name,
+                app.number,
+                app.claims(tasks, directory, &self.own_listeners, &mut instances),
+            );
         }
         self.instances = instances.present;
         let conflicts: BTreeSet<String> = std::mem::take(&mut claims.conflicts).into_iter().collect();
@@ -237,6 +243,7 @@ impl App {
         &self,
         tasks: &[(&TaskKey, &Task)],
         directory: &Directory,
+        own_listeners: &BTreeSet<SocketAddr>,
         instances: &mut InstanceTable,
     ) -> AppClaims {
         let mut claims = AppClaims::default();
@@ -248,7 +255,8 @@ impl App {
                 let available =
                     own.iter().filter(|(_, task)| Some(directory.endpoint(task).status) == serving);
                 let instance = |(key, task): &(&TaskKey, &Task)| {
-                    let address = directory.address(task, port_index(task, port)?)?;
+                    let fixed = fixed_address(directory, task, port).filter(|at| !own_listeners.contains(at));
+                    let address = fixed.or_else(|| directory.address(task, port_index(task, port)?))?;
                     Some(instances.get(key, address))
                 };
                 available.filter_map(instance).collect()
@@ -301,6 +309,16 @@ fn add_paths(
             }
         }
     }
+}
+
+/// Traefik: on the host's network, the port in the label is used as it is. It need not be allocated to the task: a
+/// policy that allows this network lets the task reach all ports of the host anyway.
+fn fixed_address(directory: &Directory, task: &Task, port: &PortChoice) -> Option<SocketAddr> {
+    let PortChoice::Number(number) = port else { return None };
+    let host = directory.endpoint(task).host;
+    // The address alone proves nothing, since a custom executor may report any.
+    (task.requests_host_network && task.addresses.netinfo.contains(&host))
+        .then(|| SocketAddr::new(host, *number))
 }
 
 /// Position of a port among those of the task, for [`Task::endpoint`].

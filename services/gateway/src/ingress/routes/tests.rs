@@ -27,6 +27,7 @@ fn task(name: &str, port: u16, labels: &[(&str, &str)]) -> Task {
         published: None,
         is_running: true,
         is_ending: false,
+        requests_host_network: false,
         is_healthy: None,
         host_ports: Ranges::one(port.into(), u64::from(port) + 1),
         discovery: Some(Discovery { name: name.to_owned(), ports: ports.to_vec() }),
@@ -261,6 +262,21 @@ fn ports_are_chosen_by_index_number_or_name() {
     assert_eq!(found("8080"), "web 80");
     // No other port of the host can be reached.
     assert_eq!(found("5051"), "web ");
+}
+
+#[test]
+fn a_fixed_port_is_used_only_on_the_hosts_network() {
+    for (is_requested, port, expected) in
+        [(true, "9000", "web 9000"), (true, "80", "web "), (false, "9000", "web ")]
+    {
+        let mut web = task("web", 1000, &[("traefik.frontend.rule", "Host:a.b"), ("traefik.port", port)]);
+        web.addresses.netinfo = vec!["10.0.0.1".parse().unwrap()];
+        web.requests_host_network = is_requested;
+        let mut cluster = Cluster::new();
+        cluster.builder.own_listeners.insert("10.0.0.1:80".parse().unwrap());
+        cluster.add("1", web);
+        assert_eq!(cluster.found("a.b/"), expected, "{is_requested} {port}");
+    }
 }
 
 #[test]
