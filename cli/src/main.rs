@@ -17,7 +17,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use command_line::invocation::{CommandError, Invocation};
-use command_line::{flags, print};
+use command_line::{flags, logging, print};
 
 /// The C library's allocator locks across threads: the master's main loop frees what connection threads allocated, and
 /// would wait for milliseconds while such a thread is preempted. mimalloc has no such locks.
@@ -50,12 +50,12 @@ fn report(error: &CommandError) -> ExitCode {
             ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
         }
         CommandError::Usage(bad) => {
-            print::note(format_args!("tepui: {}", model::error_chain(bad)));
+            logging::print_fatal(model::error_chain(bad));
             ExitCode::from(2)
         }
         CommandError::Failed(error) if print::is_closed_pipe(error) => ExitCode::SUCCESS,
         CommandError::Failed(error) => {
-            print::note(format_args!("tepui: {error:#}"));
+            logging::print_fatal(format_args!("{error:#}"));
             let is_removed = error.downcast_ref().is_some_and(authority::ClusterError::is_removal);
             if is_removed { ExitCode::from(3) } else { ExitCode::FAILURE }
         }

@@ -61,7 +61,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let is_forced = flags.typed::<RemoveFlags>().force.get()?;
     let as_json = flags.json()?;
     let marathon = Connection::new(flags).marathon()?;
-    let membership = flags.context.as_ref().map(|_| ClusterApi::connect(flags)).transpose()?;
+    let membership = (flags.context.is_some() || flags.local_server.is_some())
+        .then(|| ClusterApi::connect(flags))
+        .transpose()?;
     with_master(flags, async |master| {
         let hosts: Vec<HostInfo> = match &membership {
             Some(cluster) => cluster.get("/cluster/hosts").await?,

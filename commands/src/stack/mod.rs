@@ -94,7 +94,7 @@ impl Clients {
         let marathon = connection.marathon()?;
         let chronos = connection.chronos()?;
         let master = marathon.registration(connection.optional_masters()?).await.map_err(failed)?.master;
-        let is_joined = flags.context.is_some();
+        let is_joined = flags.context.is_some() || flags.local_server.is_some();
         let is_chronos_optional = !is_joined && !flags.typed::<ChronosFlag>().chronos.is_given();
         Ok(Clients { marathon, chronos, master, is_joined, is_chronos_optional })
     }

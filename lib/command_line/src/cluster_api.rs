@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, bail};
-use authority::{HostKind, Layout, Membership, SERVER_DIR};
+use authority::{HostKind, Layout, Membership};
 use coordination::HostPort;
 use http::{Method, StatusCode};
 use http_client::{HttpClient, HttpRequest, HttpResponse};
@@ -20,7 +20,7 @@ use crate::print::{self, visible};
 model::flags! {
     pub struct ClusterApiFlags {
         /// On a server: its work directory, whose certificate then authenticates the command. Default without a
-        /// context: /var/lib/tepui/server.
+        /// context: that of the installed server, or /var/lib/tepui/server.
         work_dir: Option<PathBuf>,
         context: ContextFlag,
         json: JsonFlag,
@@ -49,7 +49,7 @@ impl ClusterApi {
                 "warning: this command doesn't use {source}; looking for a server on this host"
             ));
         }
-        let layout = Layout::new(work_dir.path().unwrap_or_else(|| SERVER_DIR.into()));
+        let layout = Layout::new(work_dir.path().unwrap_or_else(crate::local_server::server_dir));
         let remedy = "log in with `tepui login --join=TOKEN`, or run this as root on a server";
         let member = Membership::read(&layout).context(remedy).map_err(failed)?;
         let member = member.filter(|member| member.kind == HostKind::Server).ok_or_else(|| {

@@ -1,7 +1,8 @@
 //! Resolves the addresses, TLS settings and credentials of all clients, from the context or from flags.
 
+use authority::Ports;
 use client::{Chronos, MASTER_PREFIX, Marathon, Master, Masters, SchedulerClient, SchedulerLocator};
-use coordination::{MasterLocator, MasterLocatorError};
+use coordination::{HostPort, MasterLocator, MasterLocatorError};
 use http_client::HttpClient;
 use model::flags::Setting;
 use security::credentials::{Credential, read_one};
@@ -83,24 +84,47 @@ impl Connection<'_> {
     }
 
     pub fn marathon(self) -> Result<Marathon, CommandError> {
-        self.scheduler("Marathon", "/marathon", &self.flags.typed::<MarathonFlag>().marathon).map(Marathon)
+        self.scheduler(
+            "Marathon",
+            "/marathon",
+            |ports| ports.marathon,
+            &self.flags.typed::<MarathonFlag>().marathon,
+        )
+        .map(Marathon)
     }
 
     pub fn chronos(self) -> Result<Chronos, CommandError> {
-        self.scheduler("Chronos", "/service/chronos", &self.flags.typed::<ChronosFlag>().chronos).map(Chronos)
+        self.scheduler(
+            "Chronos",
+            "/service/chronos",
+            |ports| ports.chronos,
+            &self.flags.typed::<ChronosFlag>().chronos,
+        )
+        .map(Chronos)
     }
 
-    /// `prefix` is the scheduler's path at a gateway.
+    /// `prefix` is the scheduler's path at a gateway, and `port` selects its port on a server.
     fn scheduler(
         self,
         name: &'static str,
         prefix: &'static str,
+        port: fn(&Ports) -> u16,
         flag: &Setting<String>,
     ) -> Result<SchedulerClient, CommandError> {
         let warn = |warning: &str| print::note(warning);
         if let Some(context) = &self.flags.context {
             let locator = SchedulerLocator::At(vec![context.gateway()]);
             return Ok(SchedulerClient::new(name, self.http()?.with_prefix(prefix), locator, None, warn));
+        }
+        if let Some(server) = &self.flags.local_server {
+            let address = HostPort { host: server.master.host.clone(), port: port(&server.ports) };
+            return Ok(SchedulerClient::new(
+                name,
+                self.http()?,
+                SchedulerLocator::At(vec![address]),
+                None,
+                warn,
+            ));
         }
         let default = flag.default_text();
         let expected =

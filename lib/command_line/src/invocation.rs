@@ -183,8 +183,6 @@ impl Invocation {
                 block_on(async { context.refresh(credentials).await.map_err(failed) })?;
             }
             flags.context = context;
-        }
-        if command == "task" {
             flags.local_server = LocalServer::find(&flags);
         }
         Ok(flags)

@@ -53,7 +53,7 @@ pub fn of_scheduler(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
 }
 
 /// A variable's name and value; no value if only a shell could evaluate it.
-type Variable = (String, Option<String>);
+pub type Variable = (String, Option<String>);
 
 /// Reads a file such as `/etc/default/marathon`, with variables for the start scripts of the packages. A missing file
 /// is not an error, and neither is one for root alone: systemd reads it and passes its variables on.

@@ -11,7 +11,7 @@ pub mod flags;
 pub mod group;
 pub mod input;
 pub mod invocation;
-mod legacy_arguments;
+pub mod legacy_arguments;
 pub mod local_server;
 pub mod logging;
 pub mod names;

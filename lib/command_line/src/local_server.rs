@@ -1,20 +1,27 @@
-//! Lets root on a server inspect tasks without logging in. Commands that create workloads still need a user, who owns
-//! them.
+//! Lets root on a server use the client commands without logging in.
 
 use std::net::TcpStream;
+use std::path::PathBuf;
 
-use authority::{HostKind, Layout, Membership, SERVER_DIR};
+use authority::{HostKind, Layout, Membership, Ports, SERVER_DIR};
 use coordination::HostPort;
 use http_client::HttpClient;
 
 use crate::connection::{ConnectionFlags, MasterFlag};
 use crate::context::bypassing_address;
-use crate::flags::Flags;
+use crate::flags::{Flags, clean};
+
+/// The work directory of the server on this host: the one that `--install` has stored, or the default.
+pub fn server_dir() -> PathBuf {
+    let installed = std::fs::read_to_string("/etc/tepui/server/work_dir");
+    installed.as_deref().map_or(SERVER_DIR, clean).into()
+}
 
 /// A master of this host's cluster, and a client that authenticates as the server on this host.
 #[derive(Debug)]
 pub struct LocalServer {
     pub(crate) master: HostPort,
+    pub(crate) ports: Ports,
     pub(crate) client: HttpClient,
 }
 
@@ -28,16 +35,16 @@ impl LocalServer {
         if has_cluster || credential.is_given() || token_file.is_given() {
             return None;
         }
-        let member = Membership::read(&Layout::new(SERVER_DIR)).ok()??;
+        let member = Membership::read(&Layout::new(server_dir())).ok()??;
         // A master at the default address, such as that of `tepui dev`, takes precedence. If the server's master
         // was moved, that port belongs to another program.
-        let is_moved = member.view.settings.ports.master != authority::Ports::default().master;
+        let is_moved = member.view.settings.ports.master != Ports::default().master;
         if member.kind != HostKind::Server || !is_moved && TcpStream::connect(master.text()).is_ok() {
             return None;
         }
         // With ZooKeeper each server has a master, which redirects to the leader.
         let host = member.view.storage.embedded_server().unwrap_or(member.address).to_string();
         let master = HostPort { host, port: member.view.settings.ports.master };
-        Some(LocalServer { master, client: member.client().ok()? })
+        Some(LocalServer { master, ports: member.view.settings.ports, client: member.client().ok()? })
     }
 }

@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 use std::io::{self, Write};
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::reload::Handle;
 use tracing_subscriber::{EnvFilter, reload};
 
@@ -29,7 +30,7 @@ pub fn start(format: &str, level: Level) -> Result<(), String> {
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(coloured)
-        .with_writer(move || OneLine { coloured })
+        .with_writer(OneLine { coloured, prefix: "" })
         .log_internal_errors(false);
     let started = match format {
         "text" => {
@@ -47,10 +48,45 @@ pub fn start(format: &str, level: Level) -> Result<(), String> {
     started.map_err(|error| format!("failed to initialize logging: {error}"))
 }
 
+/// The prefix from which the journal takes a line's priority. Empty unless standard error is the journal.
+fn priority_prefix(level: tracing::Level) -> &'static str {
+    // Children inherit the variable even if their output is redirected.
+    static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
+        let own = rustix::fs::fstat(io::stderr()).map(|file| format!("{}:{}", file.st_dev, file.st_ino));
+        own.is_ok_and(|own| std::env::var("JOURNAL_STREAM") == Ok(own))
+    });
+    match level {
+        _ if !*IS_JOURNAL => "",
+        tracing::Level::ERROR => "<3>",
+        tracing::Level::WARN => "<4>",
+        tracing::Level::INFO => "<6>",
+        _ => "<7>",
+    }
+}
+
+/// Prints the error with which the program exits.
+pub fn print_fatal(error: impl std::fmt::Display) {
+    crate::print::note(format_args!("{}tepui: {error}", priority_prefix(tracing::Level::ERROR)));
+}
+
 /// Writes each event as one line. Events contain names and messages from frameworks, tasks and agents, which must not be
 /// able to forge log lines.
+#[derive(Clone, Copy)]
 struct OneLine {
     coloured: bool,
+    prefix: &'static str,
+}
+
+impl MakeWriter<'_> for OneLine {
+    type Writer = OneLine;
+
+    fn make_writer(&self) -> OneLine {
+        *self
+    }
+
+    fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> OneLine {
+        OneLine { prefix: priority_prefix(*event.level()), ..*self }
+    }
 }
 
 impl Write for OneLine {
@@ -60,7 +96,7 @@ impl Write for OneLine {
 
     /// The library writes each event in one call, including its newline.
     fn write_all(&mut self, event: &[u8]) -> io::Result<()> {
-        io::stderr().write_all(&on_one_line(event, self.coloured))
+        io::stderr().write_all(&[self.prefix.as_bytes(), &*on_one_line(event, self.coloured)].concat())
     }
 
     fn flush(&mut self) -> io::Result<()> {
