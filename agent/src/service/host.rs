@@ -96,15 +96,21 @@ pub(super) fn own_runtime_dir(
     symlink(&work_dir, &link).map_err(failed("create", &link))
 }
 
+/// The parent cgroups that the containers of a runtime directory may have.
+pub fn cgroups_roots(runtime_dir: &Path) -> Vec<String> {
+    let known = fs::read_to_string(runtime_dir.join(CGROUPS_ROOTS_FILE));
+    // Earlier versions wrote no file, and nearly all used the default.
+    known.as_deref().unwrap_or("mesos").lines().map(str::to_owned).collect()
+}
+
 /// Adds `current` to the recorded parent cgroups, and returns the others: after a change of `--cgroups_root`,
 /// containers stay in their old cgroup.
 pub(super) fn earlier_cgroups_roots(runtime_dir: &Path, current: &str) -> Result<Vec<String>, AgentError> {
     let path = runtime_dir.join(CGROUPS_ROOTS_FILE);
-    // Earlier versions wrote no file, and nearly all used the default.
-    let known = fs::read_to_string(&path).unwrap_or_else(|_| "mesos\n".to_owned());
-    let mut roots: Vec<String> = known.lines().map(str::to_owned).collect();
+    let mut roots = cgroups_roots(runtime_dir);
     if !roots.iter().any(|root| root == current) {
-        fs::write(&path, format!("{known}{current}\n")).map_err(failed("write", &path))?;
+        roots.push(current.to_owned());
+        fs::write(&path, roots.join("\n") + "\n").map_err(failed("write", &path))?;
     }
     roots.retain(|root| root != current);
     Ok(roots)

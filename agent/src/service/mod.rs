@@ -32,7 +32,7 @@ pub(crate) use disk::DiskUsage;
 pub(crate) use driver::{Handle, LaunchError};
 pub(crate) use executors::{CallRefusal, ExecutorAccess, ExecutorCall, ExecutorEvents, ExecutorStreams};
 pub(crate) use grants::AgentPolicy;
-pub use host::lock_runtime_dir;
+pub use host::{cgroups_roots, lock_runtime_dir};
 pub(crate) use image_sharing::ImageSharing;
 pub use paths::Paths;
 pub(crate) use sessions::{ContainerInput, InputError, Output, Sessions};

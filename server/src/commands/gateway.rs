@@ -25,12 +25,14 @@ pub fn describe(command: Command) -> Command {
 
 /// Runs the gateway until a signal arrives.
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    gateway::sockets::inherit();
     let flags = invocation.flags(&TABLE, matches, Level::Service)?;
     provide_tls();
     raise_open_files();
     command_line::process::forbid_core_files();
     let own: gateway::Flags = flags.typed();
     let config = Config::from_flags(&own, Connection::new(&flags).http()?)?;
+    gateway::sockets::close_obsolete(&own.ingress);
     process::run(|| {
         Ok(process::Config {
             gateway: Some(console::with_gateway_console(config, &own)?),

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::net::sockopt;
@@ -28,13 +29,13 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A listening socket, and the load balancers in front of it.
 #[derive(Debug)]
 pub struct Listener {
-    pub socket: TcpListener,
+    pub socket: Arc<TcpListener>,
     pub proxy_protocol: ProxyProtocol,
 }
 
 impl From<TcpListener> for Listener {
     fn from(socket: TcpListener) -> Listener {
-        Listener { socket, proxy_protocol: ProxyProtocol::default() }
+        Listener { socket: Arc::new(socket), proxy_protocol: ProxyProtocol::default() }
     }
 }
 
@@ -52,6 +53,10 @@ fn bind(ip: IpAddr, port: u16, send_buffer: Option<u32>) -> io::Result<TcpListen
     let socket = if ip.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // A restarted server must not wait for the connections of the former process.
     socket.set_reuseaddr(true)?;
+    if ip.is_ipv6() {
+        // `::` includes IPv4, whatever net.ipv6.bindv6only says.
+        sockopt::set_ipv6_v6only(&socket, false)?;
+    }
     // Accepted connections inherit these options.
     if let Some(size) = send_buffer {
         socket.set_send_buffer_size(size)?;

@@ -23,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::body;
 use connection::{ConnectionSettings, serve_connection};
@@ -34,6 +35,10 @@ pub use listener::{Listener, listen, listen_for_browsers, notice_lost_peer};
 pub use proxy_protocol::ProxyProtocol;
 pub use request_body::RequestBody;
 pub use workers::Workers;
+
+/// Time for a public client that connected just before a shutdown to send its request. hyper closes a connection
+/// without one, and clients retry only on reused connections.
+const NEW_CLIENT_GRACE: Duration = Duration::from_secs(1);
 
 /// Limit and timeouts of a server's connections.
 #[derive(Clone, Copy, Debug)]
@@ -131,6 +136,7 @@ pub async fn serve_on<H, F, B>(
     let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
     let mut end = pin!(end);
+    let mut last_accept = Instant::now();
     loop {
         let (stream, peer) = tokio::select! {
             biased;
@@ -139,9 +145,11 @@ pub async fn serve_on<H, F, B>(
             accepted = listener::accept(&listener, &table) => accepted,
         };
         let permit = tokio::select! {
-            () = &mut end => break,
+            biased;
             permit = table.permit() => permit,
+            () = &mut end => break,
         };
+        last_accept = Instant::now();
         let (runtime, place) = workers.least_busy().unzip();
         let Ok(accepted) = Accepted::new(stream, runtime.is_some()) else { continue };
         let (table, handler, watcher) = (table.clone(), handler.clone(), graceful.watcher());
@@ -169,6 +177,10 @@ pub async fn serve_on<H, F, B>(
         }
     }
     drop(listener);
+    if limits.clients == Clients::Public {
+        let closed = async { while connections.join_next().await.is_some() {} };
+        let _ = tokio::time::timeout_at(last_accept + NEW_CLIENT_GRACE, closed).await;
+    }
     table.end();
     let finished = async {
         graceful.shutdown().await;

@@ -12,8 +12,8 @@ model::flags! {
         ingress_http_port | visitors_http_port: Option<u16>,
         /// HTTPS ingress port, usually 443; 0 picks a free port. Default: closed.
         ingress_https_port | visitors_https_port: Option<u16>,
-        /// IP address of the ingress ports.
-        ingress_address | visitors_address: IpAddr = "0.0.0.0",
+        /// IP address of the ingress ports: :: for all IPv4 and IPv6 addresses, 0.0.0.0 for IPv4 only.
+        ingress_address | visitors_address: IpAddr = "::",
         /// Route only to apps that have this group in their label HAPROXY_GROUP; * selects all.
         ingress_group | visitors_group: String = "external",
         /// Ports that apps may open as their service port or by their label HAPROXY_0_PORT, such as 6379,10000-10100.
@@ -21,7 +21,8 @@ model::flags! {
         ingress_tcp_ports | visitors_tcp_ports: Option<String>,
         /// Connections from --trusted_proxies to the ingress ports begin with a PROXY protocol header, version 1 or 2.
         ingress_proxy_protocol | visitors_proxy_protocol: bool,
-        /// Time for in-flight requests and connections on the ingress ports to finish after SIGTERM.
+        /// Time for in-flight requests and connections on the ingress ports to finish after SIGTERM. New clients are
+        /// served meanwhile.
         ingress_drain_timeout | visitors_drain_timeout: Duration = "30secs",
         /// Directory with PEM certificates and keys, selected by host name (SNI). Files may have any name and
         /// are reloaded when they change. /etc/letsencrypt/live works as is.

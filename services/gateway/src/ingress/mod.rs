@@ -22,6 +22,7 @@ mod login;
 mod routes;
 mod servers;
 mod settings;
+pub mod sockets;
 mod sticky;
 mod tcp;
 #[cfg(test)]
@@ -39,7 +40,7 @@ use instant_acme::ChallengeType;
 use routing::labels;
 use security::ServerTls;
 use serving::metrics::{Descriptions, Snapshot};
-use serving::server::{ProxyProtocol, listen_for_browsers};
+use serving::server::ProxyProtocol;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -50,7 +51,7 @@ use certificates::{CertificateStore, DirError, Issuer, server_config};
 use handler::{Counters, Handler};
 use login::BasicAuthChecker;
 use routes::{RoutingTable, TableBuilder};
-use servers::Servers;
+use servers::{Generation, Servers};
 use tcp::TcpPorts;
 
 pub(crate) use acme::ChallengeRelay;
@@ -68,8 +69,10 @@ pub(crate) const METRICS: &Descriptions = &[
     ("gateway/visitors/server_errors", "Ingress responses with a 5xx status, from apps or from the gateway."),
 ];
 
-/// Interval at which a drain checks for open WebSockets.
-const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which a drain checks for open connections.
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Time for the last requests, during which no connection is accepted.
+const LAST_REQUESTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval at which the routing table is rebuilt even without a change, to expire the routes of removed
 /// apps.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(60);
@@ -103,8 +106,10 @@ pub(crate) struct Ingress {
     /// The ports that containers can reach.
     pub(crate) listeners: Listeners,
     pub(crate) metrics: IngressMetrics,
-    /// Dropping it starts the drain of all servers.
+    /// Dropping it makes all servers stop accepting.
     stop: watch::Sender<()>,
+    generation: watch::Sender<Generation>,
+    is_drained: bool,
     servers: JoinSet<()>,
     parts: JoinSet<()>,
     proxy: ReverseProxy,
@@ -140,6 +145,7 @@ impl Ingress {
         relay: Option<ChallengeRelay>,
         directory: watch::Receiver<Directory>,
     ) -> Result<Ingress, IngressError> {
+        let is_restart = sockets::has_inherited();
         let http = settings.http_port.map(|port| open("ingress_http_port", settings.ip, port)).transpose()?;
         let https =
             settings.https_port.map(|port| open("ingress_https_port", settings.ip, port)).transpose()?;
@@ -148,6 +154,10 @@ impl Ingress {
         let tls = https.is_some().then(|| start_tls(&settings, relay, &routes, &mut parts)).transpose()?;
         let mut builder = TableBuilder::new(settings.group);
         builder.allowed_ports = settings.tcp_ports;
+        let own = serving::address::own_addresses();
+        let ports = settings.http_port.into_iter().chain(settings.https_port);
+        builder.own_listeners =
+            ports.flat_map(|port| own.iter().map(move |ip| SocketAddr::from((*ip, port)))).collect();
         parts.spawn(follow_directory(directory, builder, tables));
         let addresses = [&http, &https].map(|port| port.as_ref().map(|(_, address)| *address));
         let counters = Arc::new(Counters::default());
@@ -165,7 +175,8 @@ impl Ingress {
             false => ProxyProtocol::default(),
         };
         let drain_timeout = settings.drain_timeout;
-        let shared = Servers { handler, proxy_protocol, drain_timeout };
+        let (generation, current) = watch::channel(Generation::default());
+        let shared = Servers { handler, proxy_protocol, drain_timeout, generation: current, is_restart };
         let mut servers = JoinSet::new();
         let (stop, stopped) = watch::channel(());
         let tcp = TcpPorts::new(settings.ip, shared.clone());
@@ -182,10 +193,21 @@ impl Ingress {
         }
         let ports = [(http, None), (second, None), (https, tls.map(|tls| tls.server))];
         for (listener, tls) in ports.into_iter().filter_map(|(port, tls)| Some((port?.0, tls))) {
-            servers.spawn(shared.clone().serve(listener, tls, None, stopped.clone()));
+            servers.spawn(shared.clone().serve(Arc::new(listener), tls, None, stopped.clone()));
         }
         let metrics = IngressMetrics { routes, counters };
-        Ok(Ingress { addresses, listeners, metrics, stop, servers, parts, proxy, drain_timeout })
+        Ok(Ingress {
+            addresses,
+            listeners,
+            metrics,
+            stop,
+            generation,
+            is_drained: false,
+            servers,
+            parts,
+            proxy,
+            drain_timeout,
+        })
     }
 
     /// The bound addresses for HTTP and HTTPS, with their actual ports.
@@ -202,16 +224,28 @@ impl Ingress {
         }
     }
 
-    /// Closes the ports. Running requests, WebSockets and TCP connections may finish within the drain timeout.
-    pub(crate) async fn stop(mut self) {
-        drop(self.stop);
-        let drained = async {
-            while self.servers.join_next().await.is_some() {}
-            while self.proxy.statistics().upgrades > 0 {
+    /// Gives open requests, WebSockets and TCP connections the drain timeout to finish. New clients are served
+    /// meanwhile, so it waits for those too, until only short requests are left.
+    pub(crate) async fn drain(&mut self) {
+        let start = Instant::now();
+        while !self.is_drained {
+            let round = Instant::now();
+            let former = self.generation.send_replace(Generation::default());
+            while (Arc::strong_count(&former) > 1 || self.proxy.statistics().upgrades > 0)
+                && start.elapsed() < self.drain_timeout
+            {
                 tokio::time::sleep(DRAIN_CHECK_INTERVAL).await;
             }
-        };
-        if tokio::time::timeout(self.drain_timeout, drained).await.is_err() {
+            self.is_drained = round.elapsed() < LAST_REQUESTS_TIMEOUT / 2;
+        }
+    }
+
+    /// Drains the ports, and closes them unless systemd holds them.
+    pub(crate) async fn stop(mut self) {
+        self.drain().await;
+        drop(self.stop);
+        let drained = async { while self.servers.join_next().await.is_some() {} };
+        if tokio::time::timeout(LAST_REQUESTS_TIMEOUT.min(self.drain_timeout), drained).await.is_err() {
             tracing::warn!("closing the connections that did not finish within --ingress_drain_timeout");
         }
     }
@@ -219,7 +253,7 @@ impl Ingress {
 
 fn open(flag: &'static str, ip: IpAddr, port: u16) -> Result<(TcpListener, SocketAddr), IngressError> {
     let refused = |source| IngressError::Listen { flag, address: (ip, port).into(), source };
-    let listener = listen_for_browsers(ip, port).map_err(refused)?;
+    let listener = sockets::open(ip, port).map_err(refused)?;
     let address = listener.local_addr().map_err(refused)?;
     tracing::info!(%address, "listening for ingress traffic (--{flag})");
     Ok((listener, address))

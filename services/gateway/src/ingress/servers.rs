@@ -11,11 +11,17 @@ use serving::server::{
 };
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use super::handler::Handler;
 
 /// Maximum connections per port.
 const MAX_CONNECTIONS: usize = 16_384;
+/// Maximum time for which clients that connected during a restart wait for the first routing table.
+const ROUTES_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Held by the connections that were accepted in one period. A drain waits for them while the next ones are served.
+pub(super) type Generation = Arc<()>;
 
 /// State shared by the servers of all ports.
 #[derive(Clone)]
@@ -23,19 +29,52 @@ pub(super) struct Servers {
     pub(super) handler: Arc<Handler>,
     pub(super) proxy_protocol: ProxyProtocol,
     pub(super) drain_timeout: Duration,
+    pub(super) generation: watch::Receiver<Generation>,
+    /// Whether the sockets are those of a previous process.
+    pub(super) is_restart: bool,
 }
 
 impl Servers {
     /// Serves a port until the sender of `stop` is dropped, then drains it. `own_port` is its number if it
     /// belongs to a single app.
     pub(super) async fn serve(
-        self,
-        socket: TcpListener,
+        mut self,
+        socket: Arc<TcpListener>,
         tls: Option<ServerTls>,
         own_port: Option<u16>,
         mut stop: watch::Receiver<()>,
     ) {
-        let Servers { handler, proxy_protocol, drain_timeout } = self;
+        if self.is_restart {
+            let mut routes = self.handler.routes.clone();
+            let known = async { _ = routes.wait_for(|table| table.is_known).await };
+            let _ = tokio::time::timeout(ROUTES_TIMEOUT, known).await;
+        }
+        let mut generations = JoinSet::new();
+        loop {
+            let generation = self.generation.borrow_and_update().clone();
+            let serving = self.clone().serve_generation(socket.clone(), tls.clone(), own_port, stop.clone());
+            generations.spawn(async move {
+                serving.await;
+                drop(generation);
+            });
+            tokio::select! {
+                _ = stop.changed() => break,
+                Some(Err(_)) = generations.join_next() => break,
+                Ok(()) = self.generation.changed() => {}
+            }
+        }
+        drop(socket);
+        while generations.join_next().await.is_some() {}
+    }
+
+    async fn serve_generation(
+        self,
+        socket: Arc<TcpListener>,
+        tls: Option<ServerTls>,
+        own_port: Option<u16>,
+        mut stop: watch::Receiver<()>,
+    ) {
+        let Servers { handler, proxy_protocol, drain_timeout, mut generation, .. } = self;
         let limits = ServerLimits {
             connections: MAX_CONNECTIONS,
             last_requests: drain_timeout,
@@ -54,7 +93,12 @@ impl Servers {
                 response
             })
         };
-        let stopped = async move { _ = stop.changed().await };
+        let stopped = async move {
+            tokio::select! {
+                _ = stop.changed() => {}
+                _ = generation.changed() => {}
+            }
+        };
         serve_on(workers, Listener { socket, proxy_protocol }, tls, limits, answer, stopped).await;
     }
 }

@@ -65,6 +65,11 @@ impl IngressSettings {
             settings.http_port.is_some() || settings.https_port.is_some() || !settings.tcp_ports.is_empty();
         Ok(has_ports.then_some(settings))
     }
+
+    pub(super) fn has_port(&self, port: u16) -> bool {
+        [self.http_port, self.https_port].contains(&Some(port))
+            || self.tcp_ports.contains(&Ranges::one(port.into(), port.into()))
+    }
 }
 
 fn tcp_ports(flags: &IngressFlags) -> Result<Ranges, BadFlag> {

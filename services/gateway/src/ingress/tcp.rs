@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serving::server::{ProxyProtocol, listen_for_browsers};
+use serving::server::ProxyProtocol;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -16,13 +16,14 @@ use tokio::time::{sleep, timeout};
 
 use super::routes::{Route, RoutingTable};
 use super::servers::Servers;
+use super::sockets;
 
 /// Maximum concurrent connections, and the length of the accept queue.
 const MAX_CONNECTIONS: usize = 10_000;
 const QUEUE_SIZE: usize = 64;
 /// Timeout for the connection to an instance.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Retry interval for a port that is in use, possibly still by its previous listener.
+/// Retry interval for a port that is in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after `accept` has failed for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -41,8 +42,9 @@ pub(super) struct TcpPorts {
 
 struct OpenPort {
     is_tcp: bool,
-    /// Dropping it closes the port.
-    _stop: watch::Sender<()>,
+    socket: Arc<TcpListener>,
+    /// Dropping it stops the accepting.
+    stop: watch::Sender<()>,
 }
 
 /// An accepted connection with its port and peer.
@@ -82,7 +84,12 @@ impl TcpPorts {
                     // In HTTP mode the route may have restrictions, which a raw connection would bypass.
                     let route = routes.borrow().tcp.get(&port).filter(|route| route.options.is_tcp).cloned();
                     if let Some(route) = route.filter(|_| connections.len() < MAX_CONNECTIONS) {
-                        connections.spawn(pass_on(stream, peer, self.servers.proxy_protocol.clone(), route));
+                        let generation = self.servers.generation.borrow().clone();
+                        let passing = pass_on(stream, peer, self.servers.proxy_protocol.clone(), route);
+                        connections.spawn(async move {
+                            passing.await;
+                            drop(generation);
+                        });
                     }
                     continue;
                 }
@@ -91,6 +98,10 @@ impl TcpPorts {
             }
             let table = routes.borrow_and_update().clone();
             self.update(&table, &sender);
+            if table.is_known {
+                // Their apps were removed during the restart.
+                sockets::close_inherited(|_| true);
+            }
             if !self.numbers.borrow().iter().eq(self.open.keys()) {
                 self.numbers.send_replace(self.open.keys().copied().collect());
             }
@@ -102,14 +113,19 @@ impl TcpPorts {
     }
 
     fn update(&mut self, table: &RoutingTable, accepted: &mpsc::Sender<Accepted>) {
-        self.open.retain(|port, open| {
-            table.tcp.get(port).is_some_and(|route| route.options.is_tcp == open.is_tcp)
-        });
+        for (port, open) in std::mem::take(&mut self.open) {
+            if table.tcp.get(&port).is_some_and(|route| route.options.is_tcp == open.is_tcp) {
+                self.open.insert(port, open);
+            } else {
+                drop(open.stop);
+                sockets::close(open.socket);
+            }
+        }
         self.refused.retain(|port| table.tcp.contains_key(port));
         for (&port, route) in &table.tcp {
             let Entry::Vacant(entry) = self.open.entry(port) else { continue };
-            let listener = match listen_for_browsers(self.ip, port) {
-                Ok(listener) => listener,
+            let listener = match sockets::open(self.ip, port) {
+                Ok(listener) => Arc::new(listener),
                 Err(error) => {
                     if self.refused.insert(port) {
                         tracing::warn!(port, app = route.app, "can't open a port for an app: {error}");
@@ -120,13 +136,14 @@ impl TcpPorts {
             tracing::info!(port, app = route.app, "opened a port for an app");
             self.refused.remove(&port);
             let (stop, mut stopped) = watch::channel(());
-            entry.insert(OpenPort { is_tcp: route.options.is_tcp, _stop: stop });
+            entry.insert(OpenPort { is_tcp: route.options.is_tcp, socket: listener.clone(), stop });
             if route.options.is_tcp {
                 let accepting = accept(port, listener, accepted.clone());
                 self.listeners.spawn(async move {
                     tokio::select! {
-                        () = accepting => {}
+                        biased;
                         _ = stopped.changed() => {}
+                        () = accepting => {}
                     }
                 });
             } else {
@@ -136,7 +153,7 @@ impl TcpPorts {
     }
 }
 
-async fn accept(port: u16, listener: TcpListener, accepted: mpsc::Sender<Accepted>) {
+async fn accept(port: u16, listener: Arc<TcpListener>, accepted: mpsc::Sender<Accepted>) {
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {

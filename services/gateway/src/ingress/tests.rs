@@ -119,6 +119,7 @@ impl Cluster {
             published: None,
             is_running: true,
             is_ending: false,
+            requests_host_network: false,
             is_healthy: Some(true),
             host_ports: Ranges::one(app.port.into(), app.port.into()),
             discovery: Some(Discovery { name: "web".to_owned(), ports: vec![port] }),
@@ -267,7 +268,7 @@ async fn proxy_protocol_gives_the_client_address_on_all_ports() {
 }
 
 #[tokio::test]
-async fn a_half_closed_client_gets_its_response_during_a_drain() {
+async fn a_drain_serves_new_clients_until_a_half_closed_one_has_its_response() {
     let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
     let server = start_raw_server(move |_, stream| {
         sender.send(stream).unwrap();
@@ -282,10 +283,13 @@ async fn a_half_closed_client_gets_its_response_during_a_drain() {
     client.shutdown().await.unwrap();
     let mut app = requests.recv().await.unwrap();
     assert!(read_until(&mut app, "\r\n\r\n").await.starts_with("OPTIONS * "));
+    let mut idle = TcpStream::connect(address).await.unwrap();
+    idle.write_all(b"GET / HTTP/1.1\r\nHost: other.example\r\n\r\n").await.unwrap();
+    read_until(&mut idle, "HTTP/1.1 404 ").await;
     let stopping = tokio::spawn(cluster.ingress.stop());
-    while TcpStream::connect(address).await.is_ok() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    // The drain has begun when idle connections are closed.
+    idle.read_to_end(&mut Vec::new()).await.unwrap();
+    assert!(get(TcpStream::connect(address).await.unwrap(), "other.example", "/").await.starts_with("404 "));
     app.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
     read_until(&mut client, "HTTP/1.1 204 ").await;
     stopping.await.unwrap();

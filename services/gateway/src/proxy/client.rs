@@ -23,7 +23,7 @@ pub(crate) struct ClientInfo {
 impl From<&ConnectionHandle> for ClientInfo {
     fn from(connection: &ConnectionHandle) -> ClientInfo {
         let is_encrypted = *connection.tls_peer() != TlsPeer::Unknown;
-        ClientInfo { address: connection.peer().ip(), is_encrypted, proxy: None }
+        ClientInfo { address: connection.peer().ip().to_canonical(), is_encrypted, proxy: None }
     }
 }
 

@@ -171,6 +171,13 @@ impl Gateway {
         GatewayError::Ended
     }
 
+    /// The first part of [`Gateway::stop`], during which all ports keep serving.
+    pub async fn drain(&mut self) {
+        if let Some(ingress) = &mut self.ingress {
+            ingress.drain().await;
+        }
+    }
+
     /// Stops the gateway. In-flight ingress requests get `--ingress_drain_timeout` to finish.
     pub async fn stop(mut self) {
         drop(self.end);
