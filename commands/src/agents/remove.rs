@@ -20,14 +20,15 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{agent_argument, agent_of, call, check, choose, search};
-use crate::{reservation, volume};
+use crate::reservation;
+use crate::volume::named::Records;
 
 model::flags! {
     pub struct RemoveFlags {
         master: connection::MasterFlag,
         marathon: connection::MarathonFlag,
         /// Remove the agent even if it has tasks or volumes. The tasks are killed, and apps continue elsewhere
-        /// with empty volumes.
+        /// with empty persistent volumes. Named volumes are waited for until `tepui volume forget`.
         force: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
@@ -85,6 +86,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if !volumes.is_empty() {
             text += &format!("; the data of these volumes remains on its disk:{}", list(&volumes));
         }
+        if volumes.iter().any(|one| one.volume.starts_with('/')) {
+            text += "\nWorkloads wait for their named volumes; `tepui volume forget` lets them start over.";
+        }
         let id = agent.map(|agent| agent.id);
         let result = json!({"id": id, "host": host, "state": "removed", "volumes": volumes});
         Ok(print::result(as_json, &result, &text)?)
@@ -130,8 +134,8 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
     Ok(Target { agent: Some(agent), host: host.cloned() })
 }
 
-/// The master knows the volumes of registered agents, and Marathon those of its apps, even on a lost agent. Only
-/// the agent itself knows its named volumes.
+/// The master knows all named volumes and the persistent ones of registered agents. Marathon knows those of its apps, even
+/// on a lost agent.
 async fn fetch_volumes(
     master: &Master,
     marathon: &Marathon,
@@ -157,12 +161,18 @@ async fn fetch_volumes(
             volumes.push(Volume { volume, app: None });
         }
     }
-    if agent.registration.is_some() {
-        match async { volume::paths_on(&master.agent(&agent.id).await?).await }.await {
-            Ok(paths) => volumes.extend(paths.into_iter().map(|volume| Volume { volume, app: None })),
-            Err(error) => print::note(visible(&format!("the agent's named volumes are unknown: {error:#}"))),
-        }
-    }
+    let records = Records::fetch(master).await?;
+    ensure!(
+        is_forced || !records.list.unlisted.contains_key(&agent.id),
+        "the named volumes of {} are unknown; start its agent, or give --force to remove it anyway",
+        visible(&agent.hostname)
+    );
+    volumes.extend(
+        records
+            .all()
+            .filter(|record| record.agent_id == agent.id)
+            .map(|record| Volume { volume: record.path.clone(), app: None }),
+    );
     Ok(volumes)
 }
 

@@ -1,11 +1,6 @@
 //! `--volume` and `--image_volume` of `tepui run`: paths of the agent's host, named volumes and images.
 
-use std::collections::BTreeMap;
-
-use anyhow::ensure;
-use client::Master;
 use command_line::invocation::CommandError;
-use command_line::print;
 use model::flags::invalid_flag;
 use model::named_volumes::{NamedVolume, named_source};
 use sdk::launch::{HostVolume, TaskDescription, image_volume};
@@ -13,7 +8,6 @@ use security::access::Path;
 use wire::v1::volume::Mode;
 
 use super::team::labeled_path;
-use crate::volume::agents_with;
 
 /// Adds the named volumes among `texts` to the task's container, and returns the others.
 pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolume>, CommandError> {
@@ -63,41 +57,18 @@ pub fn read_images(task: &mut TaskDescription, texts: &[String], pull: bool) -> 
     Ok(())
 }
 
-/// Puts plain names into the top-level path of the task's label or role, and returns the paths of all named volumes. An
-/// agent would take a label such as `/shop` for the id of an app outside of groups.
-pub fn qualify(task: &mut TaskDescription, role: &str) -> Vec<String> {
+/// Puts plain names into the top-level path of the task's label or role. An agent would take a label such as `/shop`
+/// for the id of an app outside of groups.
+pub fn qualify(task: &mut TaskDescription, role: &str) {
     let home = labeled_path(task).unwrap_or_else(|| Path::of_role(role, None)).top_level();
     let volumes = task.container.iter_mut().flat_map(|container| &mut container.volumes);
     let named = volumes.filter(|volume| named_source(volume).is_some());
     let sources = named.filter_map(|volume| volume.source.as_mut()?.docker_volume.as_mut());
-    let mut paths = Vec::new();
     for source in sources {
         if !home.is_root() && !source.name.contains('/') {
             source.name = format!("{}/{}", &home.as_str()[1..], source.name);
         }
-        paths.push(format!("/{}", source.name));
     }
-    paths
-}
-
-/// The host names, by agent id, of the agents that have all of these volumes that exist. `None` if any agent will do.
-pub async fn find_agents(
-    master: &Master,
-    paths: &[String],
-) -> anyhow::Result<Option<BTreeMap<String, String>>> {
-    // A framework's principal may lack the permission to list agents.
-    let existing = agents_with(master, paths).await.inspect_err(|error| {
-        print::note(format_args!("tepui: the agents of the named volumes are unknown: {error:#}"));
-    });
-    let mut existing = existing.unwrap_or_default().into_values();
-    let Some(mut common) = existing.next() else { return Ok(None) };
-    existing.for_each(|agents| common.retain(|id, _| agents.contains_key(id)));
-    ensure!(
-        !common.is_empty(),
-        "the volumes {} are on different agents; see `tepui volume list`",
-        paths.join(", ")
-    );
-    Ok(Some(common))
 }
 
 #[cfg(test)]
@@ -142,7 +113,7 @@ mod tests {
             let labels = vec![(PATH_LABEL.to_owned(), path.to_owned())];
             let mut task = TaskDescription { labels, ..TaskDescription::default() };
             assert_eq!(read(&mut task, &[text.to_owned()]).ok(), Some(Vec::new()));
-            assert_eq!(qualify(&mut task, "*"), [format!("/{expected}")]);
+            qualify(&mut task, "*");
             assert_eq!(named_source(&task.container_mut().volumes[0]).unwrap().name, expected);
         }
     }

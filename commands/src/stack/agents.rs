@@ -1,4 +1,4 @@
-//! The agents of the cluster with their named volumes and settings, which only each agent knows.
+//! The agents of the cluster with their named volumes and settings.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use serde_json::Value;
 
 use super::MAX_PARALLEL;
-use crate::volume::paths_on;
+use crate::volume::named::Records;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct AgentState {
@@ -44,25 +44,24 @@ impl AgentState {
     }
 }
 
-/// All agents, including unreachable ones. Without `lists_volumes` the connected ones appear to have none.
-pub(super) async fn fetch(master: &Master, lists_volumes: bool) -> anyhow::Result<Vec<AgentState>> {
+/// All agents, including unreachable ones.
+pub(super) async fn fetch(master: &Master, records: &Records) -> anyhow::Result<Vec<AgentState>> {
     let AgentList { slaves, recovered_slaves, lost_slaves } = master.get("/slaves").await?;
     let mut all = Vec::new();
     for agents in slaves.chunks(MAX_PARALLEL) {
-        all.extend(join_all(agents.iter().map(|agent| ask(master, agent, lists_volumes))).await);
+        all.extend(join_all(agents.iter().map(|agent| ask(master, agent, records))).await);
     }
     let away = recovered_slaves.into_iter().chain(lost_slaves);
     all.extend(away.map(|agent| AgentState { agent, ..AgentState::default() }));
     Ok(all)
 }
 
-async fn ask(master: &Master, agent: &Agent, lists_volumes: bool) -> AgentState {
+async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
     let mut state = AgentState { agent: agent.clone(), ..AgentState::default() };
-    let is_connected = agent.active || agent.deactivated;
+    let is_connected = (agent.active || agent.deactivated) && !records.list.down.contains(&agent.id);
     let Some(client) = master.client_for(agent).ok().filter(|_| is_connected) else { return state };
-    state.volumes = if lists_volumes { paths_on(&client).await.ok() } else { Some(Vec::new()) };
-    if state.volumes.is_some() {
-        state.settings = client.get::<AgentFlags>("/flags").await.ok().map(|answer| answer.flags);
-    }
+    let own = records.all().filter(|record| record.agent_id == agent.id && !record.is_lost());
+    state.volumes = Some(own.map(|record| record.path.clone()).collect());
+    state.settings = client.get::<AgentFlags>("/flags").await.ok().map(|answer| answer.flags);
     state
 }

@@ -91,7 +91,11 @@ async fn plan(
     for key in defined.iter().filter(|key| snapshot.objects.contains_key(*key) && !keys.contains(key)) {
         warn(format_args!("{key} stays, because it doesn't belong to the stack {}", stack.name));
     }
-    let agents = if destroys { agents::fetch(&clients.master, true).await? } else { Vec::new() };
+    let agents = if destroys {
+        agents::fetch(&clients.master, &crate::volume::named::Records::fetch(&clients.master).await?).await?
+    } else {
+        Vec::new()
+    };
     let selection = Selection { keys, stack, is_stack_kept: false, destroys };
     Ok(Removal::plan(&selection, snapshot, &agents))
 }

@@ -55,7 +55,7 @@ model::flags! {
         prune: bool,
         /// Take over apps, pods and jobs that belong to no stack, or to another one.
         adopt: bool,
-        /// Create missing volumes even though an agent that may have them is unreachable or gone.
+        /// Start over with empty volumes in place of missing ones, or those that an unreachable agent may have.
         force: bool,
         /// Treat warnings as errors.
         strict: bool,

@@ -1,16 +1,21 @@
-//! Chooses the agent of each placement set, and checks that the agents can run a Compose project. No I/O.
+//! Chooses the agent for the new volumes of each placement set, and checks that the agents can run a Compose project. No I/O.
 //!
-//! A set follows its data. It never moves to an agent with empty volumes while its own may still exist.
+//! Schedulers follow the volumes by the rule of [`model::volumes`]. Only what that can't express is pinned to a host name:
+//! host paths, the choice among several copies, and everything under an older master.
 
 use std::collections::BTreeMap;
 
 use client::ResourceSummary;
 use compose::Location;
-use compose::stack::{Object, PlacementSet, Stack, Volume, pinned_host};
+use compose::stack::{Object, PlacementSet, Stack, pinned_host};
+use model::overview::FieldChange;
+use model::volumes::{self, Obstacle, Terms, VolumeMap, VolumeRecord};
+use serde_json::Value;
 
 use super::Findings;
 use super::agents::AgentState;
 use super::snapshot::Snapshot;
+use crate::volume::named::Records;
 
 /// A named volume on an agent.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,6 +23,8 @@ pub(super) struct PlacedVolume {
     pub path: String,
     pub agent_id: String,
     pub host: String,
+    /// The lost copies that `--force` gives up for a new one.
+    pub replaces: Vec<VolumeRecord>,
 }
 
 impl PlacedVolume {
@@ -26,6 +33,7 @@ impl PlacedVolume {
             path: path.to_owned(),
             agent_id: state.agent.id.clone(),
             host: state.agent.hostname.clone(),
+            replaces: Vec::new(),
         }
     }
 }
@@ -36,11 +44,8 @@ enum PlacementError {
         "the external volume {0} is on no reachable agent; create it with `tepui volume create {0} AGENT`"
     )]
     MissingExternal(String),
-    #[error(
-        "volumes that must share an agent are on different agents: {0}; move the data, or delete the \
-         copies that aren't needed"
-    )]
-    Scattered(String),
+    #[error(transparent)]
+    Obstacle(#[from] Obstacle),
     #[error("the volumes are on {0}, which the placement constraints exclude")]
     Excluded(String),
     #[error(
@@ -56,6 +61,7 @@ enum PlacementError {
 
 struct Placer<'a> {
     agents: &'a [AgentState],
+    map: VolumeMap,
     /// Create volumes even if an agent that may have them is away.
     force: bool,
     /// The sets that were placed on each agent, and don't run there yet.
@@ -70,89 +76,176 @@ struct Demand<'a> {
     pinned: Option<&'a str>,
 }
 
-/// Pins all placement sets, and returns the volumes to create.
+/// The result of [`place`].
+#[derive(Default)]
+pub(super) struct Placed {
+    /// The volumes to create.
+    pub volumes: Vec<PlacedVolume>,
+    /// The objects that are pinned only because they were deployed so, each with its own constraints.
+    needless_pins: Vec<(usize, Option<Value>)>,
+}
+
+impl Placed {
+    /// Removes the needless pins of the objects that are replaced anyway. Returns whether there were any.
+    pub fn unpin_changed(&self, stack: &mut Stack, changes: &[Vec<FieldChange>]) -> bool {
+        let is_replaced = |index: usize| changes[index].iter().any(|change| change.field != "instances");
+        let pins: Vec<_> = self.needless_pins.iter().filter(|(index, _)| is_replaced(*index)).collect();
+        for (index, own) in &pins {
+            set_constraints(&mut stack.objects[*index], own.clone());
+        }
+        !pins.is_empty()
+    }
+}
+
+fn set_constraints(object: &mut Object, constraints: Option<Value>) {
+    if let Some(fields) = object.definition.as_object_mut() {
+        fields.remove("constraints");
+        fields.extend(constraints.map(|own| ("constraints".to_owned(), own)));
+    }
+}
+
+/// Finds the agent of each placement set.
 pub(super) fn place(
     stack: &mut Stack,
     snapshot: &Snapshot,
     agents: &[AgentState],
+    records: &Records,
     force: bool,
     findings: &mut Findings,
-) -> Vec<PlacedVolume> {
-    let mut placer = Placer { agents, force, promised: BTreeMap::new() };
-    let mut missing = Vec::new();
+) -> Placed {
+    let mut placer = Placer { agents, map: records.to_map(), force, promised: BTreeMap::new() };
+    let mut placed = Placed::default();
     let has_errors = !findings.errors.is_empty();
+    let deployed_pin = |object: &Object| pinned_host(&snapshot.find(object)?.json).map(str::to_owned);
     for (index, set) in stack.placement_sets.clone().iter().enumerate() {
         let members: Vec<&Object> = set.members.iter().map(|member| &stack.objects[*member]).collect();
-        let pinned = members.iter().find_map(|member| pinned_host(&snapshot.find(member)?.json));
-        match placer.choose(&Demand { set, members, pinned }) {
-            Ok(state) => {
-                let host = &state.agent.hostname;
-                if state.volumes.is_some() {
-                    let new = set.volumes.iter().filter(|volume| !state.has_volume(&volume.path));
-                    missing.extend(new.map(|volume| PlacedVolume::new(&volume.path, state)));
-                } else {
-                    findings
-                        .notes
-                        .push(set.location.problem(format!("{host}, which has its data, is unreachable")));
-                }
-                stack.pin(index, host);
-            }
+        let pinned = members.iter().find_map(|member| deployed_pin(member));
+        let given_up = placer.give_up(set, members.iter().any(|member| snapshot.find(member).is_some()));
+        let needs_pin = !records.is_tracked || placer.needs_pin(set, &members);
+        let state = match placer.choose(&Demand { set, members, pinned: pinned.as_deref() }) {
+            Ok(state) => state,
             // An error about a port or a host path names the cause more precisely.
-            Err(PlacementError::NoAgent { .. }) if has_errors => {}
-            Err(error) => findings.errors.push(set.location.problem(error.to_string())),
+            Err(PlacementError::NoAgent { .. }) if has_errors => continue,
+            Err(error) => {
+                findings.errors.push(set.location.problem(error.to_string()));
+                continue;
+            }
+        };
+        let host = &state.agent.hostname;
+        if state.volumes.is_none() {
+            findings.notes.push(set.location.problem(format!("{host}, which has its data, is unreachable")));
+        }
+        for volume in set.volumes.iter().filter(|_| state.volumes.is_some()) {
+            let replaces: Vec<_> = given_up.iter().filter(|copy| copy.path == volume.path).cloned().collect();
+            if !state.has_volume(&volume.path) || !replaces.is_empty() {
+                placed.volumes.push(PlacedVolume { replaces, ..PlacedVolume::new(&volume.path, state) });
+            }
+        }
+        let own = set
+            .members
+            .iter()
+            .map(|member| (*member, stack.objects[*member].definition.get("constraints").cloned()));
+        let own: Vec<_> = own.filter(|_| !needs_pin).collect();
+        stack.pin(index, host);
+        for (member, constraints) in own {
+            if deployed_pin(&stack.objects[member]).as_ref() == Some(host) {
+                placed.needless_pins.push((member, constraints));
+            } else {
+                set_constraints(&mut stack.objects[member], constraints);
+            }
         }
     }
-    missing
+    placed
 }
 
 impl<'a> Placer<'a> {
-    fn choose(&mut self, demand: &Demand<'_>) -> Result<&'a AgentState, PlacementError> {
-        let Demand { set, pinned, .. } = *demand;
-        let is_pinned = |state: &&AgentState| Some(state.agent.hostname.as_str()) == pinned;
-        // A host that has registered again under a new id comes before its lost predecessor.
-        let home = self.agents.iter().find(is_pinned);
-        let (existing, missing): (Vec<&Volume>, Vec<&Volume>) = set
-            .volumes
-            .iter()
-            .partition(|volume| self.agents.iter().any(|state| state.has_volume(&volume.path)));
-        let holds_all = |state: &&AgentState| existing.iter().all(|volume| state.has_volume(&volume.path));
-        let found = match home {
-            Some(home) if home.volumes.is_none() && !set.volumes.is_empty() => {
-                return if accepts(set, home) { Ok(home) } else { Err(excluded(home)) };
-            }
-            _ if existing.is_empty() => home.filter(|home| accepts(set, home)),
-            Some(home) if holds_all(&home) => Some(home),
-            _ => match self.agents.iter().filter(holds_all).collect::<Vec<_>>()[..] {
-                [only] => Some(only),
-                ref several => {
-                    match several.iter().filter(|state| accepts(set, state)).collect::<Vec<_>>()[..] {
-                        [only] => Some(*only),
-                        _ => return Err(PlacementError::Scattered(self.describe(&existing))),
-                    }
-                }
-            },
-        };
-        if let Some(state) = found.filter(|state| !accepts(set, state)) {
-            return Err(excluded(state));
-        }
-        if let Some(volume) = missing.iter().find(|volume| volume.external) {
-            return Err(PlacementError::MissingExternal(volume.path.clone()));
-        }
-        let unreachable = self.agents.iter().find(|state| state.volumes.is_none());
-        let away =
-            pinned.filter(|_| home.is_none()).or(unreachable.map(|state| state.agent.hostname.as_str()));
-        if let (Some(volume), Some(host), false) = (missing.first(), away, self.force) {
-            return Err(PlacementError::Unreachable { volume: volume.path.clone(), host: host.to_owned() });
-        }
-        found.map_or_else(|| self.choose_new(demand), Ok)
+    fn agent(&self, id: &str) -> Option<&'a AgentState> {
+        self.agents.iter().find(|state| state.agent.id == id)
     }
 
-    fn describe(&self, volumes: &[&Volume]) -> String {
-        let places = volumes.iter().flat_map(|volume| {
-            let holders = self.agents.iter().filter(|state| state.has_volume(&volume.path));
-            holders.map(|state| format!("{} on {}", volume.path, state.agent.hostname))
+    /// With `--force`, removes the lost volumes of a set from the map, and the unreachable ones unless it is deployed.
+    fn give_up(&mut self, set: &PlacementSet, is_deployed: bool) -> Vec<VolumeRecord> {
+        let mut given_up = Vec::new();
+        let force = self.force;
+        for volume in set.volumes.iter().filter(|volume| force && !volume.external) {
+            let is_away =
+                |copy: &VolumeRecord| self.agent(&copy.agent_id).is_none_or(|state| state.volumes.is_none());
+            let copies = self.map.copies(&volume.path).iter().cloned();
+            let (lost, kept): (Vec<_>, Vec<_>) =
+                copies.partition(|copy| copy.is_lost() || !is_deployed && is_away(copy));
+            given_up.extend(lost);
+            self.map.set(volume.path.clone(), kept);
+        }
+        given_up
+    }
+
+    /// Whether the volumes alone don't lead all members to one agent.
+    fn needs_pin(&self, set: &PlacementSet, members: &[&Object]) -> bool {
+        let mut mounts = members
+            .iter()
+            .filter_map(|member| member.definition["container"]["volumes"].as_array())
+            .flatten();
+        let is_ambiguous = |copies: &[VolumeRecord]| {
+            copies.len() > 1 && copies.iter().filter(|copy| !copy.workloads.is_empty()).count() != 1
+        };
+        set.volumes.is_empty()
+            || mounts.any(|mount| {
+                mount["hostPath"].as_str().is_some_and(|path| path.starts_with('/')) && mount["mode"] != "RO"
+            })
+            || set.volumes.iter().any(|volume| is_ambiguous(self.map.copies(&volume.path)))
+    }
+
+    fn choose(&mut self, demand: &Demand<'_>) -> Result<&'a AgentState, PlacementError> {
+        let Demand { set, pinned, .. } = *demand;
+        // A host that has registered again under a new id comes before its lost predecessor.
+        let home = self.agents.iter().find(|state| Some(state.agent.hostname.as_str()) == pinned);
+        let unlisted = self.map.context.unlisted.as_deref();
+        if let Some(home) =
+            home.filter(|home| home.volumes.is_none() && unlisted.is_some() && !set.volumes.is_empty())
+        {
+            return if accepts(set, home) { Ok(home) } else { Err(excluded(home)) };
+        }
+        let found = self.find_holder(demand)?;
+        let new: Vec<_> =
+            set.volumes.iter().filter(|volume| self.map.copies(&volume.path).is_empty()).collect();
+        if let Some(volume) = new.iter().find(|volume| volume.external) {
+            return Err(PlacementError::MissingExternal(volume.path.clone()));
+        }
+        let away = pinned.filter(|_| home.is_none() && found.is_none()).or(unlisted);
+        if let (Some(volume), Some(host), false) = (new.first(), away, self.force) {
+            return Err(PlacementError::Unreachable { volume: volume.path.clone(), host: host.to_owned() });
+        }
+        let home = home.filter(|home| accepts(set, home) && (home.volumes.is_some() || new.is_empty()));
+        found.or(home).map_or_else(|| self.choose_new(demand), Ok)
+    }
+
+    /// The agent with the existing volumes of a set; `None` if there are none.
+    fn find_holder(&self, demand: &Demand<'_>) -> Result<Option<&'a AgentState>, PlacementError> {
+        let set = demand.set;
+        let mut wanted = volumes::Demand {
+            workload: demand
+                .members
+                .iter()
+                .map(|member| &member.id)
+                .find(|id| id.starts_with('/'))
+                .cloned()
+                .unwrap_or_default(),
+            mounts: set.volumes.iter().map(|volume| (volume.path.clone(), false)).collect(),
+            terms: Terms::single(),
+        };
+        let is_accepted =
+            |copy: &VolumeRecord| self.agent(&copy.agent_id).is_none_or(|state| accepts(set, state));
+        let is_pinned = |copy: &VolumeRecord| Some(copy.host.as_str()) == demand.pinned && is_accepted(copy);
+        self.map.exclude(&mut wanted, |copy| {
+            !is_accepted(copy) || !is_pinned(copy) && self.map.copies(&copy.path).iter().any(is_pinned)
         });
-        places.collect::<Vec<_>>().join(", ")
+        let placement = self.map.place(&wanted)?;
+        match placement.only.iter().flat_map(BTreeMap::keys).collect::<Vec<_>>()[..] {
+            [] => Ok(None),
+            [only] if self.agent(only).is_some() => Ok(self.agent(only)),
+            _ => Err(Obstacle::Ambiguous { path: set.volumes[0].path.clone(), hosts: placement.to_string() }
+                .into()),
+        }
     }
 
     /// The agent with the most free memory. One that is full for now is taken only if no other has room.
@@ -252,7 +345,8 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
 #[cfg(test)]
 mod tests {
     use client::view;
-    use compose::stack::PublishedPort;
+    use compose::stack::{PublishedPort, Volume};
+    use model::volumes::{ListedVolume, Presence};
     use serde_json::json;
 
     use super::*;
@@ -262,8 +356,31 @@ mod tests {
         AgentState { volumes: None, ..agent(host, 1024, &[]) }
     }
 
-    /// Places `/db` with two volumes. Returns its host and the number of new volumes, or the error.
+    /// The records as the agents of an older master give them.
+    fn records(agents: &[AgentState]) -> Records {
+        let mut records = Records::default();
+        for state in agents {
+            let host = &state.agent.hostname;
+            records.list.unlisted.extend(state.volumes.is_none().then(|| (host.clone(), host.clone())));
+            for path in state.volumes.iter().flatten().cloned() {
+                let record = VolumeRecord {
+                    path,
+                    agent_id: host.clone(),
+                    host: host.clone(),
+                    ..VolumeRecord::default()
+                };
+                records.list.volumes.push(ListedVolume { record, ..ListedVolume::default() });
+            }
+        }
+        records
+    }
+
     fn placed(agents: &[AgentState], pinned: Option<&str>, force: bool) -> String {
+        placed_by(&records(agents), agents, pinned, force)
+    }
+
+    /// Places `/db` with two volumes. Returns its pin and the number of new volumes, or the error.
+    fn placed_by(records: &Records, agents: &[AgentState], pinned: Option<&str>, force: bool) -> String {
         let mut stack = stack(json!([{"id": "/db"}]));
         let volume =
             |path: &str| Volume { path: path.to_owned(), external: false, location: Location::default() };
@@ -276,10 +393,18 @@ mod tests {
         });
         let deployed = pinned.map(|host| json!({"id": "/db", "constraints": [["hostname", "IS", host]]}));
         let mut findings = Findings::default();
-        let new = place(&mut stack, &snapshot(json!(Vec::from_iter(deployed))), agents, force, &mut findings);
+        let new = place(
+            &mut stack,
+            &snapshot(json!(Vec::from_iter(deployed))),
+            agents,
+            records,
+            force,
+            &mut findings,
+        )
+        .volumes;
         match findings.errors.first() {
             Some(error) => error.message.clone(),
-            None => format!("{} +{}", pinned_host(&stack.objects[0].definition).unwrap(), new.len()),
+            None => format!("{} +{}", pinned_host(&stack.objects[0].definition).unwrap_or("-"), new.len()),
         }
     }
 
@@ -299,7 +424,7 @@ mod tests {
         assert_eq!(placed(&agents, Some("a2"), false), "a1 +1");
         let copies = [agent("a1", 256, &["/a", "/b"]), agent("a2", 512, &["/a", "/b"])];
         assert_eq!(placed(&copies, Some("a2"), false), "a2 +0");
-        assert!(placed(&copies, None, true).contains("/a on a1, /a on a2"));
+        assert!(placed(&copies, None, true).contains("a1, a2 each have a volume /a"));
         let split = [agent("a1", 256, &["/a"]), agent("a2", 512, &["/b"])];
         assert!(placed(&split, Some("a1"), true).contains("/a on a1, /b on a2"));
     }
@@ -313,6 +438,18 @@ mod tests {
         assert_eq!(placed(&stale, Some("a1"), true), "a1 +0");
         assert!(placed(&agents[1..], Some("removed"), false).contains("/a may be on removed"));
         assert_eq!(placed(&agents[1..], Some("removed"), true), "a2 +2");
+    }
+
+    #[test]
+    fn recorded_volumes_need_no_pin_and_are_not_replaced_without_force() {
+        let agents = [agent("a1", 256, &["/a", "/b"]), unreachable("a2")];
+        let mut records = Records { is_tracked: true, ..records(&agents[..1]) };
+        for (deployed, expected) in [(None, "- +0"), (Some("a1"), "a1 +0"), (Some("former-name"), "- +0")] {
+            assert_eq!(placed_by(&records, &agents, deployed, false), expected);
+        }
+        records.list.volumes[0].record.state = Presence::Missing;
+        assert!(placed_by(&records, &agents, None, false).starts_with("the volume /a is missing on a1"));
+        assert_eq!(placed_by(&records, &agents, None, true), "- +1");
     }
 
     #[test]

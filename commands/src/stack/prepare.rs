@@ -22,6 +22,7 @@ use super::subnet;
 use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets, succession, warn};
 use crate::app::status;
 use crate::scheduler::definition::parse_amount;
+use crate::volume::named::Records;
 
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 /// Shorter values, such as `1` or `no`, occur in too many others to be hidden.
@@ -152,10 +153,9 @@ fn disabled(project: &Project, name: &str) -> BTreeSet<Key> {
 /// Validates the stack and compares it with the cluster. Prints the warnings, and fails with all errors.
 pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -> anyhow::Result<Plan> {
     let mut snapshot = Snapshot::fetch(clients).await?;
-    let agents = match &source {
-        Source::Native(_) if !options.volumes => Vec::new(),
-        _ => agents::fetch(&clients.master, true).await?,
-    };
+    let needs_agents = options.volumes || matches!(source, Source::Compose(_));
+    let records = if needs_agents { Records::fetch(&clients.master).await? } else { Records::default() };
+    let agents = if needs_agents { agents::fetch(&clients.master, &records).await? } else { Vec::new() };
     let is_compose = matches!(source, Source::Compose(_));
     let Defined { mut stack, nodes, disabled, files, passwords, mut findings } =
         define(clients, &snapshot, source, options, &agents).await?;
@@ -174,10 +174,14 @@ pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -
     if is_compose {
         placement::check_agents(&stack, &agents, !clients.is_joined, &mut findings);
     }
-    let volumes = placement::place(&mut stack, &snapshot, &agents, options.force, &mut findings);
+    let placed = placement::place(&mut stack, &snapshot, &agents, &records, options.force, &mut findings);
     let secrets = secrets::resolve(&clients.master, &mut stack, &mut findings).await?;
     let located = Located { stack: &stack, nodes: &nodes };
-    let changes = dry_run::compare(clients, located, &snapshot, &secrets, &mut findings).await?;
+    let mut changes = dry_run::compare(clients, located, &snapshot, &secrets, &mut findings).await?;
+    if placed.unpin_changed(&mut stack, &changes) {
+        let located = Located { stack: &stack, nodes: &nodes };
+        changes = dry_run::compare(clients, located, &snapshot, &secrets, &mut Findings::default()).await?;
+    }
     let objects = stack.objects.iter().zip(changes);
     let actions = objects.map(|(object, changes)| plan::action(object, &snapshot, changes)).collect();
 
@@ -209,7 +213,7 @@ pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -
         stack,
         actions,
         job_order,
-        volumes,
+        volumes: placed.volumes,
         secrets,
         is_resumed,
         blockers,

@@ -27,7 +27,10 @@ pub(super) async fn run(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
         master.create_network(&network.definition).await.with_context(|| failed_to_send(network))?;
     }
     for new in &plan.volumes {
-        volume::change_named(&master.agent(&new.agent_id).await?, "create", &new.path).await?;
+        for lost in &new.replaces {
+            volume::named::forget(master, lost).await?;
+        }
+        volume::named::create(master, &new.agent_id, &new.path).await?;
     }
     for new in &plan.secrets {
         secrets::create(master, &new.path, &plan.stack.secrets[new.entry].content).await?;

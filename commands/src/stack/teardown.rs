@@ -73,8 +73,7 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
         }
     }
     for one in &removal.volumes {
-        let agent = master.agent(&one.agent_id).await?;
-        retry(async || volume::change_named(&agent, "delete", &one.path).await).await?;
+        retry(async || volume::named::delete(master, &one.agent_id, &one.path).await).await?;
     }
     for remark in &removal.remarks {
         print::note(format_args!("{name}: {}", visible(remark)));

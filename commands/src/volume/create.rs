@@ -1,5 +1,6 @@
 //! `tepui volume create`: creates a named volume on an agent.
 
+use anyhow::bail;
 use clap::{Arg, ArgMatches, Command};
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
@@ -8,7 +9,8 @@ use command_line::print::{self, visible};
 use model::named_volumes::VolumePath;
 use serde_json::json;
 
-use super::{named, volume_of};
+use super::named::{self, Records};
+use super::{paths_for, volume_of};
 use crate::agents;
 
 model::flags! {
@@ -23,24 +25,33 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<CreateFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Create a named volume on an agent, for tasks with the volume option create=false")
+        .about("Create a named volume on an agent, ahead of its first use")
         .arg(
             Arg::new("volume")
                 .required(true)
                 .value_name("PATH")
-                .help("Path of the volume, such as /shop/data"),
+                .help("Path of the volume, such as /shop/data. A plain name is in your team"),
         )
         .arg(agents::agent_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let path = volume_of(matches).parse::<VolumePath>().map_err(|why| usage(why.to_string()))?.to_string();
+    volume_of(matches).parse::<VolumePath>().map_err(|why| usage(why.to_string()))?;
     let name = agents::agent_of(matches)?;
     let as_json = flags.json()?;
-    let agent = with_master(flags, async |master| {
+    let (path, agent) = with_master(flags, async |master| {
         let agent = agents::find(&master, name).await?;
-        named::change(&master.agent(&agent.id).await?, "create", &path).await?;
-        Ok(agent)
+        let paths = paths_for(&master, volume_of(matches)).await;
+        let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
+        for copy in Records::fetch(&master).await?.all().filter(|copy| copy.path == *path) {
+            if copy.is_lost() {
+                bail!("{}", visible(&format!("{}; {}", copy.loss(), copy.loss_remedy())));
+            } else if copy.agent_id != agent.id && !copy.workloads.is_empty() {
+                print::note(visible(&format!("{} has {path} too, and its workloads stay there", copy.host)));
+            }
+        }
+        named::create(&master, &agent.id, path).await?;
+        Ok((path.clone(), agent))
     })?;
     let text = format!("{path} on {}: created", agent.hostname);
     let result = json!({"created": {"volume": path, "agent_id": agent.id, "host": agent.hostname}});

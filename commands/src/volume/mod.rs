@@ -1,16 +1,18 @@
 //! `tepui volume …`: manages persistent and named volumes, one file for each command.
 //!
-//! The master knows which persistent volumes exist, and Marathon which of them belong to apps. Each agent knows its
-//! named volumes and its trash.
+//! The master knows the named and persistent volumes, and Marathon which of the latter belong to apps. Each agent knows
+//! its trash.
 
 mod create;
 mod delete;
+mod forget;
 mod list;
-mod named;
+pub(crate) mod named;
 mod purge;
 mod restore;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
@@ -22,17 +24,22 @@ use command_line::print::{self, visible};
 use http::StatusCode;
 use hyper::body::Bytes;
 use model::overview::Reservation;
+use model::volumes::{ListedVolume, Presence, VolumeList, VolumeRecord};
 use sdk::http::HttpRequest;
 use security::access::Path;
 use tokio::task::JoinSet;
 use wire::media;
 
 use super::reservation;
-pub(super) use named::{change as change_named, paths_on};
+use named::Records;
 
-const COMMANDS: &[Member] = members![list, create, delete, restore, purge];
+const COMMANDS: &[Member] = members![list, create, delete, restore, purge, forget];
 const ORPHANED: &str = "orphaned";
 const TRASHED: &str = "trashed";
+const MISSING: &str = "missing";
+const UNREACHABLE: &str = "unreachable";
+/// A host may have failed before the master has noticed it.
+const TRASH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of agents whose volumes are listed in parallel.
 const MAX_PARALLEL: usize = 64;
 
@@ -45,7 +52,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 fn volume_argument() -> Arg {
-    Arg::new("volume").required(true).value_name("VOLUME").help("ID or VOLUME from `tepui volume list`")
+    Arg::new("volume")
+        .required(true)
+        .value_name("VOLUME")
+        .help("ID or VOLUME from `tepui volume list`, or VOLUME@HOST")
 }
 
 fn volume_of(matches: &ArgMatches) -> &str {
@@ -75,6 +85,15 @@ struct Volume {
     role: String,
     /// In MB; 0 for a named volume, which has no size.
     size: f64,
+    /// The disk usage of a named volume, as last measured.
+    used_bytes: Option<u64>,
+    /// The apps, jobs and tasks that mount it now.
+    users: BTreeSet<String>,
+    /// The paths of the other workloads that have mounted a named volume, and return to it.
+    past_users: BTreeSet<String>,
+    /// The record of a named volume outside of the trash.
+    #[serde(skip)]
+    record: Option<VolumeRecord>,
     /// When it was destroyed, in seconds since the epoch.
     destroyed: Option<f64>,
     /// Root of its PATH or MOUNT disk, if it is in the trash.
@@ -112,6 +131,11 @@ fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework
         id: row.id.clone(),
         state: state.to_owned(),
         app: of_app.map(|(app, _)| app.to_owned()),
+        users: of_app
+            .filter(|_| !row.used_by.is_empty())
+            .map(|(app, _)| app.to_owned())
+            .into_iter()
+            .collect(),
         agent_id: row.agent.clone(),
         host: row.hostname.clone(),
         role: row.role.clone(),
@@ -147,7 +171,7 @@ async fn post(agent: &AgentClient, path: String) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fetches the volumes of all registered agents, with those in their trash.
+/// Fetches the volumes of all agents, with those in their trash.
 async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<Volume>> {
     // Before Marathon's records, which a volume has before it exists. Otherwise a new one would look orphaned.
     let rows = reservation::fetch(master, "q", "").await?;
@@ -169,25 +193,58 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     }
     let mut volumes: Vec<Volume> =
         rows.iter().filter_map(|row| describe_existing(row, &known, &frameworks)).collect();
-    volumes.extend(fetch_from_agents(master).await?);
+    let list = Records::fetch(master).await?.list;
+    for host in list.unlisted.values() {
+        print::note(visible(&format!("the named volumes of {host} are not known yet")));
+    }
+    volumes.extend(fetch_trashed(master, &list).await?);
+    volumes.extend(list.volumes.into_iter().map(|row| describe_named(row, &list.down)));
     volumes.sort_by(|a, b| (&a.host, &a.volume, &a.id).cmp(&(&b.host, &b.volume, &b.id)));
     Ok(volumes)
 }
 
-/// Fetches the named and trashed volumes of all registered agents, with a note for each that doesn't answer.
-async fn fetch_from_agents(master: &Master) -> anyhow::Result<Vec<Volume>> {
+fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
+    let ListedVolume { record, users } = row;
+    let state = match record.state {
+        Presence::Missing | Presence::Stranded => MISSING,
+        _ if down.contains(&record.agent_id) => UNREACHABLE,
+        _ if record.containers > 0 || !users.is_empty() => "in use",
+        _ => "unused",
+    };
+    Volume {
+        id: record.id.clone(),
+        volume: record.path.clone(),
+        kind: Kind::Named,
+        state: state.to_owned(),
+        agent_id: record.agent_id.clone(),
+        host: record.host.clone(),
+        role: record.role().to_owned(),
+        used_bytes: record.bytes,
+        past_users: record.workloads.difference(&users).filter(|path| *path != "/").cloned().collect(),
+        users,
+        record: Some(record),
+        ..Volume::default()
+    }
+}
+
+/// Fetches the trash of the agents that are up, with a note for each that doesn't answer.
+async fn fetch_trashed(master: &Master, list: &VolumeList) -> anyhow::Result<Vec<Volume>> {
+    let mut agents = master.agents().await?;
+    // Reports may be some seconds old, so they are relied on only where asking all agents would take long.
+    let asks_all = agents.len() <= MAX_PARALLEL;
+    agents
+        .retain(|agent| !list.down.contains(&agent.id) && (asks_all || list.with_trash.contains(&agent.id)));
     let mut volumes = Vec::new();
-    for agents in master.agents().await?.chunks(MAX_PARALLEL) {
+    for agents in agents.chunks(MAX_PARALLEL) {
         let mut requests = JoinSet::new();
         for agent in agents {
             let client = master.client_for(agent)?;
             let place =
                 Volume { agent_id: agent.id.clone(), host: agent.hostname.clone(), ..Volume::default() };
             requests.spawn(async move {
-                let fetched = fetch_from_agent(&client, &place).await;
-                fetched.with_context(|| {
-                    format!("failed to list the named volumes and the trash on {}", place.host)
-                })
+                let fetched = tokio::time::timeout(TRASH_TIMEOUT, fetch_trashed_on(&client, &place)).await;
+                let fetched = fetched.unwrap_or_else(|_| Err(anyhow::anyhow!("the agent doesn't answer")));
+                fetched.with_context(|| format!("failed to list the trash on {}", place.host))
             });
         }
         for fetched in requests.join_all().await {
@@ -200,10 +257,9 @@ async fn fetch_from_agents(master: &Master) -> anyhow::Result<Vec<Volume>> {
     Ok(volumes)
 }
 
-async fn fetch_from_agent(agent: &AgentClient, place: &Volume) -> anyhow::Result<Vec<Volume>> {
-    let mut volumes = named::fetch(agent, place).await?;
+async fn fetch_trashed_on(agent: &AgentClient, place: &Volume) -> anyhow::Result<Vec<Volume>> {
     let entries = fetch_trash(agent).await?.into_iter().filter(|entry| !entry.is_restored);
-    volumes.extend(entries.map(|entry| Volume {
+    let volumes = entries.map(|entry| Volume {
         id: entry.id,
         volume: entry.volume,
         kind: if entry.is_named { Kind::Named } else { Kind::Persistent },
@@ -213,29 +269,14 @@ async fn fetch_from_agent(agent: &AgentClient, place: &Volume) -> anyhow::Result
         destroyed: entry.destroyed,
         disk: entry.disk,
         ..place.clone()
-    }));
-    Ok(volumes)
+    });
+    Ok(volumes.collect())
 }
 
 /// Describes each named volume at a path or below it.
 pub(super) async fn describe_named_at(master: &Master, path: &Path) -> anyhow::Result<Vec<String>> {
-    let all = fetch_from_agents(master).await?.into_iter();
-    let own = all.filter(|one| one.state != TRASHED && path.covers(&Path::of(&one.role)));
-    Ok(own.map(|one| format!("volume {} on {}", one.volume, one.host)).collect())
-}
-
-/// For each of these named volumes that exists, the host names of its agents by their ids.
-pub(super) async fn agents_with(
-    master: &Master,
-    paths: &[String],
-) -> anyhow::Result<BTreeMap<String, BTreeMap<String, String>>> {
-    let mut found: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
-    for one in fetch_from_agents(master).await? {
-        if is_live_named(&one) && paths.contains(&one.volume) {
-            found.entry(one.volume).or_default().insert(one.agent_id, one.host);
-        }
-    }
-    Ok(found)
+    let map = Records::fetch(master).await?.to_map();
+    Ok(map.below(path.as_str()).map(|one| format!("volume {} on {}", one.path, one.host)).collect())
 }
 
 /// Whether a volume is a named one outside of the trash, which can't be restored or purged.
@@ -243,14 +284,33 @@ fn is_live_named(volume: &Volume) -> bool {
     volume.kind == Kind::Named && volume.state != TRASHED
 }
 
-/// The only volume with this id, persistence id or path. Of several, those that the command can use count.
-fn find<'a>(
+/// The paths that a name may stand for. A plain name is in the user's team, as it is for the team's workloads.
+async fn paths_for(master: &Master, name: &str) -> Vec<String> {
+    let homes =
+        if name.contains('/') { Vec::new() } else { master.default_paths().await.unwrap_or_default() };
+    if homes.is_empty() || homes.iter().any(Path::is_root) {
+        return vec![format!("/{}", name.trim_start_matches('/'))];
+    }
+    let paths: BTreeSet<String> = homes.iter().map(|home| format!("{}/{name}", home.top_level())).collect();
+    paths.into_iter().collect()
+}
+
+/// The only volume with this id, persistence id or name, which `@HOST` may follow. Of several, those that the command
+/// can use count.
+async fn find<'a>(
+    master: &Master,
     volumes: &'a [Volume],
     wanted: &str,
     is_usable: fn(&Volume) -> bool,
 ) -> anyhow::Result<&'a Volume> {
+    let parts = wanted.rsplit_once('@').filter(|_| volumes.iter().all(|one| one.volume != wanted));
+    let name = parts.map_or(wanted, |(name, _)| name);
+    let paths = paths_for(master, name).await;
     let matches = |one: &&Volume| {
-        one.id == wanted || one.volume == wanted || one.volume.strip_prefix('/') == Some(wanted)
+        let has_id = one.id.eq_ignore_ascii_case(name)
+            || is_live_named(one) && named::id_of(&one.agent_id, &one.volume) == name;
+        (has_id || one.volume == name || paths.contains(&one.volume))
+            && parts.is_none_or(|(_, host)| one.host.eq_ignore_ascii_case(host) || one.agent_id == host)
     };
     let mut found: Vec<&Volume> = volumes.iter().filter(matches).collect();
     if found.iter().copied().any(is_usable) {
@@ -259,6 +319,9 @@ fn find<'a>(
     match found[..] {
         [only] => Ok(only),
         [] => bail!("there is no volume '{}'; see `tepui volume list`", visible(wanted)),
-        _ => bail!("several volumes are named '{}'; give an ID from `tepui volume list`", visible(wanted)),
+        _ => bail!(
+            "several volumes are named '{}'; give an ID from `tepui volume list`, or add @HOST or @AGENT_ID",
+            visible(wanted)
+        ),
     }
 }

@@ -1,45 +1,153 @@
-//! Requests about the named volumes of agents, which only each agent knows.
+//! Requests about named volumes. The master has their records, and each agent creates and deletes its own.
+
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{AgentClient, NamedVolumes, parse};
+use client::{Agent, AgentList, Master, NamedVolumes, parse};
+use futures_util::future::join_all;
 use http::StatusCode;
+use model::volumes::{ListedVolume, MapContext, Presence, VolumeList, VolumeMap, VolumeRecord};
 use ring::digest::{SHA256, digest};
 use sdk::http::HttpRequest;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use wire::media;
 use wire::query::encode;
 
-use super::{Kind, Volume, post};
+use super::{MAX_PARALLEL, post};
 
-/// The named volumes of an agent. An older agent has none.
-pub(super) async fn fetch(agent: &AgentClient, place: &Volume) -> anyhow::Result<Vec<Volume>> {
-    let reply = agent.send(&HttpRequest::get("/volumes")).await?;
+/// How long a command waits for an agent's next report to the master.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The named volumes that the user may see.
+#[derive(Debug, Default)]
+pub(crate) struct Records {
+    pub list: VolumeList,
+    /// Whether they are from the master. An older one has no records, so its agents were asked.
+    pub is_tracked: bool,
+}
+
+impl Records {
+    pub async fn fetch(master: &Master) -> anyhow::Result<Records> {
+        let is_settled = |list: &VolumeList| list.unlisted.keys().all(|agent| list.down.contains(agent));
+        Ok(match wait_for(master, "/volumes", is_settled).await? {
+            Some(list) => Records { list, is_tracked: true },
+            None => Records { list: Box::pin(ask_agents(master)).await?, is_tracked: false },
+        })
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &VolumeRecord> {
+        self.list.volumes.iter().map(|row| &row.record)
+    }
+
+    pub fn to_map(&self) -> VolumeMap {
+        let unlisted = self.list.unlisted.values().next().cloned();
+        VolumeMap::of(self.all().cloned(), MapContext { unlisted, ..MapContext::default() })
+    }
+}
+
+/// The master's list, once a condition holds or the wait is over; `None` from an older master.
+async fn wait_for(
+    master: &Master,
+    page: &str,
+    is_done: impl Fn(&VolumeList) -> bool,
+) -> anyhow::Result<Option<VolumeList>> {
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    loop {
+        let reply = master.request(&HttpRequest::get(page)).await?;
+        if reply.status == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        ensure!(
+            reply.status.is_success(),
+            "/volumes at {}: {} {}",
+            reply.from,
+            reply.status,
+            reply.message()
+        );
+        let list = serde_json::from_slice(&reply.body).context("/volumes: unexpected response")?;
+        if is_done(&list) || Instant::now() >= deadline {
+            return Ok(Some(list));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn ask_agents(master: &Master) -> anyhow::Result<VolumeList> {
+    let AgentList { slaves, recovered_slaves, lost_slaves } = master.get("/slaves").await?;
+    let mut list = VolumeList::default();
+    let mut away: Vec<&Agent> = recovered_slaves.iter().chain(&lost_slaves).collect();
+    for agents in slaves.chunks(MAX_PARALLEL) {
+        let answers = join_all(agents.iter().map(|agent| ask_agent(master, agent))).await;
+        for (agent, answer) in agents.iter().zip(answers) {
+            match answer {
+                Ok(volumes) => list.volumes.extend(volumes),
+                Err(_) => away.push(agent),
+            }
+        }
+    }
+    list.with_trash = slaves.iter().map(|agent| agent.id.clone()).collect();
+    list.unlisted = away.into_iter().map(|agent| (agent.id.clone(), agent.hostname.clone())).collect();
+    list.down = list.unlisted.keys().cloned().collect();
+    Ok(list)
+}
+
+async fn ask_agent(master: &Master, agent: &Agent) -> anyhow::Result<Vec<ListedVolume>> {
+    let reply = master.client_for(agent)?.send(&HttpRequest::get("/volumes")).await?;
     if reply.status == StatusCode::NOT_FOUND {
         return Ok(Vec::new());
     }
     ensure!(reply.status.is_success(), "{} {}", reply.status, reply.message());
     let rows = parse::<NamedVolumes>(&reply.body).context("its answer is not JSON")?.volumes;
-    let volumes = rows.into_iter().map(|row| Volume {
-        id: id_of(&place.agent_id, &row.volume),
-        kind: Kind::Named,
-        state: if row.containers == 0 { "unused" } else { "in use" }.to_owned(),
-        role: row.role,
-        volume: row.volume,
-        ..place.clone()
+    let records = rows.into_iter().map(|row| VolumeRecord {
+        id: id_of(&agent.id, &row.volume),
+        agent_id: agent.id.clone(),
+        host: agent.hostname.clone(),
+        containers: u32::try_from(row.containers).unwrap_or(u32::MAX),
+        path: row.volume,
+        ..VolumeRecord::default()
     });
-    Ok(volumes.collect())
+    Ok(records.map(|record| ListedVolume { record, ..ListedVolume::default() }).collect())
 }
 
-/// The paths of an agent's named volumes.
-pub(crate) async fn paths_on(agent: &AgentClient) -> anyhow::Result<Vec<String>> {
-    Ok(fetch(agent, &Volume::default()).await?.into_iter().map(|one| one.volume).collect())
-}
-
-/// Twelve hexadecimal digits, like the ids of other volumes.
-fn id_of(agent_id: &str, path: &str) -> String {
+/// The id that earlier versions of this command showed.
+pub(super) fn id_of(agent_id: &str, path: &str) -> String {
     let hash = digest(&SHA256, format!("{agent_id} {path}").as_bytes());
     hash.as_ref()[..6].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Creates or deletes a volume.
-pub(crate) async fn change(agent: &AgentClient, action: &str, path: &str) -> anyhow::Result<()> {
-    post(agent, format!("/api/volumes?action={action}&volume={}", encode(path))).await
+/// Waits until the master knows whether an agent has a volume, so that the next command sees a change.
+pub(super) async fn await_report(
+    master: &Master,
+    agent_id: &str,
+    path: &str,
+    exists: bool,
+) -> anyhow::Result<()> {
+    let is_there =
+        |row: &ListedVolume| row.record.agent_id == agent_id && row.record.state == Presence::Present;
+    let page = format!("/volumes?path={}", encode(path));
+    wait_for(master, &page, |list| list.volumes.iter().any(is_there) == exists).await.map(drop)
+}
+
+/// Creates a volume unless the agent has it.
+pub(crate) async fn create(master: &Master, agent_id: &str, path: &str) -> anyhow::Result<()> {
+    post(&master.agent(agent_id).await?, format!("/api/volumes?action=create&volume={}", encode(path)))
+        .await?;
+    await_report(master, agent_id, path, true).await
+}
+
+/// Moves a volume to its agent's trash.
+pub(crate) async fn delete(master: &Master, agent_id: &str, path: &str) -> anyhow::Result<()> {
+    post(&master.agent(agent_id).await?, format!("/api/volumes?action=delete&volume={}", encode(path)))
+        .await?;
+    await_report(master, agent_id, path, false).await
+}
+
+/// Drops the record of a volume whose data is out of reach.
+pub(crate) async fn forget(master: &Master, record: &VolumeRecord) -> anyhow::Result<()> {
+    let body = json!({"forget": {"path": record.path, "id": record.id, "agent_id": record.agent_id}});
+    let request = HttpRequest::post("/volumes", media::JSON, hyper::body::Bytes::from(body.to_string()));
+    master.send(&request, "records of volumes").await?;
+    Ok(())
 }

@@ -18,7 +18,7 @@ use super::{
 use crate::reservation;
 use crate::reservation::release::release;
 
-pub(super) use super::list::FLAGS;
+pub(super) use super::delete::FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Permanently delete the data of a trashed or orphaned volume").arg(volume_argument())
@@ -28,9 +28,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
     let volume = with_master(flags, async |master| {
-        let volume =
-            find(&fetch_all(&master, &marathon).await?, volume_of(matches), |one| !is_live_named(one))?
-                .clone();
+        let volume = find(&master, &fetch_all(&master, &marathon).await?, volume_of(matches), |one| {
+            !is_live_named(one)
+        })
+        .await?
+        .clone();
         purge(&master, &volume).await.map(|()| volume)
     })?;
     let text = format!("{} on {}: purged", volume.volume, volume.host);

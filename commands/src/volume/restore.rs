@@ -55,7 +55,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let instance = own.instance.text().map(str::trim);
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
-        let volume = find(&all, volume_of(matches), |one| !is_live_named(one))?;
+        let volume = find(&master, &all, volume_of(matches), |one| !is_live_named(one)).await?;
         match &app {
             _ if volume.kind == Kind::Named => {
                 let name = visible(&volume.volume);
@@ -63,6 +63,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 ensure!(app.is_none(), "{name} is a named volume, which belongs to no app; omit the app");
                 let agent = master.agent(&volume.agent_id).await?;
                 change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
+                super::named::await_report(&master, &volume.agent_id, &volume.volume, true).await?;
             }
             Some(app) => {
                 Restore { master: &master, marathon: &marathon, app, instance }.run(&all, volume).await?;

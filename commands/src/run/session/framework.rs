@@ -14,6 +14,8 @@ pub(super) fn framework(options: &RunOptions, user: &str) -> FrameworkInfo {
         GpuResources, MultiRole, PartitionAware, ReservationRefinement, TaskKillingState,
     };
     let capabilities = [GpuResources, MultiRole, PartitionAware, ReservationRefinement, TaskKillingState];
+    let volumes = super::placement::watched_paths(options);
+    let watch = volumes.as_deref().map(|paths| (model::volumes::WATCH_LABEL, paths));
     FrameworkInfo {
         user: user.to_owned(),
         name: format!("tepui run: {}", options.task.base.name),
@@ -21,7 +23,7 @@ pub(super) fn framework(options: &RunOptions, user: &str) -> FrameworkInfo {
         checkpoint: Some(true),
         roles: vec![options.role.to_string()],
         principal: options.principal.clone(),
-        labels: launch::labels(options.detach.then_some(detached::LABEL)),
+        labels: launch::labels(options.detach.then_some(detached::LABEL).into_iter().chain(watch)),
         capabilities: capabilities.map(|kind| Capability { r#type: Some(kind.into()) }).into(),
         ..FrameworkInfo::default()
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{anyhow, ensure};
 use client::{Master, RoleQuotas};
 use command_line::print;
+use model::volumes::Obstacle;
 use sdk::launch;
 use tokio::time::Instant;
 use wire::v1::TaskId;
@@ -23,6 +24,9 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(15);
 const DEFAULT_GRACE: Duration = Duration::from_secs(3);
 /// Interval for repeating a KILL or RECONCILE without effect.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Minimum wait for agents that have yet to report their volumes.
+const REPORT_WAIT: Duration = Duration::from_secs(20);
 
 impl Run {
     /// Called every second: checks timeouts, and repeats messages that the master may have missed.
@@ -88,11 +92,17 @@ impl Run {
         let Some(master) = self.detector.leader().borrow().clone() else { return Ok(None) };
         let master = Master::new(&self.options.http, master.address);
         let Ok(mut agents) = master.agents().await else { return Ok(None) };
-        agents.retain(|agent| self.has_volumes(&agent.id));
-        let hosts =
-            self.volume_agents.as_ref().map(|agents| Vec::from_iter(agents.values().cloned()).join(", "));
-        let only =
-            hosts.map(|hosts| format!("; the task's named volumes are on {hosts}")).unwrap_or_default();
+        let placement = match self.placement() {
+            Ok(placement) => placement,
+            Err(why @ Obstacle::Unlisted { .. }) if since.elapsed() < self.options.wait.max(REPORT_WAIT) => {
+                self.note_once(&format!("waiting: {why}"));
+                return Ok(None);
+            }
+            Err(why) => return Err(why.into()),
+        };
+        agents.retain(|agent| placement.allows(&agent.id));
+        let only = placement.only.as_ref().map(|_| format!("; the task's named volumes are on {placement}"));
+        let only = only.unwrap_or_default();
         let why = offers::explain_shortage(&agents, &self.options.task.base.resources, &self.options.role);
         let why = why.map(|why| why + &only);
         let roles: RoleQuotas = master.get("/roles").await.unwrap_or_default();

@@ -3,11 +3,11 @@
 mod framework;
 mod local_events;
 mod outage;
+mod placement;
 mod pull;
 mod streams;
 mod task;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,10 +90,8 @@ struct Run {
     hint: Option<String>,
     /// Set while no master is connected.
     outage: Option<MasterOutage>,
-    /// The paths of the task's named volumes, until the agents were asked for them.
-    unlocated_volumes: Vec<String>,
-    /// The host names, by agent id, of the agents that have those volumes. `None` if any agent will do.
-    volume_agents: Option<BTreeMap<String, String>>,
+    /// The records of the task's named volumes; `None` until the master has sent them.
+    volumes: Option<model::volumes::VolumeMap>,
     phase: Phase,
     tries: u32,
     /// Set once the task is being killed: the exit code to return, and the time of the last KILL.
@@ -116,7 +114,7 @@ struct Run {
 
 impl Run {
     fn start(mut options: RunOptions, detector: Arc<dyn LeaderDetector>, user: String) -> Run {
-        let unlocated_volumes = volumes::qualify(&mut options.task, options.role.as_str());
+        volumes::qualify(&mut options.task, options.role.as_str());
         let client = Client::new(options.http.clone(), options.media);
         let mut session = SessionOptions::new(framework(&options, &user), options.seed);
         session.backoff = Duration::from_millis(300);
@@ -134,8 +132,7 @@ impl Run {
             next_user: None,
             hint: None,
             outage: Some(MasterOutage::since(now)),
-            unlocated_volumes,
-            volume_agents: None,
+            volumes: None,
             phase: Phase::WaitingForOffer(now),
             tries: 0,
             killing: None,
@@ -198,7 +195,7 @@ impl Run {
             Notification::Subscribed { framework_id, again } => {
                 let outage = self.outage.take();
                 self.framework = Some(framework_id.as_str().to_owned());
-                self.locate_volumes().await?;
+                self.volumes = None;
                 if again {
                     let seconds = outage.map_or(0, |outage| outage.seconds());
                     self.note(&format!("connected to the master again after {seconds} s"));
@@ -214,30 +211,6 @@ impl Run {
             Notification::NotSent(call) => self.not_launched(&call).await,
             Notification::Event(event) => self.event(*event).await,
         }
-    }
-
-    /// Finds the agents that have the task's named volumes. On any other it would get empty ones.
-    async fn locate_volumes(&mut self) -> anyhow::Result<()> {
-        let paths = std::mem::take(&mut self.unlocated_volumes);
-        let leader = self.detector.leader().borrow().clone();
-        if let Some(leader) = leader.filter(|_| !paths.is_empty()) {
-            let master = Master::new(&self.options.http, leader.address);
-            self.volume_agents = volumes::find_agents(&master, &paths).await?;
-        }
-        if let Some(agents) =
-            self.volume_agents.as_ref().filter(|agents| agents.len() > 1 && !paths.is_empty())
-        {
-            let hosts = Vec::from_iter(agents.values().cloned()).join(", ");
-            self.note(&format!(
-                "{hosts} each have their own {}; the task may run on any of them",
-                paths.join(", ")
-            ));
-        }
-        Ok(())
-    }
-
-    fn has_volumes(&self, agent_id: &str) -> bool {
-        self.volume_agents.as_ref().is_none_or(|agents| agents.contains_key(agent_id))
     }
 
     async fn refused(&mut self, call: &Call, error: &ClientError) -> Step {
@@ -269,8 +242,10 @@ impl Run {
     async fn event(&mut self, event: Event) -> Step {
         match event.r#type() {
             event::Type::Offers => {
+                self.complete_volumes().await;
                 self.offers(event.offers.map(|offers| offers.offers).unwrap_or_default()).await;
             }
+            event::Type::Message => event.message.iter().for_each(|message| self.on_message(message)),
             event::Type::Update => {
                 if let Some(update) = event.update {
                     return self.update(update.status).await;

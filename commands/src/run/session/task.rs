@@ -98,7 +98,10 @@ impl Run {
         let needs_offer = matches!(self.phase, Phase::WaitingForOffer(_)) && self.killing.is_none();
         let options = &self.options;
         let mut random = SeededRng::new(options.seed.wrapping_add(self.tries.into()));
-        let usable = offers.iter().filter(|offer| self.has_volumes(&offer.agent_id.value));
+        let placement = self.placement();
+        let usable = offers
+            .iter()
+            .filter(|offer| placement.as_ref().is_ok_and(|one| one.allows(&offer.agent_id.value)));
         let chosen = offers::choose(usable, &options.task.base.resources, &options.ports, &mut random);
         let chosen = chosen.filter(|_| needs_offer);
         let taken = chosen.as_ref().map(|(offer, ..)| offer.id.clone());
@@ -106,6 +109,8 @@ impl Run {
             if taken.is_some() || !needs_offer { Duration::from_secs(3600) } else { Duration::from_secs(2) };
         if let Some((offer, given, ports)) = chosen {
             let mut task = options.task.clone();
+            task.labels.extend(self.volume_demand().label());
+            self.note_copies(&offer.hostname);
             publish::apply(&ports, &mut task);
             let mut task = task.into_task_info(&offer.agent_id, &given);
             options.secrets.iter().for_each(|secret| secret.add_to(&mut task));

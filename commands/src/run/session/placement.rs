@@ -1,0 +1,70 @@
+//! Places the task by the master's records of its named volumes.
+
+use client::Master;
+use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeMap, VolumeUpdate, named_in};
+use security::access::Path;
+use wire::v1::scheduler::event::Message;
+
+use super::super::options::RunOptions;
+use super::super::team::labeled_path;
+use super::Run;
+use crate::volume::named::Records;
+
+fn workload(options: &RunOptions) -> Path {
+    labeled_path(&options.task)
+        .unwrap_or_else(|| Path::of_role(options.role.as_str(), options.principal.as_deref()))
+}
+
+/// The paths that the task's volumes may have, on separate lines. Workload policies decide, which come with the records.
+pub(super) fn watched_paths(options: &RunOptions) -> Option<String> {
+    let workload = workload(options);
+    let top = workload.top_level();
+    let volumes = named_in(options.task.container.as_ref());
+    let paths = volumes
+        .iter()
+        .flat_map(|volume| ["/", top.as_str()].map(|home| volume.path(workload.as_str(), home)));
+    let paths: Vec<String> = paths.flatten().map(|path| path.to_string()).collect();
+    (!paths.is_empty()).then(|| paths.join("\n"))
+}
+
+impl Run {
+    pub(super) fn on_message(&mut self, message: &Message) {
+        if let Some(update) = VolumeUpdate::from_message(message) {
+            self.volumes.get_or_insert_default().apply(update);
+        }
+    }
+
+    /// Asks the agents for their volumes if the master has sent no records, because it is older.
+    pub(super) async fn complete_volumes(&mut self) {
+        let leader = self.detector.leader().borrow().clone();
+        if let Some(leader) =
+            leader.filter(|_| self.volumes.is_none() && watched_paths(&self.options).is_some())
+        {
+            let records = Box::pin(Records::fetch(&Master::new(&self.options.http, leader.address))).await;
+            if let Err(error) = &records {
+                self.note(&format!("the agents of the named volumes are unknown: {error:#}"));
+            }
+            self.volumes =
+                Some(VolumeMap::of(records.unwrap_or_default().all().cloned(), Default::default()));
+        }
+    }
+
+    pub(super) fn volume_demand(&self) -> Demand {
+        let volumes = named_in(self.options.task.container.as_ref());
+        let map = self.volumes.clone().unwrap_or_default();
+        map.demand(workload(&self.options).as_str(), self.options.role.as_str(), &volumes, Terms::single())
+    }
+
+    pub(super) fn placement(&self) -> Result<Placement, Obstacle> {
+        self.volumes.as_ref().map_or_else(|| Ok(Placement::default()), |map| map.place(&self.volume_demand()))
+    }
+
+    /// Tells which copy the task gets if a volume has several.
+    pub(super) fn note_copies(&self, host: &str) {
+        for path in self.volume_demand().mounts.keys() {
+            if self.volumes.as_ref().is_some_and(|map| map.copies(path).len() > 1) {
+                self.note(&format!("several agents each have their own {path}; using that of {host}"));
+            }
+        }
+    }
+}
