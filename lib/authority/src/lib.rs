@@ -13,6 +13,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod acme;
 mod address;
 mod certificates;
 pub mod client;

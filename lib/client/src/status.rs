@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use authority::{Backup, Storage};
+use model::problems::Problem;
 use serde::{Deserialize, Serialize};
 
 pub const STATUS_PATH: &str = "/cluster/status";
@@ -23,8 +24,14 @@ pub struct Status {
     /// The certificate that expires first.
     pub next_certificate: Option<Certificate>,
     pub last_backup: Option<Backup>,
-    /// Problems with their remedies.
+    /// The critical problems as text. Earlier clients know only these, and exit with 1 if there are any.
     pub attention: Vec<String>,
+    /// All problems that the user may see, critical ones first.
+    #[serde(default)]
+    pub problems: Vec<Problem>,
+    /// Whether the status is limited to the user's own workloads.
+    #[serde(default)]
+    pub is_restricted: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

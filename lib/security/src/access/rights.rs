@@ -1,5 +1,7 @@
 //! The rights of one client, for lists and streams that need a decision for each row.
 
+use model::problems::Problem;
+
 use super::{Action, Denied, Grant, Grants, Object, Path, Policy, PolicyOf, Role, Subject, Who};
 
 /// A client with its part of a policy. It gets the same decisions as by the whole policy, and faster.
@@ -47,6 +49,15 @@ impl Rights {
             acls.is_none_or(|acls| acls.allows_all(principal, *action))
                 && self.may(*action, &Object::cluster())
         })
+    }
+
+    /// Whether a problem is shown: the client may view the servers, or the path that has the problem.
+    pub fn shows_problem(&self, problem: &Problem) -> bool {
+        self.may(Action::ViewServers, &Object::cluster())
+            || problem
+                .path
+                .as_deref()
+                .is_some_and(|path| self.may(Action::ViewApp, &Object::at(Path::of(path))))
     }
 
     /// Whether a group is shown: the client may view it, or something below it.

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
-use rustls::server::Acceptor;
+use rustls::server::{Acceptor, ResolvesServerCert};
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -65,6 +66,7 @@ pub struct ServerTls {
     cert: Option<PathBuf>,
     downgrade: bool,
     permits: Arc<Semaphore>,
+    preferred: Option<Arc<dyn ResolvesServerCert>>,
 }
 
 impl ServerTls {
@@ -75,7 +77,7 @@ impl ServerTls {
         let hot_reload = hot_reload(settings, configs::server)?;
         let revoked = Arc::new(revoked::load(cert.as_deref())?);
         let permits = Arc::new(Semaphore::new(MAX_HANDSHAKES));
-        Ok(ServerTls { hot_reload, revoked, cert, downgrade, permits })
+        Ok(ServerTls { hot_reload, revoked, cert, downgrade, permits, preferred: None })
     }
 
     /// TLS with a configuration that never changes, such as one that finds its certificates by host name.
@@ -88,7 +90,14 @@ impl ServerTls {
             cert: None,
             downgrade: false,
             permits,
+            preferred: None,
         }
+    }
+
+    /// Replaces the port's certificate for the clients for which `resolver` has another one.
+    #[must_use]
+    pub fn preferring(self, resolver: Arc<dyn ResolvesServerCert>) -> ServerTls {
+        ServerTls { preferred: Some(resolver), ..self }
     }
 
     /// Whether a certificate belongs to a host that was removed.
@@ -139,7 +148,12 @@ impl ServerTls {
         };
         // The semaphore is never closed.
         let permit = self.permits.acquire().await;
-        let accepting = start.into_stream(self.hot_reload.now()).into_fallible();
+        let mut config = self.hot_reload.now();
+        if let Some(key) = self.preferred.as_ref().and_then(|resolver| resolver.resolve(start.client_hello()))
+        {
+            Arc::make_mut(&mut config).cert_resolver = Arc::new(SingleCertAndKey::from(key));
+        }
+        let accepting = start.into_stream(config).into_fallible();
         let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await?;
         drop(permit);
         let stream = match accepted {

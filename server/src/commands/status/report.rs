@@ -47,6 +47,8 @@ pub(super) fn status(facts: &Facts, now: u64) -> Status {
             .map(|host| Certificate { address: host.address, until: host.certificate_until }),
         last_backup: view.last_backup.clone(),
         attention,
+        problems: Vec::new(),
+        is_restricted: false,
     }
 }
 
