@@ -7,40 +7,74 @@ use std::process::ExitCode;
 use authority::{Ensemble, Storage};
 use clap::{ArgMatches, Command};
 use client::status::{STATUS_PATH, Status, is_serving, span};
-use command_line::cluster_api::{ClusterApi, ClusterApiFlags, Forbidden};
+use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
 use command_line::flags::FlagSet;
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
 use command_line::print::{self, TextTable, visible};
+use model::problems::{Problem, Subject};
 use serde_json::json;
 
-const FLAGS: FlagSet = FlagSet::of::<ClusterApiFlags>();
+model::flags! {
+    struct StatusFlags {
+        /// Also exit with 1 for warnings, such as a single app that is down.
+        strict: bool,
+        cluster: ClusterApiFlags,
+    }
+}
+
+const FLAGS: FlagSet = FlagSet::of::<StatusFlags>();
+/// Most lines for one kind of problem.
+const MAX_LINES: usize = 10;
 
 pub fn describe(command: Command) -> Command {
     FLAGS.add_to(command.about("Show the state of a cluster, and what needs attention")).after_help(
-        "Exits with 1 if something needs attention. For a cluster without `tepui server`, use `tepui agents list`.",
+        "Exits with 1 for an outage of the cluster or a host, or a risk to data. The failure of a single workload is a \
+         warning. Members of teams see the problems of their own workloads. For a cluster without `tepui server`, use \
+         the console or `tepui agents list`.",
     )
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
     let as_json = flags.json()?;
+    let StatusFlags { strict, .. } = flags.typed();
+    let is_strict = strict.get()?;
     let cluster = ClusterApi::connect(&flags)?;
-    let status: Status =
-        block_on(async { cluster.get(STATUS_PATH).await.map_err(with_alternative).map_err(failed) })?;
-    print::result(as_json, &json!(status), &screen(&status)).map_err(failed)?;
-    Ok(if status.attention.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-fn with_alternative(error: anyhow::Error) -> anyhow::Error {
-    if error.is::<Forbidden>() {
-        anyhow::anyhow!("{error}; for your own workloads, use `tepui app list` and `tepui app explain APP`")
-    } else {
-        error
+    let mut status: Status = block_on(async { cluster.get(STATUS_PATH).await.map_err(failed) })?;
+    if status.problems.is_empty() {
+        // Earlier servers send only the texts.
+        let problem = |text: &String| Problem::critical("other", Subject::cluster(), text, "");
+        status.problems = status.attention.iter().map(problem).collect();
     }
+    print::result(as_json, &json!(status), &screen(&status)).map_err(failed)?;
+    let has_failed = status.problems.iter().any(|problem| is_strict || problem.is_critical());
+    Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 pub fn screen(status: &Status) -> String {
+    let mut lines = match status.is_restricted {
+        true => vec!["Showing your own workloads. The servers' state needs the role view at /.".to_owned()],
+        false => summary(status),
+    };
+    if status.problems.is_empty() {
+        lines.push("\nNothing needs attention.".to_owned());
+    }
+    for section in status.problems.chunk_by(|a, b| a.severity == b.severity) {
+        lines.push(if section[0].is_critical() { "\nNeeds attention:" } else { "\nWarnings:" }.to_owned());
+        for alike in section.chunk_by(|a, b| a.kind == b.kind) {
+            lines.extend(
+                alike.iter().take(MAX_LINES).map(|problem| format!("- {}", visible(&problem.to_string()))),
+            );
+            if alike.len() > MAX_LINES {
+                lines.push(format!("- {} more of this kind; --json lists them", alike.len() - MAX_LINES));
+            }
+        }
+    }
+    lines.join("\n")
+}
+
+fn summary(status: &Status) -> Vec<String> {
     let mut table = TextTable::new(&["SERVER", "NAME", "STATE", "ZOOKEEPER"]);
     for server in &status.servers {
         let zookeeper = server.zookeeper.clone().unwrap_or_else(|| "-".to_owned());
@@ -66,10 +100,7 @@ pub fn screen(status: &Status) -> String {
     ] {
         lines.push(format!("{name:14}{}", visible(value.as_deref().unwrap_or(missing))));
     }
-    let heading = if status.attention.is_empty() { "Nothing needs attention." } else { "Needs attention:" };
-    lines.push(format!("\n{heading}"));
-    lines.extend(status.attention.iter().map(|problem| format!("- {}", visible(problem))));
-    lines.join("\n")
+    lines
 }
 
 fn storage(status: &Status) -> String {

@@ -60,6 +60,7 @@ pub fn of_master(
     [marathon, chronos]: [Option<Server>; 2],
 ) -> Pages {
     web_console::pages(ConsoleSettings {
+        cluster_service: None,
         port: config.port,
         is_encrypted: config.tls.is_some(),
         begins_with_apps: false,
@@ -76,6 +77,7 @@ pub fn with_console(config: marathon::Config, own: watch::Receiver<Option<Leader
     let Some(client) = client(service.http.tls.as_ref()) else { return config };
     let leader = leading_master(&service.master, service.zk_session_timeout);
     let pages = web_console::pages(ConsoleSettings {
+        cluster_service: None,
         port: service.http.port,
         is_encrypted: service.http.tls.is_some(),
         begins_with_apps: true,
@@ -110,6 +112,7 @@ pub fn with_gateway_console(
     let named = |flag| scheduler(flag, &client, tls);
     let [marathon, chronos] = [named(&flags.marathon)?, named(&flags.chronos)?];
     let pages = web_console::pages(ConsoleSettings {
+        cluster_service: None,
         port: config.port,
         is_encrypted: tls.is_some(),
         begins_with_apps: false,

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::problems::{Problem, ProblemList, Subject};
+use security::access::Rights;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::master_connection::MasterConnection;
@@ -74,6 +76,16 @@ impl<L: SchedulerLogic> LoopHandle<L> {
     /// Why there is no connection to the master; `None` if there is one.
     pub fn problem(&self) -> Option<String> {
         self.connection.problem()
+    }
+
+    /// Completes the problems of a scheduler's workloads with its own, and keeps those that a client may see.
+    pub fn problem_list(&self, scheduler: &str, mut problems: Vec<Problem>, rights: &Rights) -> ProblemList {
+        problems.retain(|problem| rights.shows_problem(problem));
+        // All users see this one: the state of their workloads is outdated.
+        let remedy = "check that a master leads, and that the scheduler can reach it";
+        let subject = Subject::new("scheduler", scheduler);
+        let own = self.problem().map(|cause| Problem::critical("scheduler_cut_off", subject, cause, remedy));
+        problems.into_iter().chain(own).collect()
     }
 
     pub fn view(&self) -> Arc<L::View> {

@@ -70,6 +70,7 @@ impl Route {
             Route::Volumes => {
                 by_method(Check::Filter(&[Action::ViewRole]), Check::Objects(&[Action::DestroyVolume]))
             }
+            Route::Problems => Check::Filter(&[Action::ViewApp]),
             Route::Vips => TASKS,
             Route::Audit => Check::Gate(&[Action::ViewRecord]),
             Route::Maintenance(page) => call_check(match page {

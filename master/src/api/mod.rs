@@ -226,6 +226,7 @@ impl Api {
             Route::Audit => self.audit.page(&query_of(request.uri())).await,
             Route::Quota => quota::quota(self, request, caller).await,
             Route::Weights => quota::weights(self, request, caller).await,
+            Route::Problems => overview::problems(self, request.uri(), caller).await,
             Route::Offers => overview::explain(self, request.uri(), caller).await,
             Route::AcmeChallenges => Box::pin(acme::handle(self, request, &connection)).await,
             Route::Ingress => Box::pin(ingress::handle(self, request, &caller, &connection)).await,

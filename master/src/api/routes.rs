@@ -30,6 +30,7 @@ pub enum Route {
     /// `/audit`: the audit log of this master, whether it leads or not.
     Audit,
     Offers,
+    Problems,
     Quota,
     Weights,
     Networks,
@@ -93,7 +94,7 @@ impl Route {
             // Mesos: also for reading.
             Route::Quota | Route::Weights => Some(READWRITE),
             Route::AcmeChallenges | Route::Ingress | Route::PullImage => Some(READWRITE),
-            Route::Offers => Some(READONLY),
+            Route::Offers | Route::Problems => Some(READONLY),
             Route::Scheduler => Some(SCHEDULER),
             Route::Legacy(_)
             | Route::Process(_)
@@ -147,6 +148,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("overview/frameworks", Route::Overview(OverviewPage::Frameworks)),
     ("overview/reservations", Route::Overview(OverviewPage::Reservations)),
     ("overview/offers", Route::Offers),
+    ("overview/problems", Route::Problems),
     ("overview/roles", Route::Overview(OverviewPage::Roles)),
     ("overview/task", Route::Overview(OverviewPage::Task)),
     ("overview/tasks", Route::Overview(OverviewPage::Tasks)),

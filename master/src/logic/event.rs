@@ -89,6 +89,8 @@ pub enum Event {
         /// The reason why the agent can't run new tasks, if any.
         problem: Option<String>,
     },
+    /// The problems of an agent's host have changed.
+    HostProblems { link: LinkId, problems: Vec<model::problems::Problem> },
     /// A connected agent stopped responding, or responds again.
     LinkSilence {
         link: LinkId,

@@ -9,6 +9,7 @@
 
 mod accept;
 mod accounting;
+mod agent_problems;
 mod agent_removal;
 mod agent_right;
 mod agents;
@@ -185,10 +186,12 @@ impl State {
             Event::ImagesHeld { link, images } => images::on_held(self, link, images),
             Event::ClusterServers(servers) => networks::isolation::on_servers(self, *servers),
             Event::Pong { link, problem } => pings::on_pong(self, link, problem),
+            Event::HostProblems { link, problems } => _ = self.host_problems.insert(link, problems),
             Event::LinkSilence { link, since } => problems::on_link_silence(self, link, since),
             Event::ToTracker { link, message } => images::tracker::on_message(self, link, *message),
             Event::LinkLost { link } => {
                 self.tracker.leave(link);
+                self.host_problems.remove(&link);
                 pings::on_link_lost(self, link);
             }
             Event::Subscribe { stream, stream_token, caller, subscription } => {

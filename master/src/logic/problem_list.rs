@@ -7,7 +7,13 @@ use super::state::State;
 impl State {
     /// Runs on the event loop, so no source may visit all tasks.
     pub fn problems(&self) -> Vec<Problem> {
-        let sources: &[fn(&State) -> Vec<Problem>] = &[super::teams::restrict::problems];
+        let sources: &[fn(&State) -> Vec<Problem>] = &[
+            super::agent_problems::of_agents,
+            super::agent_problems::of_hosts,
+            super::agent_problems::of_drains,
+            super::agent_problems::of_stranded_workloads,
+            super::teams::restrict::problems,
+        ];
         sources.iter().flat_map(|source| source(self)).collect()
     }
 }

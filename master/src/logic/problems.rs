@@ -32,10 +32,14 @@ pub(super) fn report(state: &mut State, agent: &AgentId, problem: Option<String>
 pub(super) fn on_link_silence(state: &mut State, link: LinkId, since: Option<Timestamp>) {
     if let Some(agent) = state.agents.on_link(link).cloned() {
         set_silent_since(state, &agent, since);
+        // Mesos: a missed ping alone rescinds nothing.
+        if since.is_some() {
+            offers::rescind_of_agent(state, &agent);
+        }
     }
 }
 
-/// Marks an agent that doesn't respond, which takes its tasks out of rotation. Schedulers don't see that: unanswered
+/// Marks an agent that doesn't respond, which takes its tasks out of rotation and stops its offers. Only unanswered
 /// pings make the agent unreachable, as in Mesos.
 pub(super) fn set_silent_since(state: &mut State, agent: &AgentId, since: Option<Timestamp>) {
     endpoints::set_cut_off(state, agent, since.is_some());
@@ -49,12 +53,15 @@ pub(super) fn set_silent_since(state: &mut State, agent: &AgentId, since: Option
         None => tracing::info!(agent_id = %agent, %address, "agent is responding again"),
     }
     state.agents.update(agent, |row| row.silent_since = since);
+    state.changed_agents.insert(agent.clone());
+    state.allocator.request_round();
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
+    use model::problems::{Problem, Subject};
     use wire::v1;
 
     use super::*;
@@ -132,6 +139,10 @@ mod tests {
             self.give(Event::Tick)
         }
 
+        fn kinds(&self) -> Vec<String> {
+            self.state.problems().into_iter().map(|problem| problem.kind).collect()
+        }
+
         fn problem(&self) -> Option<String> {
             self.state.agents.values().next().unwrap().problem().map(|problem| problem.text)
         }
@@ -158,12 +169,13 @@ mod tests {
     }
 
     #[test]
-    fn silent_agent_is_reported_and_stays_registered() {
+    fn silent_agent_is_reported_and_not_offered() {
         let mut cluster = Cluster::new(None);
         let since = Some(cluster.now);
-        assert_eq!(cluster.give(Event::LinkSilence { link: LinkId(1), since }), (0, 0));
+        assert_eq!(cluster.give(Event::LinkSilence { link: LinkId(1), since }), (0, 1));
+        assert_eq!(cluster.kinds(), ["agent_down"]);
         assert_eq!(cluster.problem().as_deref(), Some("no answer since 1970-01-01T00:00:01Z"));
-        cluster.give(Event::LinkSilence { link: LinkId(1), since: None });
+        assert_eq!(cluster.give(Event::LinkSilence { link: LinkId(1), since: None }), (1, 0));
         assert_eq!(cluster.problem(), None);
         // Agents of earlier versions send no heartbeats, so a missed ping counts.
         cluster.tick();
@@ -172,6 +184,17 @@ mod tests {
         assert_eq!(cluster.problem(), None);
         cluster.give(Event::LinkLost { link: LinkId(1) });
         assert_eq!(cluster.problem().as_deref(), Some("no connection since 1970-01-01T00:00:02Z"));
+    }
+
+    #[test]
+    fn host_problems_are_listed_while_the_agent_is_connected() {
+        let mut cluster = Cluster::new(None);
+        let problems = vec![Problem::critical("firewall", Subject::this_host(), "blocked", "allow it")];
+        assert_eq!(cluster.give(Event::HostProblems { link: LinkId(1), problems }), (0, 0));
+        assert_eq!(cluster.state.problems()[0].to_string(), "host a1: blocked; allow it");
+        cluster.give(Event::LinkLost { link: LinkId(1) });
+        assert_eq!(cluster.kinds(), ["agent_down"]);
+        assert!(cluster.state.host_problems.is_empty());
     }
 
     #[test]

@@ -145,6 +145,14 @@ fn update(link: LinkId, message: link::Status) -> Result<Event, String> {
     Ok(Event::TaskUpdate { link, framework, launch, status: Box::new(status), latest_state, end_reason })
 }
 
+/// The report in a heartbeat, if it has a valid one.
+pub fn host_problems(link: LinkId, heartbeat: &wire::link::Heartbeat) -> Option<Event> {
+    const MAX_REPORT_BYTES: usize = 256 << 10;
+    let json = heartbeat.problems.as_ref().filter(|json| json.len() <= MAX_REPORT_BYTES)?;
+    let report: model::problems::ProblemList = serde_json::from_str(json).ok()?;
+    Some(Event::HostProblems { link, problems: report.problems })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -315,6 +315,7 @@ impl EventLoop {
             }
             // The callers may be gone.
             Input::View(answer) => _ = answer.send(self.view()),
+            Input::Problems(answer) => _ = answer.send(self.state.problems()),
             Input::Explain(request, answer) => {
                 let _ = answer.send(self.state.explain_offers(&request, self.handle.clock().now()));
             }

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use model::AgentId;
+use model::problems::Problem;
 use prost::Message as _;
 use security::Caller;
 use security::access::AccessPolicy;
@@ -63,6 +64,8 @@ pub enum Input {
     View(oneshot::Sender<Arc<SharedView>>),
     /// A request for a part of an explanation of offers.
     Explain(Box<ExplainRequest>, oneshot::Sender<ExplainedPart>),
+    /// A request for the list of problems.
+    Problems(oneshot::Sender<Vec<Problem>>),
     /// A request to pull an image on agents.
     PullImage(Box<PullKey>, Vec<AgentId>, oneshot::Sender<Result<PullOutcome, PullError>>),
     /// A request for a connection to an agent's HTTP API.
@@ -277,6 +280,10 @@ impl Handle {
     /// Returns a part of an explanation of offers, which needs the allocator and so can't be made from a view.
     pub async fn explain(&self, request: ExplainRequest) -> Result<ExplainedPart, Stopped> {
         self.request(|answer| Input::Explain(request.into(), answer)).await
+    }
+
+    pub async fn problems(&self) -> Result<Vec<Problem>, Stopped> {
+        self.request(Input::Problems).await
     }
 
     /// Starts the pull of an image on agents, or returns its state.

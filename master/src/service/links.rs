@@ -414,8 +414,9 @@ impl AgentMessages {
                 }
                 None => return Poll::Ready(Received::End),
             };
-            if let Some(from_agent::Body::Heartbeat(_)) = body {
-                return Poll::Ready(Received::Heartbeat);
+            if let Some(from_agent::Body::Heartbeat(heartbeat)) = &body {
+                let report = agent_messages::host_problems(link, heartbeat);
+                return Poll::Ready(report.map_or(Received::Heartbeat, Received::Event));
             }
             match agent_messages::event(link, body) {
                 Ok(Some(event)) => return Poll::Ready(Received::Event(event)),

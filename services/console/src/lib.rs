@@ -49,6 +49,8 @@ pub struct ConsoleSettings {
     pub marathon: Option<Server>,
     /// The Chronos whose jobs are displayed.
     pub chronos: Option<Server>,
+    /// The cluster service, if this is a part of `tepui server`.
+    pub cluster_service: Option<Server>,
 }
 
 /// State that all pages share.

@@ -130,6 +130,11 @@ impl PageRequest {
         self.as_user(&self.console.settings.master, self.logins.master.as_deref())
     }
 
+    /// The cluster service, which has the same users as the master; none outside of `tepui server`.
+    pub fn cluster(&self) -> Option<Server> {
+        Some(self.as_user(self.console.settings.cluster_service.as_ref()?, self.logins.master.as_deref()))
+    }
+
     pub fn marathon(&self) -> Result<Server, RequestError> {
         let why = "This master has no Marathon configured; start it with --marathon=host:port.";
         let marathon = self.console.settings.marathon.as_ref().ok_or_else(|| missing(why))?;

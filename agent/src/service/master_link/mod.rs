@@ -1,5 +1,6 @@
 //! The link to the leading master: finds the master through the detector, and reconnects whenever the link breaks.
 
+mod heartbeats;
 mod pulls;
 mod volumes;
 
@@ -243,6 +244,7 @@ impl MasterLink {
             return DisconnectReason::Closed;
         }
         let progress = LinkProgress::default();
+        let mut heartbeats = heartbeats::Heartbeats::default();
         let mut heartbeat = tokio::time::interval(link::HEARTBEAT_INTERVAL);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let tunnels = self.options.tunnels.clone();
@@ -301,8 +303,7 @@ impl MasterLink {
                 // The master's response arrives during this wait, so each tick checks whether it wants heartbeats.
                 _ = heartbeat.tick() => {
                     if progress.wants_heartbeats.load(Ordering::Relaxed) {
-                        // If the queue is full, its messages serve as heartbeats.
-                        let _ = outbox.try_send(link::Heartbeat::default().into());
+                        heartbeats.send(&outbox);
                     }
                 }
                 command = self.commands.recv() => match command {

@@ -174,6 +174,9 @@ impl ApiRequest {
             Route::Jobs => Ok(ok(&list(&view, |_, _| true, 0, usize::MAX))),
             Route::Summary => Ok(ok(&view.summary_json())),
             Route::Search => self.search(&view),
+            Route::Problems => {
+                Ok(ok(&json!(self.leader.problem_list("chronos", view.problems(self.now), &self.rights))))
+            }
             Route::Overview => {
                 let overview = view.overview(self.now, &ListQuery::new(|name| self.parameters.get(name)));
                 Ok(ok(&json!(Jobs { problem: self.leader.problem(), ..overview })))

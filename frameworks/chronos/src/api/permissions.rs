@@ -25,7 +25,9 @@ impl Route {
             Route::Audit => [Check::Gate(&[security::access::Action::ViewRecord]); 2],
             Route::Metrics | Route::Prometheus => [Check::Gate(&[ViewServers]); 2],
             Route::Leader | Route::Info => [Check::Gate(&[ViewCluster]); 2],
-            Route::Jobs | Route::Summary | Route::Overview | Route::Search => [Check::Filter(&[ViewApp]); 2],
+            Route::Jobs | Route::Summary | Route::Overview | Route::Problems | Route::Search => {
+                [Check::Filter(&[ViewApp]); 2]
+            }
             Route::GraphDot | Route::GraphCsv | Route::Stats(_) => [Check::Filter(&[ViewApp]); 2],
             Route::Create | Route::Job(_) | Route::Success(_) | Route::KillTasks(_) => [VIEW, EDIT],
             Route::Stat(_) | Route::History(_) | Route::Progress | Route::TaskStatus => [VIEW, EDIT],

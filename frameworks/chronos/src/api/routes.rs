@@ -20,6 +20,7 @@ pub(super) enum Route {
     Summary,
     /// A summary of all jobs for the console.
     Overview,
+    Problems,
     Search,
     Job(String),
     /// Marks a job as successful.
@@ -50,6 +51,7 @@ impl Route {
             ["leader"] => return Some(Route::Leader),
             // Marathon's path, so that monitors can use the same one for both.
             ["v2", "info"] => return Some(Route::Info),
+            ["overview", "problems"] => return Some(Route::Problems),
             ["overview", "jobs"] => return Some(Route::Overview),
             _ => return None,
         };

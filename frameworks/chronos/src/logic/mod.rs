@@ -14,6 +14,7 @@ mod graph;
 mod history;
 mod interval;
 mod job;
+mod job_problems;
 mod named_volumes;
 mod notice;
 mod offers;

@@ -24,7 +24,7 @@ fn is_long(request: &ApiRequest, route: &Route) -> bool {
         Route::AppsBelow(_) | Route::Tasks | Route::TasksBelow(_) => is_read,
         Route::GroupApps(_) | Route::GroupVersions(_) | Route::GroupVersion(..) => is_read,
         Route::Pods | Route::PodStatuses => is_read,
-        Route::Queue | Route::Deployments | Route::Overview | Route::Volumes => is_read,
+        Route::Queue | Route::Deployments | Route::Overview | Route::Problems | Route::Volumes => is_read,
         Route::Apps | Route::Group(_) => is_read || request.is_dry_run(),
         Route::App(_) | Route::Pod(..) => request.is_dry_run(),
         _ => false,
@@ -100,6 +100,7 @@ impl Api {
             ("GET", Route::GroupVersion(id, version)) => request.group_version(id, version),
 
             ("GET", Route::Overview) => Ok(request.overview()),
+            ("GET", Route::Problems) => Ok(request.problems()),
             ("GET", Route::Addresses) => self.addresses(request).await,
             ("GET", Route::Queue) => Ok(request.queue()),
             ("DELETE", Route::Delay(id)) => request.reset_delay(id).await,

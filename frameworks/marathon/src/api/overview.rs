@@ -51,6 +51,12 @@ impl ApiRequest {
         ok(&body)
     }
 
+    /// `GET /overview/problems`
+    pub(super) fn problems(&self) -> Response {
+        let problems = self.view().problems(self.now);
+        ok(&json!(self.leader.event_loop.problem_list("marathon", problems, &self.rights)))
+    }
+
     /// Why the master refuses to launch an app that is older than its workload policy.
     fn policy_obstacle(&self, view: &View, id: &PathId) -> Option<String> {
         let (_, goal) = view.run_spec(id)?;

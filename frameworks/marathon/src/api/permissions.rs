@@ -32,7 +32,7 @@ impl Route {
             Route::Info | Route::Plugins => [CLUSTER; 2],
             Route::Leader => [CLUSTER, MANAGE],
             Route::Logging => [SERVERS, MANAGE],
-            Route::Events | Route::Overview | Route::Addresses | Route::Queue => [LIST; 2],
+            Route::Events | Route::Overview | Route::Problems | Route::Addresses | Route::Queue => [LIST; 2],
             Route::Moves(_) => [LIST; 2],
             Route::Apps | Route::AppsBelow(_) | Route::Pods | Route::PodStatuses => [LIST, EDIT],
             Route::Group(_) | Route::GroupApps(_) | Route::GroupVersions(_) | Route::GroupVersion(..) => {

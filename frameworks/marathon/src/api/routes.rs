@@ -19,6 +19,7 @@ pub(super) enum Route {
     Logging,
     /// A summary of all apps for the console.
     Overview,
+    Problems,
     Addresses,
     Plugins,
     Apps,
@@ -78,6 +79,7 @@ impl Route {
             ["metrics", "prometheus"] => Route::Prometheus,
             ["logging"] => Route::Logging,
             ["overview", "apps"] => Route::Overview,
+            ["overview", "problems"] => Route::Problems,
             ["overview", "addresses"] => Route::Addresses,
             ["v2", "info"] => Route::Info,
             ["v2", "leader"] => Route::Leader,
@@ -162,6 +164,7 @@ mod tests {
             ("/", Route::Start),
             ("/ping", Route::Ping),
             ("/overview/apps", Route::Overview),
+            ("/overview/problems", Route::Problems),
             ("/overview/addresses", Route::Addresses),
             ("/v2/apps/", Route::Apps),
             ("/v2/apps//prod/web", Route::App(web())),

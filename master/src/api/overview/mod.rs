@@ -12,6 +12,7 @@ mod tasks;
 
 use http::{StatusCode, Uri};
 use model::overview::{self, Named};
+use model::problems::ProblemList;
 use model::resources::Amount;
 use model::{Milli, Resource, Resources};
 use security::Caller;
@@ -20,7 +21,7 @@ use wire::v1;
 
 pub use roles::explain;
 
-use super::{Api, HttpResult, json_response, text};
+use super::{Api, HttpResult, json_response, stopped, text};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OverviewPage {
@@ -58,6 +59,18 @@ pub async fn page(api: &Api, page: OverviewPage, uri: &Uri, caller: Caller) -> H
             Some(answer) => json_response(&answer),
             None => text(StatusCode::NOT_FOUND, "No task has this id"),
         }
+    })
+    .await
+}
+
+/// `/overview/problems`: the problems that the client may see.
+pub async fn problems(api: &Api, uri: &Uri, caller: Caller) -> HttpResult {
+    api.need_leader(uri)?;
+    let rights = api.policy().rights(caller.subject());
+    let all = api.handle.problems().await.map_err(stopped)?;
+    serving::responses::blocking(move || {
+        let shown: ProblemList = all.into_iter().filter(|problem| rights.shows_problem(problem)).collect();
+        json_response(&json!(shown))
     })
     .await
 }

@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use model::flags::BadFlag;
+use model::problems::{Problem, Subject};
 
 use super::api::fetch_snapshot;
 use crate::commands::server::Stores;
@@ -73,7 +74,7 @@ impl Schedule {
         loop {
             tokio::time::sleep(pause).await;
             let next = self.back_up_if_due(&series, &handle, &stores).await;
-            let next = next.inspect_err(|error| tracing::error!("scheduled backup failed: {error:#}"));
+            serving::problems::set("scheduled backup", next.as_ref().err().map(failure));
             pause = next.unwrap_or(self.interval).min(CHECK_INTERVAL);
         }
     }
@@ -114,6 +115,12 @@ impl Schedule {
         }
         Ok(time_until_due(&[now], self.interval, authority::now()))
     }
+}
+
+fn failure(error: &anyhow::Error) -> Problem {
+    let cause = format!("the scheduled backup failed: {error:#}");
+    let remedy = "check that --backup_dir is writable and has room; the backup is retried within a minute";
+    Problem::critical("backup_failed", Subject::this_host(), cause, remedy)
 }
 
 /// The scheduled backups of one cluster. Other files in the directory are never touched.

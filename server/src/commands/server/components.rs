@@ -239,6 +239,7 @@ impl<'a> Components<'a> {
         let master = self.handle.detector().leader();
         let client = self.handle.client().without_login();
         let scheduler = |port| Some(Server::new(on_same_host(master.clone(), port), client.clone()));
+        let own = HostPort { host: self.handle.address().to_string(), port: self.handle.ports().cluster };
         web_console::pages(ConsoleSettings {
             port,
             is_encrypted: true,
@@ -246,6 +247,7 @@ impl<'a> Components<'a> {
             cluster: cluster.unwrap_or_default().to_owned(),
             marathon: scheduler(self.handle.ports().marathon),
             chronos: scheduler(self.handle.ports().chronos),
+            cluster_service: Some(Server::new(watch::channel(Some(own.into())).1, client.clone())),
             master: Server::new(master, client),
         })
     }

@@ -1,5 +1,7 @@
 //! The monitoring routes of the cluster service: the status, its metrics, and Prometheus' HTTP service discovery.
 
+use std::collections::BTreeMap;
+
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
@@ -10,17 +12,22 @@ use cluster::{ClusterView, Handle};
 use coordination::HostPort;
 use http::header::CONTENT_TYPE;
 use model::overview::Agent;
+use model::problems::{Problem, ProblemList, Severity};
 use security::Caller;
-use security::access::Action;
+use security::access::{Action, Object, SERVER_PRINCIPAL};
 use serde_json::{Value, json};
-use serving::metrics::{Descriptions, PROMETHEUS, Snapshot, add_process};
+use serving::metrics::{Descriptions, MetricKind, PROMETHEUS, Snapshot, add_process};
 use serving::{ErrorResponse, Json};
 
 use super::components::Component;
-use super::{probe, report};
+use super::local::{self, LOCAL_PROBLEMS_PATH};
+use super::probe::{self, Collector};
+use super::problems;
+use super::report::{self, Reader};
 use crate::commands::server::ensemble::Access;
 
 const DESCRIPTIONS: &Descriptions = &[
+    ("tepui/problems", "Problems that `tepui status` lists, by kind and severity."),
     ("tepui/cluster/servers", "Servers of the cluster."),
     ("tepui/cluster/leading", "1 if this server leads the cluster service, else 0."),
     ("ensemble/servers", "Servers of the ensemble."),
@@ -32,10 +39,12 @@ const DESCRIPTIONS: &Descriptions = &[
 /// The routes expect the [`Handle`], the [`Access`] and the [`Caller`] in the request's extensions.
 pub fn routes() -> Router {
     Router::new()
-        .route(STATUS_PATH, get(status))
+        .route(LOCAL_PROBLEMS_PATH, get(local_problems))
         .route(Component::Cluster.metrics_path(), get(metrics))
         .route("/cluster/targets", get(discover))
         .route_layer(from_fn(authorize))
+        .route(STATUS_PATH, get(status))
+        .layer(Extension(Collector::default()))
 }
 
 async fn authorize(
@@ -51,24 +60,57 @@ async fn authorize(
 async fn status(
     Extension(handle): Extension<Handle>,
     Extension(zookeeper): Extension<Access>,
-) -> Json<Status> {
-    Json(report::status(&probe::collect(&handle, &zookeeper).await, authority::now()))
+    Extension(collector): Extension<Collector>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Json<Status>, ErrorResponse> {
+    let reader = reader_of(&handle, &caller).await?;
+    let facts = collector.collect(&handle, &zookeeper).await;
+    Ok(Json(report::status(&facts, &reader, authority::now())))
+}
+
+async fn reader_of(handle: &Handle, caller: &Caller) -> Result<Reader, ErrorResponse> {
+    if caller.principal.as_deref() == Some(SERVER_PRINCIPAL) {
+        return Ok(Reader::Operator);
+    }
+    let Some(rights) = handle.rights(caller).await else { return Ok(Reader::Unverified) };
+    rights.require(Action::ViewCluster, &Object::cluster())?;
+    let is_operator = rights.may(Action::ViewServers, &Object::cluster());
+    Ok(if is_operator { Reader::Operator } else { Reader::Member(Box::new(rights)) })
+}
+
+async fn local_problems(Extension(handle): Extension<Handle>) -> Result<Json<ProblemList>, ErrorResponse> {
+    serving::responses::blocking(move || Json(local::problems(handle.layout().root()))).await
+}
+
+/// Each severity also has a series of 0 without a kind, so that the metric exists in a healthy cluster.
+pub(super) fn add_problems(all: &mut Snapshot, problems: &[Problem]) {
+    let mut counts = BTreeMap::from([((Severity::Warning, ""), 0.0), ((Severity::Critical, ""), 0.0)]);
+    for problem in problems {
+        *counts.entry((problem.severity, problem.kind.as_str())).or_default() += 1.0;
+    }
+    for ((severity, kind), count) in counts {
+        let key = format!("tepui/problems/{}/{kind}", severity.as_str());
+        let labels = [("kind", kind), ("severity", severity.as_str())];
+        all.labelled(key, (MetricKind::Gauge, count), "tepui/problems", &labels);
+    }
 }
 
 async fn metrics(
     Extension(handle): Extension<Handle>,
     Extension(zookeeper): Extension<Access>,
+    Extension(collector): Extension<Collector>,
 ) -> impl IntoResponse {
-    let ensemble = zookeeper.status().await;
-    let view = handle.view().borrow().clone();
+    let facts = collector.collect(&handle, &zookeeper).await;
+    let view = &facts.view;
     let backup = view.last_backup.as_ref();
     let mut all = Snapshot::default();
     add_process(&mut all, Some(handle.layout().root()));
     all.gauge_count("tepui/cluster/servers", view.servers.len());
     all.gauge_count("tepui/cluster/leading", usize::from(handle.leader() == Some(handle.address())));
     all.gauge("tepui/backup/last_secs", backup.map_or(0, |backup| backup.time) as f64);
-    all.gauge("tepui/backup/max_age_secs", backup.map_or(0, report::max_backup_age) as f64);
-    if let Some(ensemble) = ensemble {
+    all.gauge("tepui/backup/max_age_secs", backup.map_or(0, problems::max_backup_age) as f64);
+    add_problems(&mut all, &problems::list(&facts, authority::now()));
+    if let Some(ensemble) = &facts.ensemble {
         let serving = ensemble.servers.iter().filter(|member| is_serving(member.state));
         all.gauge_count("ensemble/servers", ensemble.servers.len());
         all.gauge_count("ensemble/servers_serving", serving.count());

@@ -16,7 +16,7 @@ pub(super) enum Component {
 
 impl Component {
     /// The components of which one leads. They run where the cluster's state is accessible.
-    const ELECTED: [Component; 3] = [Component::Master, Component::Marathon, Component::Chronos];
+    pub(super) const ELECTED: [Component; 3] = [Component::Master, Component::Marathon, Component::Chronos];
 
     pub(super) fn name(self) -> &'static str {
         match self {

@@ -2,7 +2,9 @@
 
 mod api;
 mod components;
+mod local;
 mod probe;
+mod problems;
 mod report;
 #[cfg(test)]
 mod tests;

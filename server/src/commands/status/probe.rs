@@ -1,19 +1,25 @@
-//! Collects the facts about a cluster. The components report them in the same metrics that Prometheus gets.
+//! Collects the facts about a cluster. Components report their roles as metrics, and their problems as lists.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use cluster::{ClusterView, Handle, HostInfo};
+use client::status::AgentCounts;
+use cluster::{ClusterView, Ensemble, Handle, HostInfo, Server};
 use coordination::HostPort;
 use ensemble::EnsembleStatus;
+use http::StatusCode;
 use model::overview::{Agent, Agents};
+use model::problems::{PROBLEMS_PATH, Problem, ProblemList};
 use sdk::http::{HttpClient, HttpRequest, HttpResponse};
+use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::components::Component;
+use super::local::LOCAL_PROBLEMS_PATH;
 use crate::commands::server::ensemble::Access;
 
 /// Timeout of each probe. All of them run in parallel.
@@ -29,11 +35,32 @@ pub(super) struct Probe {
     pub(super) component: Component,
     /// Its metrics, or why there are none.
     pub(super) metrics: Result<Metrics, String>,
+    pub(super) listing: Listing,
+}
+
+/// The problems that a component has listed. Of those that elect a leader, only the leader is asked.
+#[derive(Debug)]
+pub(super) enum Listing {
+    Listed(Vec<Problem>),
+    /// The server runs a version without such lists.
+    Unsupported,
+    Failed(String),
 }
 
 impl Probe {
     pub(super) fn get(&self, name: &str) -> Option<f64> {
         self.metrics.as_ref().ok()?.get(name).copied()
+    }
+
+    /// Whether it leads its component. A scheduler counts only while it is connected to the master.
+    pub(super) fn is_leader(&self) -> bool {
+        let metric = match self.component {
+            Component::Master => "mesos_master_elected",
+            Component::Marathon => "marathon_master_connected_gauge",
+            Component::Chronos => "chronos_master_connected",
+            Component::Cluster | Component::Dns | Component::Gateway => return false,
+        };
+        self.get(metric) == Some(1.0)
     }
 }
 
@@ -49,7 +76,56 @@ pub(super) struct Facts {
     pub(super) ensemble: Option<EnsembleStatus>,
 }
 
-pub(super) async fn collect(handle: &Handle, zookeeper: &Access) -> Facts {
+impl Facts {
+    pub(super) fn probes_of(&self, server: IpAddr) -> impl Iterator<Item = &Probe> {
+        self.probes.iter().filter(move |probe| probe.server == server)
+    }
+
+    pub(super) fn is_reachable(&self, server: IpAddr) -> bool {
+        self.probes_of(server).any(|probe| probe.metrics.is_ok())
+    }
+
+    pub(super) fn leader_of(&self, component: Component) -> Option<&Probe> {
+        self.probes.iter().find(|probe| probe.component == component && probe.is_leader())
+    }
+
+    /// The ZooKeeper server that a server runs.
+    pub(super) fn member_of(&self, server: &Server) -> Option<&ensemble::ServerStatus> {
+        let Some(Ensemble::Own { members }) = self.view.storage.ensemble() else { return None };
+        let member = members.iter().find(|member| member.server == server.number)?;
+        self.ensemble.as_ref()?.servers.iter().find(|status| status.id == member.id)
+    }
+
+    pub(super) fn agent_counts(&self) -> Option<AgentCounts> {
+        let agents = self.agents.as_ref()?;
+        let ready = agents.iter().filter(|agent| agent.problem.is_none() && agent.maintenance.is_none());
+        Some(AgentCounts { ready: ready.count(), total: agents.len() })
+    }
+}
+
+/// Lets concurrent requests share one round of probes, since every user and open console can ask for it.
+#[derive(Clone, Default)]
+pub(super) struct Collector(Arc<Mutex<Option<Round>>>);
+
+struct Round {
+    finished: Instant,
+    facts: Arc<Facts>,
+}
+
+impl Collector {
+    pub(super) async fn collect(&self, handle: &Handle, zookeeper: &Access) -> Arc<Facts> {
+        let requested = Instant::now();
+        let mut last = self.0.lock().await;
+        if let Some(round) = last.as_ref().filter(|round| round.finished > requested) {
+            return round.facts.clone();
+        }
+        let facts = Arc::new(Box::pin(collect(handle, zookeeper)).await);
+        *last = Some(Round { finished: Instant::now(), facts: facts.clone() });
+        facts
+    }
+}
+
+async fn collect(handle: &Handle, zookeeper: &Access) -> Facts {
     let view = handle.view().borrow().clone();
     let mut probes = JoinSet::new();
     for server in &view.servers {
@@ -95,7 +171,24 @@ async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'sta
         Ok(response) => Ok(parse(&String::from_utf8_lossy(&response.body))),
         Err(error) => Err(format!("{error:#}")),
     };
-    Probe { server, component, metrics }
+    let mut probe = Probe { server, component, metrics, listing: Listing::Listed(Vec::new()) };
+    let is_server = component == Component::Cluster && probe.metrics.is_ok();
+    if is_server || probe.is_leader() {
+        let path = if is_server { LOCAL_PROBLEMS_PATH } else { PROBLEMS_PATH };
+        let listing = fetch_problems(handle.client(), &to, path).await;
+        probe.listing = listing.unwrap_or_else(|error| Listing::Failed(format!("{error:#}")));
+    }
+    probe
+}
+
+async fn fetch_problems(http: &HttpClient, to: &HostPort, path: &str) -> anyhow::Result<Listing> {
+    let request = HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(path) };
+    let response = http.send_request(to, &request).await?;
+    if response.status == StatusCode::NOT_FOUND {
+        return Ok(Listing::Unsupported);
+    }
+    ensure!(response.status.is_success(), "{} {}", response.status, response.message());
+    Ok(Listing::Listed(serde_json::from_slice::<ProblemList>(&response.body)?.problems))
 }
 
 async fn get(http: &HttpClient, to: &HostPort, path: &str) -> anyhow::Result<HttpResponse> {

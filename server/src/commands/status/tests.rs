@@ -7,11 +7,13 @@ use cluster::{Backup, ClusterView, Ensemble, EnsembleMember, HostInfo, HostKind,
 use commands::status::screen;
 use ensemble::{EnsembleStatus, ServerStatus};
 use model::overview::Agent;
+use model::problems::{Problem, Subject};
+use serving::metrics::Snapshot;
 
 use super::api;
 use super::components::Component;
-use super::probe::{Facts, Probe, parse};
-use super::report::status;
+use super::probe::{Facts, Listing, Probe, parse};
+use super::report::{Reader, status};
 
 const NOW: u64 = 1000 * DAY;
 const LEADING: &str =
@@ -58,7 +60,12 @@ fn healthy(count: u8) -> Facts {
     for server in &view.servers {
         let metrics = parse(if server.number == 1 { LEADING } else { "" });
         for component in Component::on(server, &view) {
-            probes.push(Probe { server: server.address, component, metrics: Ok(metrics.clone()) });
+            probes.push(Probe {
+                server: server.address,
+                component,
+                metrics: Ok(metrics.clone()),
+                listing: Listing::Listed(Vec::new()),
+            });
         }
     }
     let hosts = vec![host(1, HostKind::Server), host(9, HostKind::Agent)];
@@ -92,7 +99,7 @@ fn stop(facts: &mut Facts, server: u8) {
 
 #[track_caller]
 fn assert_attention(facts: &Facts, now: u64, expected: &[&str]) {
-    let found = status(facts, now).attention;
+    let found = status(facts, &Reader::Operator, now).attention;
     let is_match = found.iter().zip(expected).all(|(line, part)| line.contains(part));
     assert!(is_match && found.len() == expected.len(), "{found:#?}");
 }
@@ -110,7 +117,7 @@ fn lost_server_is_shown_as_one_problem() {
     facts.view.last_backup = Some(Backup { time: NOW - 600, server: ip(1), interval: Some(DAY) });
     stop(&mut facts, 3);
     assert_eq!(
-        screen(&status(&facts, NOW)),
+        screen(&status(&facts, &Reader::Operator, NOW)),
         "SERVER    NAME  STATE        ZOOKEEPER\n\
          10.0.0.1  m1    leader       leader\n\
          10.0.0.2  m2    standby      follower\n\
@@ -121,8 +128,8 @@ fn lost_server_is_shown_as_one_problem() {
          Certificates: valid for at least 80 days (10.0.0.1)\n\
          Last backup:  10 minutes ago on 10.0.0.1, every 24 hours\n\n\
          Needs attention:\n\
-         - server m3 (10.0.0.3) is unreachable; start it, or if it is lost, run `tepui servers remove 10.0.0.3` and join \
-         a new one"
+         - server m3 (10.0.0.3): it is unreachable; start it, or if it is lost, run `tepui servers remove 10.0.0.3` and \
+         join a new one"
     );
     facts.view.servers.pop();
     assert_attention(&facts, NOW, &["the ensemble is degraded: its member 10.0.0.3 was removed"]);
@@ -132,15 +139,13 @@ fn lost_server_is_shown_as_one_problem() {
 fn missing_master_suppresses_dependent_problems() {
     let mut facts = Facts { hosts: None, agents: None, ..healthy(2) };
     stop(&mut facts, 1);
-    assert_attention(&facts, NOW, &["run `tepui restore`", "there is no leading master"]);
+    assert_attention(&facts, NOW, &["there is no leading master", "run `tepui restore`"]);
 }
 
 #[test]
 fn components_report_their_problems() {
-    let disk = "mesos_tepui_disk_free_bytes 2000000\nmesos_tepui_disk_total_bytes 9000000000";
     for (server, component, metrics, expected) in [
         (2, Component::Master, "mesos_tepui_secrets_unreadable 2", "m2 (10.0.0.2): unreadable secrets: 2;"),
-        (2, Component::Master, disk, "only 2 MB are free"),
         (1, Component::Marathon, "marathon_master_connected_gauge 0", "marathon has no leader"),
         (1, Component::Chronos, "", "chronos has no leader"),
     ] {
@@ -161,10 +166,50 @@ fn components_report_their_problems() {
 fn agent_problems_fit_one_screen() {
     let mut facts = Facts { agents: Some(Vec::new()), ..healthy(1) };
     assert_attention(&facts, NOW - 3590, &[]);
-    assert_attention(&facts, NOW, &["h9 (10.0.0.9) has joined but is not registered"]);
+    assert_attention(&facts, NOW, &["h9: it has joined from 10.0.0.9 but is not registered"]);
     let lost = |n| Agent { state: "unreachable".to_owned(), problem: Some("lost".to_owned()), ..agent(n) };
     facts.agents = Some((9..109).map(lost).collect());
-    assert_attention(&facts, NOW, &["`tepui agents remove S9`", "a10", "a11", "a12", "96 more hosts"]);
+    probe(&mut facts, 1, Component::Master).listing = Listing::Unsupported;
+    let shown = screen(&status(&facts, &Reader::Operator, NOW));
+    assert!(shown.lines().count() < 30 && shown.contains("- 90 more of this kind"), "{shown}");
+    assert!(shown.contains("Warnings:\n- server m1 (10.0.0.1): it runs an earlier version"), "{shown}");
+}
+
+#[test]
+fn lost_majority_advises_recovery_instead_of_removal() {
+    let mut facts = Facts { hosts: None, agents: None, ..healthy(3) };
+    stop(&mut facts, 1);
+    stop(&mut facts, 2);
+    probe(&mut facts, 3, Component::Master).metrics = Err("refused".to_owned());
+    assert_attention(&facts, NOW, &["`tepui recover`", "m1", "m2"]);
+    assert!(!screen(&status(&facts, &Reader::Unverified, NOW)).contains("servers remove"));
+}
+
+#[test]
+fn app_that_is_down_is_an_outage_only_without_a_ready_agent() {
+    let mut facts = healthy(1);
+    let down = Problem::warning("app_down", Subject::new("app", "/web"), "down", "look").owned_by("/web");
+    probe(&mut facts, 1, Component::Marathon).listing = Listing::Listed(vec![down]);
+    assert_attention(&facts, NOW, &[]);
+    assert_eq!(status(&facts, &Reader::Unverified, NOW).problems, []);
+    let mut metrics = Snapshot::default();
+    api::add_problems(&mut metrics, &status(&facts, &Reader::Operator, NOW).problems);
+    assert!(
+        metrics.prometheus(&[]).contains(r#"mesos_tepui_problems{kind="app_down",severity="warning"} 1"#)
+    );
+    facts.agents = Some(vec![Agent { maintenance: Some("drained".to_owned()), ..agent(9) }]);
+    assert_attention(&facts, NOW, &["no agent is ready"]);
+    probe(&mut facts, 1, Component::Marathon).listing = Listing::Failed("timeout".to_owned());
+    assert_attention(&facts, NOW, &["marathon doesn't list its problems (timeout)"]);
+}
+
+#[test]
+fn problem_of_a_server_with_an_agent_is_listed_once() {
+    let mut facts = Facts { agents: Some(vec![agent(1), agent(9)]), ..healthy(1) };
+    let failed = Problem::critical("backup_failed", Subject::this_host(), "failed", "retry");
+    probe(&mut facts, 1, Component::Master).listing = Listing::Listed(vec![failed.clone().seen_on("a1")]);
+    probe(&mut facts, 1, Component::Cluster).listing = Listing::Listed(vec![failed]);
+    assert_attention(&facts, NOW, &["host a1: failed; retry"]);
 }
 
 #[test]
@@ -174,8 +219,8 @@ fn old_backups_and_expiring_certificates_are_reported() {
     facts.view.last_backup = Some(Backup { time: NOW, server: ip(1), interval: None });
     assert_attention(&facts, NOW + 7 * DAY, &[]);
     assert_attention(&facts, NOW + 8 * DAY, &["8 days old; run `tepui backup FILE`"]);
-    assert_attention(&facts, NOW + 51 * DAY, &["h1 (10.0.0.1) expires in 29 days", "h9", "backup"]);
-    assert_attention(&facts, NOW + 81 * DAY, &["has expired", "has expired", "backup"]);
+    assert_attention(&facts, NOW + 51 * DAY, &["backup", "10.0.0.1 expires in 29 days", "h9"]);
+    assert_attention(&facts, NOW + 81 * DAY, &["backup", "has expired", "has expired"]);
     facts.view.last_backup = Some(Backup { time: NOW, server: ip(1), interval: Some(3600) });
     assert_attention(&facts, NOW - DAY, &[]);
     assert_attention(&facts, NOW + 7200, &[]);

@@ -134,6 +134,12 @@ impl Handle {
         allowed.map_err(|denied| ErrorResponse::new(StatusCode::FORBIDDEN, &denied.to_string()))
     }
 
+    /// The caller's rights; none until a master has sent the grants.
+    pub async fn rights(&self, caller: &Caller) -> Option<security::access::Rights> {
+        let _ = tokio::time::timeout(PROBE_TIMEOUT, self.0.grants.record_changed_from(None)).await;
+        Some(self.0.grants.current_access_policy().ok()?.rights(caller.subject()))
+    }
+
     pub async fn create_token(&self, new: NewToken) -> Result<JoinToken, ClusterError> {
         let kind = new.kind;
         let secret = authority::random_secret()?;

@@ -17,8 +17,6 @@ use crate::logic::{HistoryEntry, JobName, JobState, Outcome, Time, View};
 const MAX_RUNS: usize = 20;
 /// Maximum number of jobs in the list of successive jobs.
 const MAX_CHAIN: usize = 20;
-/// A waiting job needs attention only after this time: offers arrive sooner, unless no agent has room.
-const ATTENTION_DELAY: Duration = Duration::from_secs(10);
 
 fn seconds(time: Time) -> f64 {
     Timestamp::from(time).as_secs_f64()
@@ -30,17 +28,8 @@ impl JobState {
         self.spec.about.labels.get(STACK_LABEL).map_or("", String::as_str)
     }
 
-    fn is_off(&self) -> bool {
-        self.record.disabled || self.is_finished()
-    }
-
     fn is_running(&self) -> bool {
         self.record.runs.iter().any(|run| run.task.is_some())
-    }
-
-    /// Whether its last run was missed.
-    pub(in crate::api) fn has_missed(&self) -> bool {
-        self.outcomes().next().is_some_and(|last| matches!(last.outcome, Outcome::Missed(_)))
     }
 
     /// The expected duration of a run, as far as is known.
@@ -70,9 +59,7 @@ impl View {
     }
 
     fn needs_attention(&self, now: Time, name: &JobName, job: &JobState) -> bool {
-        let waits =
-            || self.waiting.get(name).is_some_and(|waiting| now.since(waiting.since) > ATTENTION_DELAY);
-        !job.is_off() && (job.record.errors_since_success > 0 || job.has_missed() || waits())
+        self.job_problem(now, name, job).is_some()
     }
 
     /// `GET /overview/jobs`

@@ -4,7 +4,6 @@
 //! the epoch, memory is in MB.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use model::Timestamp;
 use model::overview::{
@@ -12,18 +11,16 @@ use model::overview::{
 };
 use serde_json::{Value, json};
 
-use crate::logic::{AppState, Goal, InstanceState, LastOffer, PathId, Unfit, View};
+use crate::logic::view::problem_kind;
+use crate::logic::{AppState, Goal, LastOffer, PathId, Unfit, View};
 
-/// An app counts as waiting only after this time: offers arrive sooner, unless no agent has enough resources.
-const OFFER_DELAY: Duration = Duration::from_secs(10);
 /// Up to this number agents are listed one by one, otherwise counted by reason.
 const MAX_AGENTS: usize = 60;
 /// Maximum number of apps in the current step of a deployment.
 const MAX_ACTIONS: usize = 10;
-const PROBLEM_STATES: [&str; 4] = ["unhealthy", "delayed", "crashing", "waiting"];
 
 fn needs_attention(app: &AppRow) -> bool {
-    PROBLEM_STATES.contains(&app.state.as_str())
+    problem_kind(&app.state).is_some()
 }
 
 /// Whether an app is in a state of a query: `attention`, `deploying`, the name of a state, or empty for all.
@@ -101,32 +98,8 @@ impl View {
         let instances = goal.count.number().unwrap_or(app.agents);
         let (waiting, since) = app.missing.unwrap_or((0, now));
         let (delay, is_deploying) = (app.backoff.until.since(now), app.record.rollout.is_some());
-        // A resident instance on a lost agent isn't replaced.
-        let is_lost = |instance: &InstanceState| instance.is_unreachable() && !instance.record.is_stopping();
-        let lost = if spec.is_resident() {
-            self.instances_of(id).filter(|(_, one)| is_lost(one)).count()
-        } else {
-            0
-        };
-        let state = if counts.tasks_unhealthy > 0 {
-            "unhealthy"
-        } else if waiting > 0 && !delay.is_zero() {
-            "delayed"
-        } else if lost > 0 || waiting > 0 && now.since(since) > OFFER_DELAY {
-            "waiting"
-        } else if app.is_crash_looping(now) {
-            "crashing"
-        } else if is_deploying {
-            "deploying"
-        } else if instances == 0 && counts.tasks_running == 0 {
-            "suspended"
-        } else if counts.tasks_running < instances {
-            "starting"
-        } else if !spec.health_checks.is_empty() && counts.tasks_healthy >= instances {
-            "healthy"
-        } else {
-            "running"
-        };
+        let lost = self.count_lost_residents(id, spec);
+        let state = self.app_state(now, id, app, goal);
         AppRow {
             id: id.to_string(),
             stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),

@@ -20,6 +20,8 @@ use crate::logic::unfit::Unfit;
 const OFFER_DELAY: Duration = Duration::from_secs(10);
 /// Up to this number agents are listed one by one, otherwise counted by reason.
 const MAX_AGENTS: usize = 60;
+/// The beginning of the headline of an app without an obstacle.
+pub(super) const NOTHING_WAITS: &str = "nothing waits";
 pub(super) const MAX_INSTANCES: usize = 20;
 
 /// `1 instance waits`, `2 instances wait`.
@@ -67,7 +69,7 @@ impl View {
                 0 => Explanation::new("suspended, scaled to 0 instances")
                     .with_remedy(format!("`tepui app scale {id} 1` starts one.")),
                 wanted => Explanation::new(format!(
-                    "nothing waits, {} of {wanted} instances run",
+                    "{NOTHING_WAITS}, {} of {wanted} instances run",
                     counts.tasks_running
                 )),
             }

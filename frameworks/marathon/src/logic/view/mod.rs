@@ -1,5 +1,6 @@
 //! Queries of a [`View`](super::View): apps, pods, groups and versions, the state of tasks, and why instances wait.
 
+mod app_problems;
 mod explanation;
 mod groups;
 mod moves;
@@ -14,6 +15,7 @@ mod warning;
 use std::sync::Arc;
 
 pub use api::reasons::NO_RESERVATION;
+pub use app_problems::problem_kind;
 pub use queue::{CheckedOffer, QueuedApp, UnusedOffers};
 pub use tasks::TaskCounts;
 

@@ -1,5 +1,7 @@
 //! `/ui/cluster`: overview of the cluster with the items that need attention and its utilisation.
 
+mod problems;
+
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -7,16 +9,16 @@ use askama::Template;
 use axum::response::Response;
 use client::delegated::RequestError;
 use http::StatusCode;
-use model::overview::{Amounts, AppRow, Apps, Cluster, FilledAgent, JobRow, Jobs, Task};
+use model::overview::{Amounts, AppRow, Apps, Cluster, FilledAgent, Jobs, Task};
+use model::problems::Problem;
 
 use super::app_state::{self, ticks};
-use super::{agent_link, app_link, job_link, link, task_link, task_name};
+use super::{agent_link, app_link, link, task_link, task_name};
 use crate::amounts::{count, count_share, counted, megabytes, megabytes_of, number, number_of, share, width};
 use crate::frame::{Frame, NavItem, error_page, page};
-use crate::parts::{Look, Status, Time, UsageBar};
+use crate::parts::{Status, Time, UsageBar};
 use crate::roles::Roles;
 use crate::session::PageRequest;
-use crate::time;
 
 /// CSS classes of the colours for roles; all further roles share the last one.
 const COLOURS: [&str; 3] = ["s1", "s2", "s3"];
@@ -25,18 +27,9 @@ const FEW_AGENTS: usize = 4;
 /// Timeout for the master. The short one applies if Marathon has no connection to it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of listed items of each kind.
-const MAX_ITEMS: usize = 10;
-
-/// Urgency of an item that needs attention, most urgent first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Urgency {
-    /// An agent or scheduler has a problem that keeps it from working.
-    Problem,
-    Outage,
-    Failure,
-    Warning,
-}
+/// Maximum numbers of listed items.
+const MAX_DEPLOYMENTS: usize = 10;
+const MAX_PROBLEMS: usize = 30;
 
 /// An item that needs attention, or a task that failed.
 struct Row {
@@ -87,42 +80,42 @@ pub struct ClusterPage<'a> {
     failures: Vec<Row>,
 }
 
-/// Marathon's apps that need attention, and its apps with a deployment in progress.
-pub type AppLists = Result<[Apps; 2], RequestError>;
-
-async fn apps(request: &PageRequest) -> Option<AppLists> {
+/// The counts of Marathon's apps, and those with a deployment in progress.
+async fn apps(request: &PageRequest) -> Option<Result<Apps, RequestError>> {
     request.console.settings.marathon.as_ref()?;
-    let failing = [("state", "attention"), ("limit", &(3 * MAX_ITEMS).to_string())];
-    let deploying = [("state", "deploying"), ("limit", &MAX_ITEMS.to_string())];
-    let (failing, deploying) =
-        tokio::join!(app_state::read(request, &failing), app_state::read(request, &deploying));
-    Some(failing.and_then(|failing| Ok([failing, deploying?])))
+    let most = MAX_DEPLOYMENTS.to_string();
+    Some(app_state::read(request, &[("state", "deploying"), ("limit", most.as_str())]).await)
 }
 
+/// The counts of Chronos' jobs.
 async fn jobs(request: &PageRequest) -> Option<Result<Jobs, RequestError>> {
     request.console.settings.chronos.as_ref()?;
-    let most = MAX_ITEMS.to_string();
-    Some(super::jobs::read(request, &[("state", "attention"), ("limit", most.as_str())]).await)
+    Some(super::jobs::read(request, &[("limit", "0")]).await)
 }
 
 pub async fn show(request: PageRequest) -> Response {
     let (apps, jobs) = tokio::join!(apps(&request), jobs(&request));
     let problem = match &apps {
-        Some(Ok([failing, _])) => failing.problem.clone(),
+        Some(Ok(apps)) => apps.problem.clone(),
         _ => None,
     };
     // If Marathon can't reach the master, it will probably not answer here either.
     let timeout = if problem.is_none() { REQUEST_TIMEOUT } else { SHORT_TIMEOUT };
-    match request.master().get_within::<Cluster>("/overview", timeout).await {
+    let master = request.master();
+    let (cluster, problems) =
+        tokio::join!(master.get_within::<Cluster>("/overview", timeout), problems::load(&request, timeout));
+    match cluster {
         Ok(cluster) => {
             let frame = Frame::new(&request, NavItem::Cluster, "");
             let frame =
                 Frame { as_data: "GET /overview".to_owned(), roles: Roles::load(&request).await, ..frame };
-            page(StatusCode::OK, &ClusterPage::new(frame, &cluster, apps, jobs))
+            page(StatusCode::OK, &ClusterPage::new(frame, &cluster, &problems, apps, jobs))
         }
         Err(why) => {
             // The console also works without a master. Marathon knows since when there is none.
             let problem = problem.map(|problem| format!("Marathon: {problem}"));
+            let critical = problems.iter().filter(|one| one.is_critical()).map(|one| format!("{one}."));
+            let problem = problem.or_else(|| critical.reduce(|all, next| format!("{all} {next}")));
             let why = problem.map_or(why, |why| RequestError::Refused(StatusCode::SERVICE_UNAVAILABLE, why));
             error_page(&request, NavItem::Cluster, "cluster", &why)
         }
@@ -133,39 +126,25 @@ impl<'a> ClusterPage<'a> {
     pub fn new(
         mut frame: Frame,
         cluster: &'a Cluster,
-        apps: Option<AppLists>,
+        problems: &[Problem],
+        apps: Option<Result<Apps, RequestError>>,
         jobs: Option<Result<Jobs, RequestError>>,
     ) -> Self {
-        let now = cluster.now;
-        let mut problems: Vec<(Urgency, Row)> = agents_away(cluster);
-        // The master lists only the agents whose problems began first.
-        let away = cluster.away.iter().filter(|agent| agent.state != "active").count();
-        let unnamed = cluster.agents.disconnected.saturating_sub(away);
-        let mut found = problems.len() + unnamed;
+        let found = problems.len();
         let mut deploying = Vec::new();
         match apps {
-            Some(Ok([failing, under_way])) => {
-                frame.failing_apps = failing.counts.attention;
-                problems.extend(scheduler_problem("Marathon", "/ui/apps", failing.problem.as_ref()));
-                found += failing.counts.attention + usize::from(failing.problem.is_some());
-                problems.extend(failing.apps.iter().map(|app| app_row(app, now)));
-                deploying = under_way.apps;
+            Some(Ok(apps)) => {
+                frame.failing_apps = apps.counts.attention;
+                deploying = apps.apps;
             }
             Some(Err(why)) => frame.notes.push(missing_list("Marathon", "Apps", &why)),
             None => {}
         }
         match jobs {
-            Some(Ok(jobs)) => {
-                frame.failing_jobs = jobs.counts.attention;
-                problems.extend(scheduler_problem("Chronos", "/ui/jobs", jobs.problem.as_ref()));
-                found += jobs.counts.attention + usize::from(jobs.problem.is_some());
-                problems.extend(jobs.jobs.iter().map(|job| job_row(job, now)));
-            }
+            Some(Ok(jobs)) => frame.failing_jobs = jobs.counts.attention,
             Some(Err(why)) => frame.notes.push(missing_list("Chronos", "Jobs", &why)),
             None => {}
         }
-        problems.sort_by_key(|(urgency, _)| *urgency);
-        problems.truncate(3 * MAX_ITEMS);
         let tasks: usize = cluster.tasks.values().sum();
         frame.title = match found {
             0 => "Everything runs as it should".to_owned(),
@@ -180,8 +159,8 @@ impl<'a> ClusterPage<'a> {
                 counted(tasks, "task", "tasks"),
                 counted(cluster.agents.active, "agent", "agents")
             ),
-            more: found.saturating_sub(problems.len()),
-            problems: problems.into_iter().map(|(_, row)| row).collect(),
+            more: found.saturating_sub(MAX_PROBLEMS),
+            problems: problems.iter().take(MAX_PROBLEMS).map(problems::row).collect(),
             cluster,
             few_agents: if agents.len() > FEW_AGENTS { &[] } else { agents },
             deploying,
@@ -199,73 +178,6 @@ fn missing_list(scheduler: &str, page: &str, why: &RequestError) -> String {
         }
         why => format!("The {} can't be shown. {}", page.to_lowercase(), why.text()),
     }
-}
-
-/// The problem that a scheduler reports about itself.
-fn scheduler_problem(name: &str, page: &str, problem: Option<&String>) -> Option<(Urgency, Row)> {
-    let status = Status::new(Look::Bad, "Problem");
-    let row = Row {
-        status,
-        name: name.to_owned(),
-        href: page.to_owned(),
-        text: problem?.clone(),
-        next: "View list",
-    };
-    Some((Urgency::Problem, row))
-}
-
-fn agents_away(cluster: &Cluster) -> Vec<(Urgency, Row)> {
-    let away = cluster.away.iter().map(|agent| {
-        let what = if agent.state == "active" { "Problem" } else { "Away" };
-        let text = match agent.problem.as_str() {
-            "" => "The agent has lost its connection to the master. Its tasks may still run.",
-            problem => problem,
-        };
-        Row {
-            status: Status::new(Look::Bad, format!("{what}, {}", time::words(cluster.now - agent.since))),
-            name: agent.hostname.clone(),
-            href: agent_link(&agent.id),
-            text: text.to_owned(),
-            next: "View agent",
-        }
-    });
-    let counts = &cluster.agents;
-    let lists = [
-        (counts.recovered, "have not reregistered since the master failover"),
-        (counts.unreachable, "are unreachable; their tasks are replaced"),
-    ];
-    let lists = lists.into_iter().filter(|(number, _)| *number > 0).map(|(number, what)| Row {
-        status: Status::new(Look::Unknown, "Unknown"),
-        name: counted(number, "agent", "agents"),
-        href: "/ui/agents".to_owned(),
-        text: format!("{what}."),
-        next: "All agents",
-    });
-    let away = away.map(|row| (Urgency::Problem, row));
-    away.chain(lists.map(|row| (Urgency::Warning, row))).collect()
-}
-
-fn app_row(app: &AppRow, now: f64) -> (Urgency, Row) {
-    let status = app_state::status(app, now);
-    let page = app_link(&app.id);
-    let (href, next) = match app.state.as_str() {
-        "waiting" => (format!("{page}#why"), "Agent by agent"),
-        _ => (page, "View app"),
-    };
-    let urgency = match status.look {
-        _ if app.is_outage() => Urgency::Outage,
-        Look::Bad => Urgency::Failure,
-        _ => Urgency::Warning,
-    };
-    let text =
-        if app.is_outage() { format!("No instance runs: {}", app.headline) } else { app.headline.clone() };
-    (urgency, Row { status, name: app.id.clone(), href, text, next })
-}
-
-fn job_row(job: &JobRow, now: f64) -> (Urgency, Row) {
-    let (status, text) = super::jobs::state(job, now);
-    let urgency = if job.state == "failing" { Urgency::Failure } else { Urgency::Warning };
-    (urgency, Row { status, name: job.name.clone(), href: job_link(&job.name), text, next: "View job" })
 }
 
 /// The last failed tasks. Similar failures share a row, which links to the newest.

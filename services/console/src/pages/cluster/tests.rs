@@ -1,5 +1,6 @@
 //! Tests of the rendered overview page, including the escaping of external texts.
 
+use model::problems::Subject;
 use serde_json::json;
 
 use super::*;
@@ -7,7 +8,7 @@ use crate::frame::tests::frame;
 
 fn shown(cluster: serde_json::Value) -> String {
     let cluster: Cluster = serde_json::from_value(cluster).unwrap();
-    ClusterPage::new(frame(), &cluster, None, None).render().unwrap()
+    ClusterPage::new(frame(), &cluster, &[], None, None).render().unwrap()
 }
 
 #[test]
@@ -28,45 +29,16 @@ fn healthy_cluster_shows_no_warnings() {
 }
 
 #[test]
-fn problems_without_a_row_are_counted() {
-    let away = json!([{"id": "S0", "hostname": "node-01", "since": 0}]);
-    let cluster = json!({"agents": {"active": 1, "disconnected": 12}, "away": away});
-    let jobs =
-        json!({"counts": {"all": 30, "attention": 8}, "jobs": [{"name": "night", "state": "failing"}]});
-    let (cluster, jobs): (Cluster, Jobs) =
-        (serde_json::from_value(cluster).unwrap(), serde_json::from_value(jobs).unwrap());
-    let html = ClusterPage::new(frame(), &cluster, None, Some(Ok(jobs))).render().unwrap();
-    assert!(html.contains("20 things need attention") && html.contains("And 18 more."), "{html}");
-}
-
-#[test]
-fn agent_problem_text_comes_from_the_master() {
-    let problem = "the disk with /data (--work_dir) is full: less than 1GB are free";
-    let agent =
-        json!({"id": "S0", "hostname": "node-01", "state": "active", "since": 940, "problem": problem});
-    let html = shown(json!({"now": 1000, "agents": {"active": 1}, "away": [agent]}));
-    assert!(html.contains(problem) && html.contains("Problem, 1 min"), "{html}");
-}
-
-#[test]
-fn problems_and_outages_come_first() {
-    let job = json!({"name": "night", "state": "failing"});
-    let jobs = json!({"counts": {"attention": 1}, "jobs": [job], "problem": "no connection to the master since noon"});
-    let app = |id: &str, running: usize| json!({"id": id, "state": "waiting", "instances": 4, "running": running, "waiting": 4 - running});
-    let apps = json!({"counts": {"attention": 2}, "apps": [app("/slow", 3), app("/down", 0)]});
-    let apps = [serde_json::from_value(apps).unwrap(), Apps::default()];
-    let jobs = serde_json::from_value(jobs).unwrap();
-    let html =
-        ClusterPage::new(frame(), &Cluster::default(), Some(Ok(apps)), Some(Ok(jobs))).render().unwrap();
-    let order = [
-        "4 things need attention",
-        "no connection to the master since noon",
-        ">/down<",
-        ">night<",
-        ">/slow<",
-    ];
-    let places = order.map(|text| html.find(text));
-    assert!(places.is_sorted() && places[0].is_some(), "{places:?}: {html}");
+fn problems_are_linked_escaped_and_counted() {
+    let disk = Problem::critical("disk_full", Subject::new("host", "m1"), "<script> is full", "free space");
+    let app =
+        |number| Problem::warning("app_down", Subject::new("app", format!("/a{number}")), "down", "look");
+    let problems: Vec<Problem> = [disk].into_iter().chain((0..40).map(app)).collect();
+    let html = ClusterPage::new(frame(), &Cluster::default(), &problems, None, None).render().unwrap();
+    for text in ["41 things need attention", "is full; free space", "href=\"/ui/app/a0\"", "And 11 more."] {
+        assert!(html.contains(text), "{text}: {html}");
+    }
+    assert!(!html.contains("<script>"));
 }
 
 #[test]

@@ -1,0 +1,25 @@
+//! Heartbeats, which also carry the problems of this host to the master.
+
+use tokio::sync::mpsc;
+use wire::link::{FromAgent, Heartbeat};
+
+/// Most problems in a report. Critical ones come first.
+const MAX_PROBLEMS: usize = 50;
+
+/// The heartbeats of one link.
+#[derive(Default)]
+pub(super) struct Heartbeats {
+    reported: serving::problems::ProblemList,
+}
+
+impl Heartbeats {
+    pub(super) fn send(&mut self, outbox: &mpsc::Sender<FromAgent>) {
+        let mut current = serving::problems::current();
+        current.problems.truncate(MAX_PROBLEMS);
+        let problems = (current != self.reported).then(|| serde_json::json!(current).to_string());
+        // If the queue is full, its messages serve as heartbeats.
+        if outbox.try_send(Heartbeat { problems }.into()).is_ok() {
+            self.reported = current;
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The entries about jobs in the cluster's list of problems.
+
+use std::time::Duration;
+
+use model::problems::{Problem, Subject};
+
+use super::{JobName, JobState, Outcome, Time, View};
+
+/// A waiting job needs attention only after this time: offers arrive sooner, unless no agent has room.
+const ATTENTION_DELAY: Duration = Duration::from_secs(10);
+
+impl JobState {
+    pub(crate) fn is_off(&self) -> bool {
+        self.record.disabled || self.is_finished()
+    }
+
+    /// Whether its last run was missed.
+    pub(crate) fn has_missed(&self) -> bool {
+        self.outcomes().next().is_some_and(|last| matches!(last.outcome, Outcome::Missed(_)))
+    }
+
+    fn failure_cause(&self) -> String {
+        let runs = match self.record.errors_since_success {
+            1 => "its last run".to_owned(),
+            count => format!("its last {count} runs"),
+        };
+        let last = self.outcomes().find(|entry| matches!(entry.outcome, Outcome::Failed | Outcome::Lost));
+        match last.and_then(|entry| entry.message.lines().next()) {
+            Some(message) => format!("{runs} failed: {message}"),
+            None => format!("{runs} failed"),
+        }
+    }
+}
+
+impl View {
+    pub(super) fn job_problems(&self, now: Time) -> Vec<Problem> {
+        self.jobs.iter().filter_map(|(name, job)| self.job_problem(now, name, job)).collect()
+    }
+
+    pub(crate) fn job_problem(&self, now: Time, name: &JobName, job: &JobState) -> Option<Problem> {
+        let problem = |kind: &str, cause: &str, remedy: String| {
+            Problem::warning(kind, Subject::new("job", name), cause, remedy).owned_by(job.spec.path(name))
+        };
+        if self.waiting.get(name).is_some_and(|waiting| now.since(waiting.since) > ATTENTION_DELAY) {
+            let remedy = format!("see `tepui job show {name}`");
+            Some(problem("job_waiting", "a run waits for an agent that fits", remedy))
+        } else if job.record.disabled {
+            None
+        } else if job.record.errors_since_success > 0 {
+            let remedy = format!("see `tepui job logs {name}`, and repeat it with `tepui job run {name}`");
+            Some(problem("job_failed", &job.failure_cause(), remedy))
+        } else if job.has_missed() && !job.is_off() {
+            let remedy = format!("see `tepui job history {name}`, and start it with `tepui job run {name}`");
+            Some(problem("job_missed", "its last run was not started in time", remedy))
+        } else {
+            None
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! The state of an app in one word, and its entry in the cluster's list of problems.
+
+use std::time::Duration;
+
+use api::PathId;
+use model::overview::Explanation;
+use model::problems::{Problem, Subject};
+use model::{TaskState, Timestamp};
+
+use super::explanation::NOTHING_WAITS;
+use crate::logic::spec::Spec;
+use crate::logic::state::{AppState, Goal, InstanceState, View};
+
+/// An app counts as waiting only after this time: offers arrive sooner, unless no agent has enough resources.
+const OFFER_DELAY: Duration = Duration::from_secs(10);
+/// A deployment is reported after this time.
+const DEPLOYMENT_TIME: Duration = Duration::from_secs(600);
+/// Most apps for which each agent is checked, which takes time in a large cluster.
+const MAX_EXPLAINED: usize = 20;
+/// Most agents or instances that a cause names.
+const MAX_DETAILS: usize = 2;
+
+/// The kind of problem that a state of [`View::app_state`] stands for.
+pub fn problem_kind(state: &str) -> Option<&'static str> {
+    match state {
+        "unhealthy" => Some("app_unhealthy"),
+        "delayed" | "crashing" => Some("app_failing"),
+        "waiting" => Some("app_waiting"),
+        _ => None,
+    }
+}
+
+impl InstanceState {
+    fn can_serve(&self) -> bool {
+        self.shown_state() == TaskState::Running
+            && !self.is_unreachable()
+            && self.was_healthy()
+            && self.is_alive() != Some(false)
+            && !(self.record.awaits_readiness && self.spec.is_gated_by_readiness())
+    }
+}
+
+impl View {
+    /// Counts the resident instances on lost agents, which aren't replaced.
+    pub fn count_lost_residents(&self, id: &PathId, spec: &Spec) -> usize {
+        let is_lost = |instance: &InstanceState| instance.is_unreachable() && !instance.record.is_stopping();
+        if spec.is_resident() { self.instances_of(id).filter(|(_, one)| is_lost(one)).count() } else { 0 }
+    }
+
+    pub fn app_state(&self, now: Timestamp, id: &PathId, app: &AppState, goal: &Goal) -> &'static str {
+        let counts = self.task_counts(now, id);
+        let spec = &goal.spec;
+        let instances = goal.count.number().unwrap_or(app.agents);
+        let (waiting, since) = app.missing.unwrap_or((0, now));
+        let delay = app.backoff.until.since(now);
+        let is_deploying = app.record.rollout.is_some();
+        let lost = self.count_lost_residents(id, spec);
+        if counts.tasks_unhealthy > 0 {
+            "unhealthy"
+        } else if waiting > 0 && !delay.is_zero() {
+            "delayed"
+        } else if lost > 0 || waiting > 0 && now.since(since) > OFFER_DELAY {
+            "waiting"
+        } else if app.is_crash_looping(now) {
+            "crashing"
+        } else if is_deploying {
+            "deploying"
+        } else if instances == 0 && counts.tasks_running == 0 {
+            "suspended"
+        } else if counts.tasks_running < instances {
+            "starting"
+        } else if !spec.health_checks.is_empty() && counts.tasks_healthy >= instances {
+            "healthy"
+        } else {
+            "running"
+        }
+    }
+
+    /// At most one problem for each app or pod.
+    pub(super) fn app_problems(&self, now: Timestamp) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for (id, app, goal) in self.run_specs_below(&PathId::root()) {
+            // There is no grace period: requests fail while the only instance starts, too.
+            let is_down = goal.count.number() != Some(0)
+                && app.count_survivors() == 0
+                && !self.instances_of(id).any(|(_, instance)| instance.can_serve());
+            let began = app.record.rollout.as_ref().map(|rollout| rollout.version.time());
+            let is_overdue = began.is_some_and(|began| now.since(began) > DEPLOYMENT_TIME);
+            let (kind, prefix) = match problem_kind(self.app_state(now, id, app, goal)) {
+                _ if is_down => ("app_down", "down: "),
+                Some(kind) => (kind, ""),
+                None if is_overdue => ("deployment_stuck", "its deployment has not finished in 10 minutes: "),
+                None => continue,
+            };
+            let cause = self.cause(now, id, app, problems.len() < MAX_EXPLAINED);
+            let remedy = match app.restarts.is_recent(now) {
+                true => format!("see `tepui app logs {id}` and `tepui app explain {id}`"),
+                false => format!("see `tepui app explain {id}`"),
+            };
+            let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
+            problems.push(Problem::warning(kind, subject, format!("{prefix}{cause}"), remedy).owned_by(id));
+        }
+        problems
+    }
+
+    fn cause(&self, now: Timestamp, id: &PathId, app: &AppState, with_offers: bool) -> String {
+        let failure = app.last_failure.as_ref().filter(|_| app.restarts.is_recent(now));
+        let Explanation { headline, rows, .. } = self.explanation(now, id, with_offers);
+        let headline = if headline.starts_with(NOTHING_WAITS) { self.unready(id) } else { headline };
+        let mut details: Vec<String> = rows
+            .iter()
+            .filter(|row| !row.reason.is_empty())
+            .take(MAX_DETAILS)
+            .map(|row| format!("{}: {}", row.place, row.reason))
+            .collect();
+        if let Some(failure) = failure {
+            let what = failure.message.lines().next().unwrap_or(failure.state.name());
+            let series = if app.is_crash_looping(now) && !headline.contains("crash loop") {
+                "crash loop, "
+            } else {
+                ""
+            };
+            details.push(format!("{series}last failure on {}: {what}", failure.agent.host));
+        }
+        if details.is_empty() { headline } else { format!("{headline} ({})", details.join("; ")) }
+    }
+
+    /// Why an app isn't ready although no instance waits, starts or fails.
+    fn unready(&self, id: &PathId) -> String {
+        let Some((_, instance)) = self.instances_of(id).find(|(_, instance)| !instance.can_serve()) else {
+            return "no new instance can be launched yet".to_owned();
+        };
+        let host = &instance.record.agent.host;
+        if instance.is_unreachable() {
+            format!("the agent {host} is lost")
+        } else if instance.record.is_stopping() {
+            format!("an instance on {host} is being stopped")
+        } else {
+            format!("an instance on {host} has not passed its health and readiness checks yet")
+        }
+    }
+}

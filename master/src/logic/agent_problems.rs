@@ -1,0 +1,113 @@
+//! The entries about agents in the cluster's list of problems.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::problems::{Problem, Subject};
+use model::{AgentId, Role};
+use security::access::Path;
+
+use super::ids::LinkId;
+use super::state::State;
+use super::tables::{Agent, AgentProblem, DrainPhase, Task};
+
+/// Most entries of each source. It bounds the work of the event loop when a large cluster loses many agents.
+const MAX_PROBLEMS: usize = 1000;
+/// A drain is reported after this time.
+const DRAIN_TIME: Duration = Duration::from_secs(60);
+/// Most workloads that are named for a drain.
+const MAX_NAMES: usize = 3;
+
+/// The last report on each link. It may arrive before the agent's registration is stored.
+pub(super) type HostProblems = BTreeMap<LinkId, Vec<Problem>>;
+
+/// Agents that are down, or can't run new tasks.
+pub(super) fn of_agents(state: &State) -> Vec<Problem> {
+    let registered = state.agents.values().filter_map(|agent| {
+        let why = agent.problem()?;
+        let id = &agent.facts.id;
+        let host = &agent.facts.info.hostname;
+        if agent.link.is_none() || agent.silent_since.is_some() {
+            return Some(agent_down(id, host, &why));
+        }
+        let remedy = "it gets no new tasks until that is fixed";
+        Some(Problem::critical("agent_not_ready", Subject::new("agent", host), why.text, remedy).on_agent(id))
+    });
+    let not_back = AgentProblem::disconnected(state.elected);
+    let recovered =
+        state.agents.recovered().iter().map(|(id, info)| agent_down(id, &info.hostname, &not_back));
+    let lost = state.agents.unreachable().iter();
+    let lost = lost.map(|(id, lost)| agent_down(id, &lost.hostname, &AgentProblem::lost(lost.since)));
+    registered.chain(recovered).chain(lost).take(MAX_PROBLEMS).collect()
+}
+
+fn agent_down(id: &AgentId, host: &str, why: &AgentProblem) -> Problem {
+    let subject = Subject::new("agent", if host.is_empty() { id.as_str() } else { host });
+    let remedy = format!("start it, or if it is lost, run `tepui agents remove {id}`");
+    Problem::critical("agent_down", subject, &why.text, remedy).on_agent(id)
+}
+
+/// The problems that connected agents report about their hosts.
+pub(super) fn of_hosts(state: &State) -> Vec<Problem> {
+    let reports = state.host_problems.iter().filter_map(|(link, problems)| {
+        let facts = &state.agents.get(state.agents.on_link(*link)?)?.facts;
+        Some(problems.iter().map(move |one| one.clone().seen_on(&facts.info.hostname).on_agent(&facts.id)))
+    });
+    reports.flatten().take(MAX_PROBLEMS).collect()
+}
+
+pub(super) fn of_drains(state: &State) -> Vec<Problem> {
+    let agents = state.maintenance.deactivated.keys().filter_map(|id| state.agents.get(id));
+    agents.filter_map(|agent| stuck_drain(state, agent)).take(MAX_PROBLEMS).collect()
+}
+
+fn stuck_drain(state: &State, agent: &Agent) -> Option<Problem> {
+    let drain = agent.drain().filter(|drain| state.now.since(drain.since) > DRAIN_TIME)?;
+    let id = &agent.facts.id;
+    let host = &agent.facts.info.hostname;
+    let remedy = match drain.phase {
+        DrainPhase::Drained => return None,
+        DrainPhase::Moving => format!(
+            "make room on other agents, kill the tasks with `tepui agents drain {host} --force`, or cancel with \
+             `tepui agents reactivate {host}`"
+        ),
+        DrainPhase::Draining => {
+            "wait for their grace periods, and check with `tepui frameworks` that their schedulers run"
+                .to_owned()
+        }
+    };
+    let names: BTreeSet<String> = state.tasks.on(id).map(|task| workload_of(state, task).1).collect();
+    let mut listed: Vec<&str> = names.iter().take(MAX_NAMES).map(String::as_str).collect();
+    if names.is_empty() || names.len() > MAX_NAMES {
+        listed.push("other tasks");
+    }
+    let cause = format!("its drain has been waiting since {} for {}", drain.since, listed.join(", "));
+    Some(Problem::warning("drain_stuck", Subject::new("agent", host), cause, remedy).on_agent(id))
+}
+
+/// Workloads with a task on an agent that doesn't answer. Their schedulers learn of it only when the agent is marked
+/// unreachable, and their owners may not see the agent's own problem.
+pub(super) fn of_stranded_workloads(state: &State) -> Vec<Problem> {
+    let agents = state.agents.values().filter(|agent| agent.is_cut_off);
+    let problems = agents.flat_map(|agent| {
+        state.tasks.on(&agent.facts.id).map(move |task| {
+            let (path, name) = workload_of(state, task);
+            let cause = "the agent of one of its tasks doesn't answer";
+            let remedy = "have that host started, or wait until the task is replaced";
+            Problem::warning("task_cut_off", Subject::new("workload", name), cause, remedy)
+                .owned_by(path)
+                .seen_on(&agent.facts.info.hostname)
+        })
+    });
+    problems.take(MAX_PROBLEMS).collect()
+}
+
+/// The path of a task, and its name for users.
+fn workload_of(state: &State, task: &Task) -> (Path, String) {
+    let principal = state.frameworks.get(&task.framework).and_then(|row| row.info.principal.as_deref());
+    let role = task.role().map_or("*", Role::as_str);
+    let path = Path::of_task(task.info.labels.as_ref(), role, principal);
+    let has_own_path = path != Path::of_role(role, principal);
+    let name = if has_own_path { path.to_string() } else { task.info.name.clone() };
+    (path, name)
+}

@@ -1,0 +1,235 @@
+//! The cluster's list of problems: those that its components report, and those that only show from outside, such as a
+//! server that is down. No I/O; times are Unix seconds.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use client::status::{DAY, is_serving, span};
+use cluster::{Backup, Ensemble, HostInfo, HostKind, Server, Storage};
+use model::overview::Agent;
+use model::problems::{Problem, ProblemList, Subject};
+
+use super::components::Component;
+use super::probe::{Facts, Listing, Probe};
+
+/// Certificates are renewed 60 days before they expire, so less than this means that renewal keeps failing.
+const MIN_CERTIFICATE_VALIDITY: u64 = 30 * DAY;
+/// Time for an agent to register after it has joined.
+const REGISTRATION_TIMEOUT: u64 = 60;
+/// The kinds that show that a workload needs an agent.
+const NEEDS_AGENT: [&str; 3] = ["app_down", "app_waiting", "job_waiting"];
+const BACKUP_REMEDY: &str = "run `tepui backup FILE`, or schedule backups with --backup_dir";
+const LOG: &str = "`journalctl -u tepui-server`";
+
+pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
+    let hosts = facts.hosts.as_deref().unwrap_or_default();
+    let mut all: Vec<Problem> =
+        facts.view.servers.iter().flat_map(|server| of_server(facts, server)).collect();
+    all.extend(of_leaders(facts));
+    all.extend(of_storage(facts));
+    all.extend(unregistered_agents(facts, now));
+    all.extend(no_ready_agent(facts, &all));
+    all.extend(hosts.iter().filter_map(|host| of_certificate(host, now)));
+    all.extend(of_backup(facts.view.last_backup.as_ref(), hosts, now));
+    ProblemList::from_iter(all).problems
+}
+
+/// The age at which a backup is overdue: two intervals of its schedule, or a week without one.
+pub(super) fn max_backup_age(backup: &Backup) -> u64 {
+    backup.interval.map_or(7 * DAY, |interval| interval.saturating_mul(2))
+}
+
+fn subject_of(server: &Server) -> Subject {
+    Subject::new("server", format!("{} ({})", server.name, server.address))
+}
+
+fn address_of(agent: &Agent) -> Option<IpAddr> {
+    agent.address.parse().ok().as_ref().map(SocketAddr::ip)
+}
+
+/// Whether too few members of the servers' own ensemble are left to elect a leader, and so to remove a server.
+fn has_lost_majority(facts: &Facts) -> bool {
+    let Storage::ZooKeeper { ensemble: Ensemble::Own { members } } = &facts.view.storage else {
+        return false;
+    };
+    2 * members.iter().filter(|member| facts.is_reachable(member.address)).count() <= members.len()
+}
+
+fn of_server(facts: &Facts, server: &Server) -> Vec<Problem> {
+    let address = server.address;
+    if !facts.is_reachable(address) {
+        let remedy = if facts.view.storage.embedded_server() == Some(address) {
+            "start it, or if it is lost, run `tepui restore`".to_owned()
+        } else if facts.leader_of(Component::Master).is_none() {
+            "start it".to_owned()
+        } else {
+            format!("start it, or if it is lost, run `tepui servers remove {address}` and join a new one")
+        };
+        return vec![Problem::critical("server_down", subject_of(server), "it is unreachable", remedy)];
+    }
+    let member =
+        facts.member_of(server).filter(|member| !is_serving(member.state) && !has_lost_majority(facts));
+    let zookeeper = member.map(|member| {
+        let cause =
+            format!("ZooKeeper is not serving: {}", member.problem.as_deref().unwrap_or(member.state));
+        Problem::critical("zookeeper_down", subject_of(server), cause, format!("see {LOG} there"))
+    });
+    facts.probes_of(address).flat_map(|probe| of_component(facts, server, probe)).chain(zookeeper).collect()
+}
+
+fn of_component(facts: &Facts, server: &Server, probe: &Probe) -> Vec<Problem> {
+    let component = probe.component.name();
+    let critical =
+        |kind: &str, cause: String, remedy: &str| Problem::critical(kind, subject_of(server), cause, remedy);
+    if let Err(why) = &probe.metrics {
+        // After a restart these wait for ZooKeeper.
+        if Component::ELECTED.contains(&probe.component) && has_lost_majority(facts) {
+            return Vec::new();
+        }
+        let remedy = format!("check the firewall and {LOG} there");
+        return vec![critical("component_down", format!("{component} doesn't answer ({why})"), &remedy)];
+    }
+    let mut problems = match &probe.listing {
+        Listing::Listed(problems) if probe.component == Component::Cluster => {
+            // An agent in the same process reports them too. Under one name the copies merge.
+            let agent = facts.agents.iter().flatten().find(|agent| address_of(agent) == Some(server.address));
+            let host = agent.map_or(&server.name, |agent| &agent.hostname);
+            problems.iter().map(|problem| problem.clone().seen_on(host)).collect()
+        }
+        Listing::Listed(problems) => problems.clone(),
+        Listing::Unsupported => of_earlier_version(facts, server, probe.component),
+        Listing::Failed(why) => {
+            let cause = format!("{component} doesn't list its problems ({why})");
+            vec![critical("list_incomplete", cause, &format!("try again, and see {LOG} there"))]
+        }
+    };
+    if let Some(count) = probe.get("mesos_tepui_secrets_unreadable").filter(|count| *count > 0.0) {
+        let remedy = "restore keys/secrets.key from another server, or set them again";
+        problems.push(critical("secrets_unreadable", format!("unreadable secrets: {count}"), remedy));
+    }
+    problems
+}
+
+/// A rolling upgrade waits for the status after each host, so agents that are down must count under an earlier master.
+fn of_earlier_version(facts: &Facts, server: &Server, component: Component) -> Vec<Problem> {
+    let agents = facts.agents.iter().flatten().filter(|_| component == Component::Master);
+    let agents = agents.filter_map(|agent| {
+        let subject = Subject::new("agent", &agent.hostname);
+        Some(Problem::critical("agent_not_ready", subject, agent.problem.as_ref()?, "see its log"))
+    });
+    let cause = "it runs an earlier version, which doesn't list all problems";
+    agents.chain([Problem::warning("list_incomplete", subject_of(server), cause, "upgrade it")]).collect()
+}
+
+/// The other components depend on the master or on the same storage, so a missing master is reported alone.
+fn of_leaders(facts: &Facts) -> Vec<Problem> {
+    let no_leader =
+        |cause: &str, remedy: &str| Problem::critical("no_leader", Subject::cluster(), cause, remedy);
+    let see_log = format!("see {LOG}");
+    if facts.leader_of(Component::Master).is_none() {
+        let remedy = match facts.view.storage.embedded_server() {
+            Some(server) => format!("it needs the server {server}"),
+            None if has_lost_majority(facts) => {
+                "start a majority of the servers. If they are lost, stop a surviving server and run `tepui recover` \
+                 there, or run `tepui restore` with a backup"
+                    .to_owned()
+            }
+            None => format!("it needs a majority of the ZooKeeper servers; if this lasts, {see_log}"),
+        };
+        return vec![no_leader("there is no leading master, so no task can start", &remedy)];
+    }
+    let mut problems = Vec::new();
+    for scheduler in [Component::Marathon, Component::Chronos] {
+        if facts.leader_of(scheduler).is_none() {
+            let cause = format!("{} has no leader that is connected to the master", scheduler.name());
+            problems.push(no_leader(&cause, &see_log));
+        }
+    }
+    if facts.hosts.is_none() {
+        problems.push(no_leader("the cluster service has no leader, so no host can join", &see_log));
+    }
+    if facts.agents.is_none() {
+        let cause = "the master doesn't list its agents";
+        problems.push(Problem::critical("list_incomplete", Subject::cluster(), cause, see_log));
+    }
+    problems
+}
+
+fn of_storage(facts: &Facts) -> Vec<Problem> {
+    let servers = &facts.view.servers;
+    let degraded = |cause: String, remedy: &str| {
+        Problem::critical("storage_degraded", Subject::cluster(), cause, remedy)
+    };
+    match &facts.view.storage {
+        Storage::Embedded { .. } if servers.iter().filter(|server| server.has_started).count() < 3 => {
+            Vec::new()
+        }
+        Storage::Embedded { server: from } | Storage::Moving { from, .. } => {
+            let cause = format!("the state has not moved from {from} to ZooKeeper yet");
+            vec![degraded(cause, &format!("if this lasts, see {LOG} on each server"))]
+        }
+        Storage::ZooKeeper { ensemble: Ensemble::External { .. } } => Vec::new(),
+        Storage::ZooKeeper { ensemble: Ensemble::Own { members } } => members
+            .iter()
+            .filter(|member| servers.iter().all(|server| server.number != member.server))
+            .map(|member| format!("the ensemble is degraded: its member {} was removed", member.address))
+            .map(|cause| degraded(cause, "replace it with `tepui server --join`"))
+            .collect(),
+    }
+}
+
+fn unregistered_agents(facts: &Facts, now: u64) -> Vec<Problem> {
+    // After a failover the master knows only the host names of the agents that are not back yet.
+    let known: Option<BTreeSet<IpAddr>> =
+        facts.agents.as_ref().and_then(|all| all.iter().map(address_of).collect());
+    let is_missing = |host: &&HostInfo| {
+        host.kind == HostKind::Agent
+            && now.saturating_sub(host.joined) > REGISTRATION_TIMEOUT
+            && known.as_ref().is_some_and(|known| !known.contains(&host.address))
+    };
+    let problem = |HostInfo { name, address, .. }: &HostInfo| {
+        let cause = format!("it has joined from {address} but is not registered");
+        let remedy = format!("see its log, or run `tepui agents remove {address}`");
+        Problem::critical("agent_down", Subject::new("agent", name), cause, remedy)
+    };
+    facts.hosts.iter().flatten().filter(is_missing).map(problem).collect()
+}
+
+/// A cluster without workloads needs no agent.
+fn no_ready_agent(facts: &Facts, others: &[Problem]) -> Option<Problem> {
+    let counts = facts.agent_counts().filter(|counts| counts.ready == 0)?;
+    let remedy = match counts.total {
+        0 => "join one with a token from `tepui token create agent`",
+        _ => "see `tepui agents list`, and start one or run `tepui agents reactivate AGENT`",
+    };
+    let is_needed = others.iter().any(|problem| NEEDS_AGENT.contains(&problem.kind.as_str()));
+    let cause = "no agent is ready, so no task can start";
+    is_needed.then(|| Problem::critical("no_ready_agent", Subject::cluster(), cause, remedy))
+}
+
+fn of_certificate(host: &HostInfo, now: u64) -> Option<Problem> {
+    let when = match host.certificate_until.checked_sub(now) {
+        Some(left) if left >= MIN_CERTIFICATE_VALIDITY => return None,
+        Some(left) => format!("expires in {}", span(left)),
+        None => "has expired".to_owned(),
+    };
+    let cause = format!("its certificate for {} {when}", host.address);
+    let remedy = "start that host, or see its log for the cause";
+    Some(Problem::critical("host_certificate_expiring", Subject::new("host", &host.name), cause, remedy))
+}
+
+/// A cluster may be without a backup on its first day.
+fn of_backup(backup: Option<&Backup>, hosts: &[HostInfo], now: u64) -> Option<Problem> {
+    let overdue =
+        |cause: &str, remedy: &str| Problem::critical("backup_overdue", Subject::cluster(), cause, remedy);
+    let Some(backup) = backup else {
+        let created = hosts.iter().map(|host| host.joined).min()?;
+        return (now.saturating_sub(created) > DAY).then(|| overdue("there is no backup", BACKUP_REMEDY));
+    };
+    let age = now.saturating_sub(backup.time);
+    let remedy = match backup.interval {
+        Some(_) => format!("its schedule is failing, see {LOG} on {}", backup.server),
+        None => BACKUP_REMEDY.to_owned(),
+    };
+    (age > max_backup_age(backup)).then(|| overdue(&format!("the last backup is {} old", span(age)), &remedy))
+}

@@ -1,0 +1,57 @@
+//! The cluster's list of problems, as rows of the overview page.
+
+use std::time::Duration;
+
+use client::delegated::{RequestError, Server};
+use client::status::STATUS_PATH;
+use http::StatusCode;
+use model::problems::{PROBLEMS_PATH, Problem, ProblemList, Subject};
+
+use super::Row;
+use crate::pages::{agent_link, app_link, job_link};
+use crate::parts::{Look, Status};
+use crate::session::PageRequest;
+
+/// The list of `tepui status`. Separate daemons have no cluster service that would merge their lists.
+pub(super) async fn load(request: &PageRequest, timeout: Duration) -> Vec<Problem> {
+    if let Some(service) = request.cluster() {
+        return fetch("the cluster service", Some(service), STATUS_PATH, super::REQUEST_TIMEOUT).await;
+    }
+    let (master, marathon, chronos) = tokio::join!(
+        fetch("the master", Some(request.master()), PROBLEMS_PATH, timeout),
+        fetch("Marathon", request.marathon().ok(), PROBLEMS_PATH, timeout),
+        fetch("Chronos", request.chronos().ok(), PROBLEMS_PATH, timeout),
+    );
+    master.into_iter().chain(marathon).chain(chronos).collect::<ProblemList>().problems
+}
+
+async fn fetch(name: &str, server: Option<Server>, path: &str, timeout: Duration) -> Vec<Problem> {
+    let Some(server) = server else { return Vec::new() };
+    let (why, remedy) = match Box::pin(server.get_within::<ProblemList>(path, timeout)).await {
+        Ok(list) => return list.problems,
+        // The page has a note about signing in.
+        Err(RequestError::Unauthorized) if path == PROBLEMS_PATH => return Vec::new(),
+        Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => {
+            ("It runs an earlier version".to_owned(), "upgrade it")
+        }
+        Err(why) => (why.text(), "check that it is running"),
+    };
+    let cause = format!("{name} doesn't list its problems. {why}");
+    vec![Problem::warning("list_incomplete", Subject::cluster(), cause, remedy)]
+}
+
+pub(super) fn row(problem: &Problem) -> Row {
+    let Subject { noun, name } = &problem.subject;
+    let (href, next) = match (noun.as_str(), &problem.agent_id) {
+        ("app" | "pod", _) => (app_link(name), "View app"),
+        ("job", _) => (job_link(name), "View job"),
+        ("agent" | "host", Some(id)) => (agent_link(id), "View agent"),
+        _ => (String::new(), ""),
+    };
+    let status = match problem.is_critical() {
+        true => Status::new(Look::Bad, "Critical"),
+        false => Status::new(Look::Warn, "Warning"),
+    };
+    let name = if href.is_empty() { problem.subject.to_string() } else { name.clone() };
+    Row { status, name, href, text: problem.details(), next }
+}
