@@ -66,6 +66,7 @@ pub const GROUPS: &[Group] = &[
             server!("dev", dev),
             server!("server", server),
             server!("agent", agent),
+            server!("uninstall", install::uninstall),
             client!("status", status),
             client!("agents", agents),
             client!("servers", servers),

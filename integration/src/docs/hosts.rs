@@ -35,6 +35,12 @@ if [ -n "$4" ]; then
     mkdir -p /run/bin /run/systemd/system
     echo "$4" >/run/bin/systemctl
     chmod +x /run/bin/systemctl
+    # --install would copy a binary that is in a build directory, and mention proxy variables.
+    mkdir "$dir"/bin.{upper,work}
+    mount -t overlay overlay -o "lowerdir=/usr/bin,upperdir=$dir/bin.upper,workdir=$dir/bin.work" /usr/bin
+    install "$(type -P tepui)" /usr/bin/tepui
+    ln -s /usr/bin/tepui /run/bin
+    unset {HTTP,HTTPS,ALL,NO}_PROXY {http,https,all,no}_proxy
     PATH=/run/bin:$PATH
 fi
 cd "$dir/home"

@@ -1,5 +1,6 @@
 //! `tepui agent`: starts an agent.
 
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use model::flags::{FlagGroup as _, FlagValues};
 use security::tls::flags as tls;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::install::{InstallFlag, Installer, Unit};
+use super::install::{Former, InstallFlag, Installer, Settings, Unit, report_started};
 use super::join::{self, JoinFlag};
 use super::server::ports;
 use super::service::{LOGGING, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments};
@@ -55,7 +56,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let has_joined =
         || master.text().is_none() && Membership::read(&layout).is_ok_and(|member| member.is_some());
     if token.is_some() || has_joined() {
-        let installer = Installer::from_flags(Unit::Agent, &TABLE, &flags, matches, layout.root())?;
+        let installer = Installer::from_flags(Unit::Agent, &TABLE, &mut flags, matches, layout.root())?;
         block_on(serve_joined(flags.values, &layout, token.as_deref(), installer))?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -100,11 +101,14 @@ async fn serve_joined(
     defaults::apply(membership.view.settings.defaults, agent::Flags::table(), &mut values);
     let config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
     if let Some(installer) = installer {
-        let address = (membership.address, flags.port.get()?).into();
-        if !installer.is_running() {
+        let address = SocketAddr::new(membership.address, flags.port.get()?);
+        let former = installer.running.as_ref().and_then(|values| agent::Flags::from(values).port.get().ok());
+        let former = former.map(|port| SocketAddr::new(membership.address, port));
+        if former != Some(address) {
             ports::check_tcp(address, flags.port.name()).map_err(failed)?;
         }
-        return installer.start(address).await.map_err(failed);
+        let former = Former { address: former.unwrap_or(address), stored_flags: Settings::new() };
+        return installer.start(address, former).await.map_err(failed);
     }
     Box::pin(serve(config, follower.detector(), follower.ended())).await
 }
@@ -125,6 +129,7 @@ async fn serve(
     let mut running = Running::default();
     let agent = Some(AgentPart { config, master: detector });
     running.start(Box::new(process::Config { agent, ..process::Config::default() })).await.map_err(failed)?;
+    report_started();
     loop {
         tokio::select! {
             ended = running.ended() => return match ended {

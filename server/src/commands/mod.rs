@@ -10,7 +10,7 @@ pub mod ensemble;
 pub mod gateway;
 pub mod hold_tasks;
 pub mod image;
-mod install;
+pub mod install;
 mod join;
 pub mod marathon;
 pub mod master;

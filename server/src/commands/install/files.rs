@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use atomic_file::AtomicFile;
 use command_line::flags::clean;
+
+use super::changes::Changes;
+use super::proxy;
 
 const SERVER_UNIT: &str = include_str!("../../../../packaging/systemd/tepui-server.service");
 const AGENT_UNIT: &str = include_str!("../../../../packaging/systemd/tepui-agent.service");
@@ -16,17 +18,21 @@ const TASKS_UNIT: &str = include_str!("../../../../packaging/systemd/tepui-tasks
 const PACKAGED_MASTER: &str = include_str!("../../../../packaging/etc/agent/master");
 
 /// The first line of a unit that may be replaced.
-const MARKER: &str = "# Written by `tepui --install`, which replaces it. Use `systemctl edit` for changes.\n";
-const UNIT_DIR: &str = "etc/systemd/system";
+pub(super) const MARKER: &str =
+    "# Written by `tepui --install`, which replaces it. Use `systemctl edit` for changes.\n";
+pub(super) const UNIT_DIR: &str = "etc/systemd/system";
 /// The directories of packaged units, in systemd's order of precedence.
 const PACKAGED_UNIT_DIRS: [&str; 3] =
     ["usr/local/lib/systemd/system", "usr/lib/systemd/system", "lib/systemd/system"];
+
+/// The place for a binary that a service must not run where it is.
+const BINARY_COPY: &str = "/usr/local/bin/tepui";
 
 /// The flag that every installation has.
 pub(super) const WORK_DIR: &str = "work_dir";
 
 /// Values by the name of their flag.
-pub(super) type Settings = BTreeMap<&'static str, String>;
+pub type Settings = BTreeMap<&'static str, String>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
@@ -52,28 +58,72 @@ impl Unit {
     }
 }
 
-#[derive(Debug)]
-struct File {
-    path: PathBuf,
-    content: String,
-    mode: u32,
+/// The changes to a host. Flags and proxy variables that were installed earlier and are not given again are kept.
+#[derive(Default)]
+pub(super) struct Installation {
+    pub(super) changes: Changes,
+    /// What the user should know once the changes are made.
+    pub(super) notes: Vec<String>,
 }
 
-/// The changes to a host. Flags that were installed earlier and are not given again are kept.
-#[derive(Debug, Default)]
-pub(super) struct Installation {
-    files: Vec<File>,
-    obsolete: Option<PathBuf>,
+/// Whether a unit can name this file, only root can replace it, and it will be there after a reboot.
+fn is_fit_for_service(binary: &Path) -> bool {
+    let is_roots =
+        |path: &Path| path.metadata().is_ok_and(|found| found.uid() == 0 && found.mode() & 0o022 == 0);
+    binary.to_string_lossy().chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c))
+        // SELinux lets no service run from a home directory.
+        && !["/home", "/root", "/run"].iter().any(|dir| binary.starts_with(dir))
+        && binary.ancestors().all(is_roots)
 }
 
 impl Installation {
-    /// Fails if the service would conflict with what is below `root`.
-    pub(super) fn plan(root: &Path, unit: Unit, binary: &Path, settings: &Settings) -> anyhow::Result<Self> {
+    /// Returns the path at which the service finds this program.
+    pub(super) fn add_binary(&mut self) -> anyhow::Result<PathBuf> {
+        let own = std::env::current_exe().context("failed to find the path of this program")?;
+        if is_fit_for_service(&own) {
+            return Ok(own);
+        }
+        for dir in Path::new(BINARY_COPY).ancestors().skip(1) {
+            ensure!(
+                !dir.metadata().is_ok_and(|found| found.uid() != 0),
+                "the owner of {} could replace the service's program; copy it to a directory of root, such as /opt, and run it there",
+                dir.display()
+            );
+        }
+        let program = fs::read("/proc/self/exe").context("failed to read this program")?;
+        self.changes.write(BINARY_COPY.into(), program, 0o755);
+        self.notes.push(format!(
+            "copied {} to {BINARY_COPY} for the service; repeat --install to upgrade it",
+            own.display()
+        ));
+        Ok(BINARY_COPY.into())
+    }
+
+    pub(super) fn add_proxy(&mut self, unit: Unit) -> anyhow::Result<()> {
+        let path = PathBuf::from(format!("/{}.env", unit.config_dir()));
+        let given = proxy::given();
+        if !given.is_empty() {
+            let text = proxy::merge(&fs::read_to_string(&path).unwrap_or_default(), &given)?;
+            self.notes.push(format!("the service's proxy settings are in {}", path.display()));
+            // A proxy's URL may have a password.
+            self.changes.write(path, text, 0o600);
+        } else if !path.exists() && std::env::var_os("SUDO_USER").is_some() && proxy::is_set_in_parent() {
+            self.notes.push(
+                "sudo has dropped your proxy settings; to keep them, repeat this with `sudo -E`".to_owned(),
+            );
+        }
+        Ok(())
+    }
+
+    /// Adds the units and flags. Fails if the service would conflict with what is below `root`.
+    pub(super) fn add_service(
+        &mut self,
+        root: &Path,
+        unit: Unit,
+        binary: &Path,
+        settings: &Settings,
+    ) -> anyhow::Result<()> {
         let binary = binary.to_string_lossy();
-        ensure!(
-            binary.chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c)),
-            "the path {binary} has characters that a unit can't contain; copy the program to /usr/local/bin"
-        );
         let config = root.join(unit.config_dir());
         let work_dir = settings.get(WORK_DIR).map_or("", String::as_str);
         if let Ok(installed) = fs::read_to_string(config.join(WORK_DIR)) {
@@ -85,7 +135,6 @@ impl Installation {
                 config.join(WORK_DIR).display()
             );
         }
-        let mut plan = Installation::default();
         if unit == Unit::Agent
             && let Ok(master) = fs::read_to_string(config.join("master"))
         {
@@ -94,7 +143,7 @@ impl Installation {
                 "{} names a master, but a joined agent gets its masters from the cluster; remove that file",
                 config.join("master").display()
             );
-            plan.obsolete = Some(config.join("master"));
+            self.changes.remove(config.join("master"));
         }
         let text = match unit {
             Unit::Server => SERVER_UNIT.to_owned(),
@@ -103,12 +152,12 @@ impl Installation {
             Unit::Agent => AGENT_UNIT.replace(&format!("TEPUI_WORK_DIR={} ", cluster::AGENT_DIR), ""),
         };
         for (name, text) in [(unit.service().as_str(), text.as_str()), ("tepui-tasks.service", TASKS_UNIT)] {
-            plan.add_unit(root, name, &text.replace("/usr/bin/tepui", &binary))?;
+            self.add_unit(root, name, &text.replace("/usr/bin/tepui", &binary))?;
         }
         for (name, value) in settings {
-            plan.files.push(File { path: config.join(name), content: format!("{value}\n"), mode: 0o600 });
+            self.changes.write(config.join(name), format!("{value}\n"), 0o600);
         }
-        Ok(plan)
+        Ok(())
     }
 
     /// Adds a unit, unless a package has the same one. A copy would hide the package's updates.
@@ -121,23 +170,11 @@ impl Installation {
                 "{} is masked or was not written by --install; remove it, or start the service with systemctl",
                 path.display()
             );
-        } else if PACKAGED_UNIT_DIRS.iter().find_map(read_packaged).is_some_and(|packaged| packaged == text) {
-            return Ok(());
         }
-        self.files.push(File { path, content: format!("{MARKER}{text}"), mode: 0o644 });
-        Ok(())
-    }
-
-    pub(super) fn apply(&self) -> anyhow::Result<()> {
-        for File { path, content, mode } in &self.files {
-            let write = || {
-                fs::DirBuilder::new().recursive(true).mode(0o755).create(path.parent().unwrap_or(path))?;
-                AtomicFile::new(path).mode(*mode).write(content.as_bytes())
-            };
-            write().with_context(|| format!("failed to write {}", path.display()))?;
-        }
-        if let Some(path) = &self.obsolete {
-            fs::remove_file(path).with_context(|| format!("failed to remove {}", path.display()))?;
+        if PACKAGED_UNIT_DIRS.iter().find_map(read_packaged).is_some_and(|packaged| packaged == text) {
+            self.changes.remove(path);
+        } else {
+            self.changes.write(path, format!("{MARKER}{text}"), 0o644);
         }
         Ok(())
     }
@@ -151,7 +188,9 @@ mod tests {
 
     fn install(root: &Path, unit: Unit, binary: &str, work_dir: &str) -> anyhow::Result<()> {
         let settings = Settings::from([(WORK_DIR, work_dir.to_owned())]);
-        Installation::plan(root, unit, Path::new(binary), &settings)?.apply()
+        let mut installation = Installation::default();
+        installation.add_service(root, unit, Path::new(binary), &settings)?;
+        installation.changes.apply().map(drop)
     }
 
     fn write(path: &Path, content: &str) {
@@ -174,7 +213,12 @@ mod tests {
         assert_eq!(fs::metadata(config.join(WORK_DIR)).unwrap().permissions().mode() & 0o777, 0o600);
         let error = install(root, Unit::Server, "/opt/tepui", cluster::SERVER_DIR).unwrap_err();
         assert!(error.to_string().contains("give --work_dir=/srv/tepui,"), "{error}");
-        assert!(install(root, Unit::Server, "/my files/tepui", "/srv/tepui").is_err());
+    }
+
+    #[test]
+    fn a_binary_that_others_can_replace_is_not_run() {
+        assert!(is_fit_for_service(Path::new("/usr/bin/env")));
+        assert!(!is_fit_for_service(tempfile::NamedTempFile::new_in("/tmp").unwrap().path()));
     }
 
     #[test]

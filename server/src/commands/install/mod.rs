@@ -1,30 +1,32 @@
 //! `--install` of `tepui server` and `tepui agent`: runs the command as a systemd service.
 //!
-//! The command joins in the foreground first. So a bad token fails in the terminal, and no token is stored.
+//! The command joins in the foreground first. So a bad token fails in the terminal, and no token is stored. If the
+//! service then fails to start, all files are restored.
 
+mod changes;
 mod files;
+mod proxy;
+mod purge;
+mod systemd;
+pub mod uninstall;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow};
 use clap::ArgMatches;
-use command_line::flags::{CommonFlags, FlagSet, Flags};
+use command_line::flags::{CommonFlags, FlagSet, FlagSources, Flags};
 use command_line::invocation::{CommandError, failed};
 use command_line::print;
-use model::flags::FlagType;
-use tokio::net::TcpStream;
+use model::flags::{FlagType, FlagValues};
 
 use super::join::JoinFlag;
-use files::{Installation, Settings};
+use changes::Changes;
+use files::Installation;
+use systemd::systemctl;
 
-pub(super) use files::Unit;
-
-/// Time for the service to open its port.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) use files::{Settings, Unit};
+pub(super) use systemd::report_started;
 
 model::flags! {
     pub struct InstallFlag {
@@ -36,14 +38,24 @@ model::flags! {
 pub(super) struct Installer {
     unit: Unit,
     installation: Installation,
+    /// The flags of the service, if it is running. It frees its own ports when it restarts.
+    pub(super) running: Option<FlagValues>,
+}
+
+/// What a running service needs, besides its files, to return to its present state.
+pub(super) struct Former {
+    pub(super) address: SocketAddr,
+    /// The present values of the changed flags that the cluster stores, which even a failed start may do.
+    pub(super) stored_flags: Settings,
 }
 
 impl Installer {
-    /// Checks that the host can run the service, without changing it. None without `--install`.
+    /// Checks that the host can run the service, without changing it, and completes `flags` with the installed ones.
+    /// None without `--install`.
     pub(super) fn from_flags(
         unit: Unit,
         table: &FlagSet,
-        flags: &Flags,
+        flags: &mut Flags,
         matches: &ArgMatches,
         work_dir: &Path,
     ) -> Result<Option<Installer>, CommandError> {
@@ -54,44 +66,77 @@ impl Installer {
         if !rustix::process::geteuid().is_root() {
             return Err(install.invalid("needs root; run the command with sudo").into());
         }
-        if !Path::new("/run/systemd/system").is_dir() {
+        if !systemd::is_running() {
             let why = "systemd is not running on this host; start the command without --install from your supervisor";
             return Err(install.invalid(why).into());
         }
         let plan = || {
             let mut settings = settings(table, flags, matches)?;
             settings.insert(files::WORK_DIR, absolute(work_dir)?);
-            let binary = std::env::current_exe().context("failed to find the path of this program")?;
-            Installation::plan(Path::new("/"), unit, &binary, &settings)
+            let mut installation = Installation::default();
+            let binary = installation.add_binary()?;
+            installation.add_proxy(unit)?;
+            installation.add_service(Path::new("/"), unit, &binary, &settings).map(|()| installation)
         };
-        Ok(Some(Installer { unit, installation: plan().map_err(failed)? }))
-    }
-
-    /// Unless the service is running, its ports must be free: [`Installer::start`] can't tell who listens on them.
-    pub(super) fn is_running(&self) -> bool {
-        systemctl(&["is-active", &self.unit.service()]).is_ok()
-    }
-
-    /// Writes the files, starts or restarts the service, and waits until it listens on `address`.
-    pub(super) async fn start(&self, address: SocketAddr) -> anyhow::Result<()> {
-        let service = self.unit.service();
-        self.installation.apply()?;
-        systemctl(&["daemon-reload"])?;
-        systemctl(&["enable", &service])?;
-        systemctl(&["restart", &service])?;
-        let listening = async {
-            while TcpStream::connect(address).await.is_err() {
-                tokio::time::sleep(POLL_INTERVAL).await;
+        let installation = plan().map_err(failed)?;
+        let installed = installed_flags(unit, table);
+        // The package's `master` is about to be removed.
+        for flag in table.rows().filter(|flag| flag.name != "master") {
+            if let Some(value) =
+                installed.given(flag.name).filter(|_| flags.values.given(flag.name).is_none())
+            {
+                flags.values.set(flag.name, value);
             }
+        }
+        let running = systemctl(&["is-active", &unit.service()]).is_ok().then_some(installed);
+        Ok(Some(Installer { unit, installation, running }))
+    }
+
+    /// Writes the files, starts or restarts the service, and waits until it serves on `address`.
+    pub(super) async fn start(&self, address: SocketAddr, former: Former) -> anyhow::Result<()> {
+        let service = self.unit.service();
+        let undo = self.installation.changes.apply()?;
+        self.installation.notes.iter().for_each(print::note);
+        let started = async {
+            systemctl(&["daemon-reload"])?;
+            systemd::restart(&service, address).await
         };
-        ensure!(
-            tokio::time::timeout(START_TIMEOUT, listening).await.is_ok(),
-            "{service} is installed, but doesn't listen on {address}; `journalctl -u {service}` has the cause"
-        );
+        if let Err(error) = started.await {
+            let outcome = match self.roll_back(undo, former).await {
+                Ok(()) if self.running.is_some() => "it runs with its former settings again".to_owned(),
+                Ok(()) => "the new settings were discarded".to_owned(),
+                Err(error) => format!("the return to its former settings failed too ({error:#})"),
+            };
+            return Err(anyhow!("{service} failed to start, and {outcome}: {error:#}"));
+        }
+        systemctl(&["enable", &service])?;
         let config = self.unit.config_dir();
         print::note(format_args!("{service} is running and starts at boot; its flags are in /{config}"));
         Ok(())
     }
+
+    async fn roll_back(&self, mut undo: Changes, former: Former) -> anyhow::Result<()> {
+        let service = self.unit.service();
+        if self.running.is_none() {
+            let stopped = systemctl(&["stop", &service]);
+            undo.apply()?;
+            return systemctl(&["daemon-reload"]).and(stopped).map(drop);
+        }
+        for (name, value) in former.stored_flags {
+            undo.write(Path::new("/").join(self.unit.config_dir()).join(name), format!("{value}\n"), 0o600);
+        }
+        undo.apply()?;
+        systemctl(&["daemon-reload"])?;
+        systemd::restart(&service, former.address).await
+    }
+}
+
+/// The flags in the service's configuration directory. None if they are unreadable, which the new ones may repair.
+fn installed_flags(unit: Unit, table: &FlagSet) -> FlagValues {
+    let matches = table.add_to(clap::Command::new("tepui")).get_matches_from(["tepui"]);
+    let directories = [Path::new("/").join(unit.config_dir())];
+    let sources = FlagSources { variable: &|_| None, directories: &directories, files: &[] };
+    table.resolve(&matches, &sources).unwrap_or_default().values
 }
 
 /// The flags that were given, in a form that doesn't depend on the current directory.
@@ -122,19 +167,8 @@ fn absolute(path: &Path) -> anyhow::Result<String> {
     Ok(whole.components().collect::<std::path::PathBuf>().display().to_string())
 }
 
-fn systemctl(arguments: &[&str]) -> anyhow::Result<()> {
-    let line = format!("`systemctl {}`", arguments.join(" "));
-    let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output();
-    let output = output.with_context(|| format!("failed to run {line}"))?;
-    let why = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{line} failed: {}; fix that and repeat the command", why.trim());
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
-    use command_line::flags::FlagSources;
-
     use super::*;
     use crate::commands::agent::AgentFlags;
 

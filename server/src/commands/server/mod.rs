@@ -32,11 +32,11 @@ use tokio::task::JoinSet;
 
 use self::ensemble::{Access, Manager};
 use super::backup::{self, Schedule};
-use super::install::{Installer, Unit};
+use super::install::{Former, Installer, Unit, report_started};
 use super::service::{LOGGING, raise_open_files};
 use super::{join, status};
 use crate::process::Running;
-use crate::settings::catalog::{AGENT, CLUSTER, ENSEMBLE, GATEWAY, ServiceFlags};
+use crate::settings::catalog::{AGENT, CLUSTER, ENSEMBLE, ServiceFlags};
 use crate::settings::component_flags;
 use components::Components;
 use control::Control;
@@ -97,16 +97,18 @@ impl Options {
 
 /// Runs a server until a signal arrives. Tasks keep running.
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    gateway::sockets::inherit();
     let mut values = invocation.flags(&TABLE, matches, Level::Service)?;
     let token = join::token(&mut values);
+    let layout =
+        Layout::new(std::path::absolute(values.typed::<ServerFlags>().work_dir.non_empty()).map_err(failed)?);
+    let installer = Installer::from_flags(Unit::Server, &TABLE, &mut values, matches, layout.root())?;
     let flags: ServerFlags = values.typed();
     provide_tls();
     raise_open_files();
     command_line::process::forbid_core_files();
     let options = Options::from_flags(&flags, &values.values)?;
     let host = flags.host()?;
-    let layout = Layout::new(std::path::absolute(flags.work_dir.non_empty()).map_err(failed)?);
-    let installer = Installer::from_flags(Unit::Server, &TABLE, &values, matches, layout.root())?;
     reserve::make_room_for_start(&layout);
     block_on(Box::pin(async {
         let mut membership = Box::pin(cluster::open_server(&layout, &host, token.as_deref()))
@@ -114,10 +116,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             .map_err(join::not_opened)?;
         options.ensemble.check(&membership).map_err(failed)?;
         let settings = flags.settings(&membership.view)?;
-        if !installer.as_ref().is_some_and(Installer::is_running) {
-            let gateway = gateway::Flags::from(&GATEWAY.values(&values.values, settings.defaults));
-            ports::check(&membership, settings.ports, &flags, &gateway.ingress)?;
-        }
+        let running = installer.as_ref().and_then(|installer| installer.running.as_ref());
+        let own = running.map(|running| ports::in_use(&membership, running)).unwrap_or_default();
+        ports::check(&membership, settings.ports, &values.values, &own)?;
         if let Some(installer) = &installer {
             return install(installer, &mut membership, settings).await;
         }
@@ -136,7 +137,14 @@ async fn install(
     settings: Settings,
 ) -> Result<(), CommandError> {
     let gateway = SocketAddr::new(membership.address, settings.ports.gateway);
-    installer.start(gateway).await.map_err(failed)?;
+    let stored = membership.view.settings;
+    let mut stored_flags = ports::changed(stored.ports, settings.ports);
+    if stored.defaults != settings.defaults {
+        let value = if stored.defaults == Defaults::Legacy { "legacy" } else { "production" };
+        stored_flags.insert(ServerFlags::default().defaults.name(), value.to_owned());
+    }
+    let former = Former { address: SocketAddr::new(membership.address, stored.ports.gateway), stored_flags };
+    installer.start(gateway, former).await.map_err(failed)?;
     // The service has stored them by now.
     membership.view.settings = settings;
     if !should_print_tokens(membership) {
@@ -168,6 +176,7 @@ async fn serve(
     Box::pin(data_plane.start(components.data_plane(membership)?)).await.map_err(failed)?;
     // This comes last, since it completes the first start: after a failure above, the next one prints the tokens.
     let mut control = Control::start(&components, service, access, stores.clone()).await?;
+    report_started();
     let mut background = JoinSet::new();
     background.spawn(reserve::keep(membership.layout.clone(), membership.address));
     if defaults != membership.view.settings.defaults {
@@ -194,8 +203,11 @@ async fn serve(
     }
     background.shutdown().await;
     let shutdown = async {
+        if let Some(gateway) = &mut data_plane.gateway {
+            gateway.drain().await;
+        }
         let agent = data_plane.stop_agents().await;
-        // Another server takes over while the ingress drains. ZooKeeper is needed until the leaders have withdrawn.
+        // ZooKeeper is needed until the leaders have withdrawn.
         let (control, edge) = tokio::join!(control.stop(), data_plane.stop());
         manager.stop().await;
         agent.and(control).and(edge)

@@ -2,14 +2,16 @@
 //! name flags that `tepui server` doesn't have.
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use anyhow::anyhow;
-use cluster::{Membership, Ports, Storage};
+use cluster::{Defaults, Membership, Ports, Storage};
 use command_line::invocation::{CommandError, failed, usage};
-use model::flags::{BadFlag, Setting};
+use model::flags::{BadFlag, FlagValues, Setting};
 
 use super::flags::ServerFlags;
+use crate::commands::install::Settings;
+use crate::settings::catalog::GATEWAY;
 
 const FIXED: &str = "all servers use the same ports, which can change only on a cluster's single server, before the \
                      move to ZooKeeper (see `tepui servers remove` and `tepui restore`)";
@@ -115,12 +117,40 @@ fn host_ports(
     Ok(all)
 }
 
+fn ingress_flags(values: &FlagValues) -> gateway::IngressFlags {
+    gateway::Flags::from(&GATEWAY.values(values, Defaults::Legacy)).ingress
+}
+
+/// The ports of a server that is running with these flags.
+pub(super) fn in_use(member: &Membership, values: &FlagValues) -> Vec<u16> {
+    let flags = ServerFlags::from(values);
+    let mut ports = member.view.settings.ports;
+    let shared = flags.ports.pair(&mut ports).map(|(_, port)| *port);
+    let own = host_ports(member.address, &flags, &ingress_flags(values)).unwrap_or_default();
+    own.iter().map(|(_, address)| address.port()).chain(shared).collect()
+}
+
+/// The flags of the ports that differ, with their `former` values.
+pub(super) fn changed(mut former: Ports, mut new: Ports) -> Settings {
+    let flags = PortFlags::default();
+    let pairs = flags.pair(&mut former).into_iter().zip(flags.pair(&mut new));
+    let changed = pairs.filter(|((_, former), (_, new))| former != new);
+    changed.map(|((flag, former), _)| (flag.name(), former.to_string())).collect()
+}
+
+/// `in_use` are the ports of the service that this server replaces.
 pub(super) fn check(
     member: &Membership,
     mut ports: Ports,
-    flags: &ServerFlags,
-    ingress: &gateway::IngressFlags,
+    values: &FlagValues,
+    in_use: &[u16],
 ) -> Result<(), CommandError> {
+    let flags = &ServerFlags::from(values);
+    let ingress = &ingress_flags(values);
+    gateway::sockets::close_obsolete(ingress);
+    let check_tcp = |address: SocketAddr, flag: &'static str| {
+        if in_use.contains(&address.port()) { Ok(()) } else { check_tcp(address, flag) }
+    };
     let shared = flags
         .ports
         .pair(&mut ports)
@@ -134,8 +164,10 @@ pub(super) fn check(
         check_tcp(address, flag).map_err(explain)?;
     }
     let address = SocketAddr::new(member.address, ports.dns);
-    UdpSocket::bind(address)
-        .map_err(|cause| explain(PortError { address, flag: flags.ports.dns_port.name(), cause }))?;
+    if !in_use.contains(&ports.dns) {
+        UdpSocket::bind(address)
+            .map_err(|cause| explain(PortError { address, flag: flags.ports.dns_port.name(), cause }))?;
+    }
     for (flag, address) in own {
         check_tcp(address, flag).map_err(failed)?;
     }
@@ -167,5 +199,5 @@ fn check_distinct(all: &[(&str, SocketAddr)]) -> Result<(), CommandError> {
 
 /// `flag` is the one that moves the port.
 pub fn check_tcp(address: SocketAddr, flag: &'static str) -> Result<(), PortError> {
-    TcpListener::bind(address).map(drop).map_err(|cause| PortError { address, flag, cause })
+    gateway::sockets::check(address).map_err(|cause| PortError { address, flag, cause })
 }

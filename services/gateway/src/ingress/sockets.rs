@@ -54,7 +54,7 @@ pub(super) fn has_inherited() -> bool {
     !lock(&INHERITED).is_empty()
 }
 
-/// Checks that ingress can listen on an address.
+/// Checks that this process can listen on an address.
 pub fn check(address: SocketAddr) -> io::Result<()> {
     let address = resolve(address.ip(), address.port());
     if is_inherited(address) {

@@ -1,0 +1,74 @@
+//! Deletes a host's data. A directory that the operator chose may hold other files, so only tepui's own go.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::Context as _;
+use cluster::Layout;
+
+// In these lists a final `*` matches any text. The entry by which a directory is recognized is removed last.
+const SERVER_ENTRIES: &str = "ensemble gateway keys reserve stores";
+const AGENT_ENTRIES: &str = "containers fetcher gpus images provisioner slaves volumes meta";
+const MEMBER_ENTRIES: &str = "executors.key former-* tls cluster.json";
+pub(super) const RUNTIME_DIR_ENTRIES: &str =
+    "cgroups_roots client_containers containers isolation named_networks networks work_dir";
+
+fn has_agent(dir: &Path) -> bool {
+    dir.join("meta/boot_id").exists() || dir.join("meta/slaves").exists()
+}
+
+pub(super) fn is_work_dir(dir: &Path) -> bool {
+    Layout::new(dir).membership().exists() || has_agent(dir)
+}
+
+/// Removes the data of a server or an agent.
+pub(super) fn remove_work_dir(dir: &Path) -> anyhow::Result<()> {
+    let layout = Layout::new(dir);
+    for dir in [layout.agent().as_path(), dir].into_iter().filter(|dir| has_agent(dir)) {
+        remove_entries(dir, AGENT_ENTRIES)?;
+    }
+    if layout.store("cluster").exists() {
+        remove_entries(dir, SERVER_ENTRIES)?;
+    }
+    if layout.membership().exists() {
+        remove_entries(dir, MEMBER_ENTRIES)?;
+    }
+    Ok(())
+}
+
+/// Removes the listed entries of a directory, and then the directory if it is empty.
+pub(super) fn remove_entries(dir: &Path, list: &str) -> anyhow::Result<()> {
+    for listed in list.split_whitespace() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if listed.strip_suffix('*').map_or(listed == name, |start| name.starts_with(start)) {
+                remove(&entry.path())?;
+            }
+        }
+    }
+    let _ = fs::remove_dir(dir);
+    Ok(())
+}
+
+pub(super) fn remove(path: &Path) -> anyhow::Result<()> {
+    images::remove_tree(path).with_context(|| format!("failed to remove {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_files_in_a_work_directory_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in
+            ["cluster.json", "stores/cluster", "agent/meta/slaves", "former-17/keys", "backups", "images"]
+        {
+            fs::create_dir_all(dir.path().join(name)).unwrap();
+        }
+        remove_work_dir(dir.path()).unwrap();
+        let mut left: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        left.sort();
+        assert_eq!(left, ["backups", "images"]);
+    }
+}

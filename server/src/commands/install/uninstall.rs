@@ -1,0 +1,202 @@
+//! `tepui uninstall`: stops tepui on this host, and undoes its changes. It can be repeated after a failure.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use clap::{ArgMatches, Command};
+use cluster::{HostKind, Layout, Membership};
+use command_line::flags::{FlagSet, clean, unquoted};
+use command_line::invocation::{CommandResult, Invocation, failed, usage};
+use command_line::legacy_arguments::read_variables;
+use command_line::logging::Level;
+use command_line::print;
+use runtime::protocol::Command as KeeperCommand;
+use runtime::{Isolation, KeeperHandle, Runtime, RuntimeConfig};
+
+use super::files::{MARKER, UNIT_DIR, WORK_DIR};
+use super::purge::{RUNTIME_DIR_ENTRIES, is_work_dir, remove, remove_entries, remove_work_dir};
+use super::systemd::{self, systemctl};
+use crate::commands::server::is_serving;
+
+/// Each has the unit tepui-NAME.service, and directories in /etc/tepui and /var/lib/tepui.
+const DAEMONS: [&str; 9] =
+    ["server", "agent", "gateway", "dns", "chronos", "marathon", "master", "ensemble", "ca"];
+const TASKS_SERVICE: &str = "tepui-tasks.service";
+const CONFIG_DIR: &str = "/etc/tepui";
+const DATA_DIR: &str = "/var/lib/tepui";
+const RUNTIME_DIR: &str = "/run/tepui";
+/// Time for containers outside of [`TASKS_SERVICE`] to exit after SIGTERM, as in that unit.
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
+
+model::flags! {
+    pub struct UninstallFlags {
+        /// Also delete this host's volumes, images, keys, cluster state and flags. This can't be undone.
+        purge: bool,
+        /// Work directory of a server or agent that was started without --install.
+        work_dir: Option<PathBuf>,
+        /// Runtime directory of a server or agent that was started without --install.
+        runtime_dir: Option<PathBuf>,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<UninstallFlags>();
+
+pub fn describe(command: Command) -> Command {
+    let about = "Stop tepui and its containers on this host, and remove its units and network setup";
+    TABLE.add_to(command.about(about)).after_help(
+        "Data and flags are kept, so --install brings the host back. To move its tasks away first, run `tepui agents drain`.",
+    )
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    let flags: UninstallFlags = invocation.flags(&TABLE, matches, Level::Command)?.typed();
+    if !rustix::process::geteuid().is_root() {
+        return Err(usage("`tepui uninstall` needs root; run it with sudo"));
+    }
+    uninstall(&flags, flags.purge.get()?).map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn uninstall(flags: &UninstallFlags, deletes_data: bool) -> anyhow::Result<()> {
+    if let Some(dir) = flags.work_dir.path().filter(|dir| dir.exists()) {
+        ensure!(
+            is_work_dir(&dir),
+            "--work_dir={}: no server or agent has used this directory",
+            dir.display()
+        );
+    }
+    let mut work_dirs = configured(WORK_DIR);
+    work_dirs
+        .extend(DAEMONS.map(|name| Path::new(DATA_DIR).join(name)).into_iter().chain(flags.work_dir.path()));
+    work_dirs.retain(|dir| dir.exists());
+    let mut runtime_dirs = configured(flags.runtime_dir.name());
+    runtime_dirs.extend(flags.runtime_dir.path().into_iter().chain([RUNTIME_DIR.into()]));
+    if systemd::is_running() {
+        remove_services()?;
+    }
+    for dir in &work_dirs {
+        let why = format!("a server still runs on {}; stop it, and repeat this command", dir.display());
+        ensure!(!is_serving(&Layout::new(dir)), why);
+    }
+    // An agent links its runtime directory to its work directory.
+    for dir in runtime_dirs.iter().filter(|dir| dir.join(WORK_DIR).is_symlink()) {
+        clean_up_after_agent(dir)?;
+    }
+    let _ = fs::remove_dir(RUNTIME_DIR);
+    print::line("no services, containers or network setup of tepui are left on this host")?;
+    for hint in work_dirs.iter().filter_map(|dir| removal_hint(dir)) {
+        print::line(&hint)?;
+    }
+    if deletes_data {
+        purge(&work_dirs)?;
+    }
+    work_dirs.insert(CONFIG_DIR.into());
+    let has_files = |dir: &&PathBuf| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
+    let kept: Vec<String> = work_dirs.iter().filter(has_files).map(|dir| dir.display().to_string()).collect();
+    match kept.join(", ") {
+        kept if kept.is_empty() => {}
+        kept if deletes_data => print::line(&format!("kept other files in {kept}"))?,
+        kept => print::line(&format!(
+            "kept the data and flags in {kept}; `tepui uninstall --purge` deletes them"
+        ))?,
+    }
+    Ok(print::line(&format!(
+        "the program remains: remove its package, or {}",
+        std::env::current_exe()?.display()
+    ))?)
+}
+
+/// The directories that the units have as the value of a flag.
+fn configured(flag: &str) -> BTreeSet<PathBuf> {
+    let variable = format!("TEPUI_{}", flag.to_uppercase());
+    let find = |daemon: &&str| {
+        let variables = read_variables(&format!("/etc/default/tepui-{daemon}")).unwrap_or_default();
+        let value = variables.into_iter().rfind(|(name, _)| *name == variable).and_then(|(_, value)| value);
+        let value = value.or_else(|| fs::read_to_string(format!("{CONFIG_DIR}/{daemon}/{flag}")).ok())?;
+        Some(PathBuf::from(unquoted(clean(&value)))).filter(|dir| dir.is_absolute())
+    };
+    DAEMONS.iter().filter_map(find).collect()
+}
+
+/// A package's units stay, disabled.
+fn remove_services() -> anyhow::Result<()> {
+    let services = DAEMONS.map(|name| format!("tepui-{name}.service"));
+    let units = Path::new("/").join(UNIT_DIR);
+    let loaded = systemctl(&["list-units", "--plain", "--no-legend", "tepui*"])?;
+    for unit in services.iter().map(String::as_str).chain([TASKS_SERVICE, "tepui.slice"]) {
+        let path = units.join(unit);
+        let is_written = fs::read_to_string(&path).is_ok_and(|text| text.starts_with(MARKER));
+        remove(&units.join("multi-user.target.wants").join(unit))?;
+        if is_written || loaded.split_whitespace().any(|word| word == unit) {
+            print::note(format_args!("stopping {unit}"));
+            systemctl(&["stop", unit])?;
+        }
+        if is_written {
+            remove(&path)?;
+        }
+    }
+    systemctl(&["daemon-reload"])?;
+    systemctl(&["reset-failed", "tepui*"]).map(drop)
+}
+
+fn clean_up_after_agent(runtime_dir: &Path) -> anyhow::Result<()> {
+    let in_use =
+        || format!("an agent still runs on {}; stop it, and repeat this command", runtime_dir.display());
+    let _lock = agent::lock_runtime_dir(runtime_dir).ok().with_context(in_use)?;
+    let roots = agent::cgroups_roots(runtime_dir);
+    let mut config = RuntimeConfig::new(runtime_dir);
+    config.earlier_cgroups_roots.clone_from(&roots);
+    let runtime = Runtime::new(config, Runtime::probe(&Isolation::default())?)?;
+    stop_containers(&runtime)?;
+    roots.iter().try_for_each(|root| runtime.host().layout.remove_root(root))?;
+    remove_entries(runtime_dir, RUNTIME_DIR_ENTRIES)
+}
+
+/// Gives each container the grace period of its task.
+fn stop_containers(runtime: &Runtime) -> anyhow::Result<()> {
+    let containers = runtime.containers();
+    let connect = |id: &runtime::ContainerId| Some(KeeperHandle::new(id.clone(), runtime.connect(id).ok()?));
+    let mut keepers: Vec<KeeperHandle> = containers.iter().filter_map(connect).collect();
+    for keeper in &mut keepers {
+        // This fails if the container is exiting already.
+        let _ = keeper.send(&KeeperCommand::Kill { grace_ms: None, why: None });
+    }
+    let _ = runtime::wait_until(STOP_TIMEOUT, || {
+        containers.iter().all(|id| !runtime.has_keeper(id)).then_some(())
+    });
+    for id in &containers {
+        runtime.destroy(id).with_context(|| format!("failed to remove the container {id}"))?;
+    }
+    Ok(())
+}
+
+/// Other servers still count on this host.
+fn removal_hint(work_dir: &Path) -> Option<String> {
+    let Membership { address, kind, view, .. } = Membership::read(&Layout::new(work_dir)).ok()??;
+    let noun = if kind == HostKind::Server { "servers" } else { "agents" };
+    let hint = format!("if this host leaves its cluster for good, run `tepui {noun} remove {address}` there");
+    view.servers.iter().any(|server| server.address != address).then_some(hint)
+}
+
+fn purge(work_dirs: &BTreeSet<PathBuf>) -> anyhow::Result<()> {
+    for dir in work_dirs {
+        if is_work_dir(dir) || dir == Path::new(cluster::SERVER_DIR) || dir == Path::new(cluster::AGENT_DIR) {
+            remove_work_dir(dir)?;
+        } else if DAEMONS.iter().any(|name| *dir == Path::new(DATA_DIR).join(name)) {
+            remove_entries(dir, "*")?;
+        } else {
+            continue;
+        }
+        print::line(&format!("deleted the data in {}", dir.display()))?;
+    }
+    for name in DAEMONS {
+        remove_entries(Path::new(CONFIG_DIR), &format!("{name} {name}.env"))?;
+        remove(Path::new(&format!("/etc/default/tepui-{name}")))?;
+    }
+    let _ = fs::remove_dir(DATA_DIR);
+    Ok(())
+}
