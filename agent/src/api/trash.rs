@@ -41,6 +41,9 @@ pub(super) async fn change(
     let entry =
         visible_entries(api, caller).await?.into_iter().find(|entry| entry.id == id).ok_or_else(missing)?;
     serving::audit::set_target([&entry.volume]);
+    if let Some(verb @ ("purge" | "restore")) = query.get("action") {
+        serving::audit::set_summary(format!("{verb} the volume {}", entry.volume));
+    }
     let trash = Trash::new(&api.context.paths);
     // Both actions take the data out of the trash.
     let owner = Object { name: entry.principal.clone(), ..Object::role(&entry.role) };

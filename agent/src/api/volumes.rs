@@ -48,6 +48,9 @@ pub(super) async fn change(
 ) -> Result<Response<Body>, ErrorResponse> {
     let path = required(query.get("volume"), "volume")?.parse::<VolumePath>().map_err(bad_request)?;
     serving::audit::set_target([&path.to_string()]);
+    if let Some(verb @ ("create" | "delete")) = query.get("action") {
+        serving::audit::set_summary(format!("{verb} the volume {path}"));
+    }
     let object = Object::role(path.role());
     let store = NamedVolumes::new(&api.context.paths);
     let done = match required(query.get("action"), "action")? {

@@ -1,4 +1,4 @@
-//! `/ui/audit`: the newest entries of the audit logs of master, Marathon and Chronos together, or those of one agent.
+//! `/ui/audit`: the newest entries of the audit logs of the servers' components together, or those of one agent.
 
 use askama::Template;
 use axum::response::Response;
@@ -47,9 +47,14 @@ pub async fn show(request: PageRequest) -> Response {
     // A search may read whole files.
     frame.is_live = false;
     frame.notes.extend(found.problem.take());
-    for (name, server) in [("Marathon", request.marathon()), ("Chronos", request.chronos())] {
-        let Some(server) = server.ok().filter(|_| agent.is_empty()) else { continue };
-        match server.get::<AuditEntries>(&path).await {
+    let servers = [
+        ("Marathon", request.marathon().ok(), ""),
+        ("Chronos", request.chronos().ok(), ""),
+        ("the cluster service", request.cluster(), "/cluster"),
+    ];
+    for (name, server, prefix) in servers {
+        let Some(server) = server.filter(|_| agent.is_empty()) else { continue };
+        match server.get::<AuditEntries>(&format!("{prefix}{path}")).await {
             Ok(more) => {
                 frame.notes.extend(more.problem.map(|problem| format!("{name}: {problem}")));
                 found.entries.extend(more.entries);
