@@ -18,11 +18,10 @@ use super::definitions::Schedulers;
 use super::{name_argument, name_of, submit, unknown_team};
 use crate::policy::fetch_grants;
 use crate::policy::workloads::{Workloads, named};
-use crate::volume;
 
 /// Timeout for agents to return the addresses of a network, which they keep for 10 seconds after its last container.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 model::flags! {
     pub struct DeleteFlags {
@@ -58,20 +57,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             bail!(unknown_team(name));
         }
         let workloads = Workloads::fetch(&master).await?;
-        let deletion = TeamChange::Delete { name: name.to_owned() };
-        let deadline = Instant::now() + RELEASE_TIMEOUT;
-        loop {
-            let mut remaining = volume::describe_named_at(&master, &path).await?;
-            if !force {
-                // The master doesn't know the apps and jobs without tasks, which would start unrestricted.
-                let found = schedulers.definitions(&workloads, &path).await;
-                let found = found.context("failed to list the team's apps and jobs; --force skips that")?;
-                remaining.extend(found.iter().map(ToString::to_string));
-            }
+        if !force {
+            // The master doesn't know the apps and jobs without tasks, which a later team would inherit.
+            let found = schedulers.definitions(&workloads, &path).await;
+            let found = found.context("failed to list the team's apps and jobs; --force skips that")?;
+            let remaining: Vec<String> = found.iter().map(ToString::to_string).collect();
             if !remaining.is_empty() {
                 bail!("the team {name} still has {}; remove them first", named(&remaining));
             }
-            let Err(error) = submit(&master, &deletion, force).await else { break };
+        }
+        let deletion = TeamChange::Delete { name: name.to_owned() };
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        while let Err(error) = submit(&master, &deletion, force).await {
             let code = error.downcast_ref().and_then(client::Error::code);
             if code != Some(ErrorCode::NetworkInUse) || Instant::now() >= deadline {
                 return Err(error);

@@ -273,12 +273,6 @@ async fn fetch_trashed_on(agent: &AgentClient, place: &Volume) -> anyhow::Result
     Ok(volumes.collect())
 }
 
-/// Describes each named volume at a path or below it.
-pub(super) async fn describe_named_at(master: &Master, path: &Path) -> anyhow::Result<Vec<String>> {
-    let map = Records::fetch(master).await?.to_map();
-    Ok(map.below(path.as_str()).map(|one| format!("volume {} on {}", one.path, one.host)).collect())
-}
-
 /// Whether a volume is a named one outside of the trash, which can't be restored or purged.
 fn is_live_named(volume: &Volume) -> bool {
     volume.kind == Kind::Named && volume.state != TRASHED

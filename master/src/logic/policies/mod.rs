@@ -22,6 +22,7 @@ pub(super) struct Workload<'a> {
 pub(super) fn check_launch(workload: &Workload<'_>) -> Result<(), String> {
     let checked = workload.tasks.iter().try_for_each(|task| {
         check_default_role(workload.context, task)?;
+        check_deleted_team(workload.context, task)?;
         check_task(workload, task)
     });
     let checked = checked.and_then(|()| check_ports(workload));
@@ -40,6 +41,25 @@ fn check_default_role(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result
     if quota.is_some_and(|quota| !quota.limits.is_empty()) && state.is_team_framework(framework) {
         return Err(format!(
             "the quota of {top} doesn't cover the role *. Use the role {role} or one below it"
+        ));
+    }
+    Ok(())
+}
+
+/// Keeps the apps and jobs that a deleted team has left in a scheduler from starting without a policy.
+fn check_deleted_team(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<(), String> {
+    let grants = &context.state.policy.grants;
+    if grants.deleted_teams.is_empty() {
+        return Ok(());
+    }
+    let team = Path::of(context.offer.role.as_str()).top_level();
+    let path = context.path_of(task);
+    let is_decided =
+        grants.restrictions_at(&path).is_some() || grants.unrestricted.iter().any(|at| at.covers(&path));
+    if grants.was_team_deleted(&team) && team.covers(&path) && !is_decided {
+        return Err(format!(
+            "the team of {team} was deleted. Use another role, or ask an admin to run: tepui policy set {team} \
+             --unrestricted"
         ));
     }
     Ok(())

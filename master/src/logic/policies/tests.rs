@@ -236,6 +236,15 @@ fn tasks_run_in_the_role_that_has_their_quota() {
 }
 
 #[test]
+fn leftovers_of_a_deleted_team_do_not_start_unrestricted() {
+    let mut master = with_framework("marathon", "shop");
+    let grants = std::sync::Arc::make_mut(&mut master.state.policy.grants);
+    grants.policies.clear();
+    grants.deleted_teams.insert("shop".to_owned(), 0);
+    assert_refused(&master.launch(&["/shop/web"], without_image), "the team of /shop was deleted");
+}
+
+#[test]
 fn other_paths_cannot_join_a_teams_network() {
     let message = with_framework("bank", "bank").launch(&[], |_| ());
     assert_refused(&message, "the network shop belongs to another team");

@@ -11,8 +11,10 @@ use crate::logic::state::State;
 /// Requires that a team has no tasks, reservations or volumes, and unless `force` that all agents have confirmed it.
 pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(), CallError> {
     let path = Path::of(name);
+    let volumes =
+        state.volumes.map.below(path.as_str()).map(|it| format!("volume {} on {}", it.path, it.host));
     let remaining: Vec<String> =
-        tasks_at(state, &path).chain(reserved(state, &path).into_iter().rev()).collect();
+        tasks_at(state, &path).chain(volumes).chain(reserved(state, &path).into_iter().rev()).collect();
     if !remaining.is_empty() {
         let why = format!("the team {name} still has {}; remove them first", named(&remaining));
         return Err(CallError::Conflict(why));
