@@ -4,7 +4,7 @@
 //! invariants after each step, with one master at a time or with several that contend in an ensemble (`multi_master`).
 //! `scenarios` are scripted and compared with golden text. `large` is one cluster of tens of thousands of agents.
 //! `election` has only masters that contend for leadership. `marathon` and `chronos` use the logic of these schedulers
-//! instead of simple ones. `sharing` changes quota and weights.
+//! instead of simple ones. `sharing` changes quota and weights. `named_volumes` loses hosts, disks and registries.
 //!
 //! Faults: links and streams break and lose messages, and each end notices it later. Hosts are partitioned. Messages
 //! are late or repeated. Calls overtake each other, are lost or repeated. Masters, agents and schedulers die and
@@ -100,6 +100,8 @@ mod messages;
 mod multi_master;
 #[cfg(test)]
 mod named_networks;
+#[cfg(test)]
+mod named_volumes;
 #[cfg(test)]
 mod network;
 #[cfg(test)]

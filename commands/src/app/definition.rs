@@ -93,6 +93,17 @@ impl Changes {
         let volumes = all_values(matches, "volume").into_iter();
         let (sized, mounts): (Vec<_>, Vec<_>) =
             volumes.partition(|text| text.contains(',') || !text.contains(':'));
+        let named = crate::volume::sources::named_paths(&mounts, async || {
+            Some(
+                command_line::connection::Connection::new(flags)
+                    .marathon()
+                    .ok()?
+                    .registration(None)
+                    .await
+                    .ok()?
+                    .master,
+            )
+        })?;
         Ok(Changes {
             image: own.image.text().map(|image| image.trim().to_owned()),
             program: program(own.command.text(), all_values(matches, "argv"), own.arguments.get()?)?,
@@ -105,7 +116,7 @@ impl Changes {
             ports,
             host_names: HostNames::read(&all_values(matches, "expose"))?,
             volumes: sized.iter().map(|text| Volume::parse(text)).collect::<Result<_, _>>()?,
-            mounts: mounts.iter().map(|text| Mount::parse(text)).collect::<Result<_, _>>()?,
+            mounts: Mount::parse_all(&mounts, &named)?,
             health: HealthChange::read(&own.health)?,
             auto_rollback: own.auto_rollback.get()?,
         })

@@ -142,7 +142,18 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError>
     let own: CreateFlags = flags.typed();
     let networks = own.network.text();
     let mounts = all_values(matches, "volume");
-    let mounts: Vec<Mount> = mounts.iter().map(|text| Mount::parse(text)).collect::<Result<_, _>>()?;
+    let named = crate::volume::sources::named_paths(&mounts, async || {
+        Some(
+            command_line::connection::Connection::new(flags)
+                .chronos()
+                .ok()?
+                .registration(None)
+                .await
+                .ok()?
+                .master,
+        )
+    })?;
+    let mounts = Mount::parse_all(&mounts, &named)?;
     let has_flags = changes != JobDefinition::default() || networks.is_some() || !mounts.is_empty();
     let mut job = match given {
         None => JobDefinition::default(),

@@ -102,7 +102,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let is_escaped = invocation.escapes_last(words.len());
     let is_named = own.image.is_given() || own.command.is_given();
     let positionals = Positionals::read(words, is_escaped, is_named);
-    let options = RunOptions::read(&flags, matches, positionals)?;
+    let mut options = RunOptions::read(&flags, matches, positionals)?;
+    let masters = client::Masters { http: options.http.clone(), locator: options.master.clone() };
+    let named = crate::volume::sources::named_paths(&all_values(matches, "volume"), async || {
+        masters.leader().await.ok()
+    })?;
+    volumes::replace_host_paths(&mut options.task, options.role.as_str(), &named)?;
     let code = block_on(session::run(options))?;
     Ok(ExitCode::from(code))
 }

@@ -1,8 +1,10 @@
 //! `--volume` and `--image_volume` of `tepui run`: paths of the agent's host, named volumes and images.
 
+use std::collections::BTreeSet;
+
 use command_line::invocation::CommandError;
 use model::flags::invalid_flag;
-use model::named_volumes::{NamedVolume, named_source};
+use model::named_volumes::{NamedVolume, VolumeError, named_source};
 use sdk::launch::{HostVolume, TaskDescription, image_volume};
 use security::access::Path;
 use wire::v1::volume::Mode;
@@ -42,6 +44,28 @@ pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolu
     Ok(of_host)
 }
 
+/// Turns the bind mounts whose sources are among the paths of these named volumes into mounts of those.
+pub fn replace_host_paths(
+    task: &mut TaskDescription,
+    role: &str,
+    named: &BTreeSet<String>,
+) -> Result<(), CommandError> {
+    let mounts: Vec<HostVolume> =
+        task.base.volumes.extract_if(.., |mount| named.contains(&mount.host)).collect();
+    for HostVolume { host, container, writable } in mounts {
+        let refuse = |why: VolumeError| invalid_flag("volume", &host, &why.to_string());
+        let volume = NamedVolume::at(&host, home(task, role).as_str()).map_err(refuse)?;
+        task.container_mut()
+            .volumes
+            .push(volume.to_wire(&container, if writable { Mode::Rw } else { Mode::Ro }));
+    }
+    Ok(())
+}
+
+fn home(task: &TaskDescription, role: &str) -> Path {
+    labeled_path(task).unwrap_or_else(|| Path::of_role(role, None)).top_level()
+}
+
 /// Adds images as volumes to the task's container.
 pub fn read_images(task: &mut TaskDescription, texts: &[String], pull: bool) -> Result<(), CommandError> {
     for text in texts {
@@ -60,7 +84,7 @@ pub fn read_images(task: &mut TaskDescription, texts: &[String], pull: bool) -> 
 /// Puts plain names into the top-level path of the task's label or role. An agent would take a label such as `/shop`
 /// for the id of an app outside of groups.
 pub fn qualify(task: &mut TaskDescription, role: &str) {
-    let home = labeled_path(task).unwrap_or_else(|| Path::of_role(role, None)).top_level();
+    let home = home(task, role);
     let volumes = task.container.iter_mut().flat_map(|container| &mut container.volumes);
     let named = volumes.filter(|volume| named_source(volume).is_some());
     let sources = named.filter_map(|volume| volume.source.as_mut()?.docker_volume.as_mut());

@@ -1,5 +1,7 @@
 //! `--volume` of apps and jobs: named volumes and bind mounts, which Marathon and Chronos define in the same way.
 
+use std::collections::BTreeSet;
+
 use api::definition::{Container, External, Volume};
 use model::flags::{BadFlag, invalid_flag};
 use model::named_volumes::NamedVolume;
@@ -9,6 +11,15 @@ use model::named_volumes::NamedVolume;
 pub struct Mount(Volume);
 
 impl Mount {
+    /// Parses the values of `--volume`. `named` are the absolute sources that are paths of named volumes.
+    pub fn parse_all(texts: &[String], named: &BTreeSet<String>) -> Result<Vec<Mount>, BadFlag> {
+        let mut mounts = texts.iter().map(|text| Mount::parse(text)).collect::<Result<Vec<_>, _>>()?;
+        for Mount(volume) in mounts.iter_mut().filter(|mount| named.contains(mount.0.host_path.as_str())) {
+            volume.external = External::new(std::mem::take(&mut volume.host_path).as_str()).into();
+        }
+        Ok(mounts)
+    }
+
     /// Parses `name:/path` or `/host/path:/path`, followed by `:ro` or `:rw`.
     pub fn parse(text: &str) -> Result<Mount, BadFlag> {
         let refuse = |why: &str| invalid_flag("volume", text, why);

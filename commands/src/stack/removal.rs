@@ -165,14 +165,19 @@ fn uses_network(workload: &Value, name: &str) -> bool {
     lists.into_iter().filter_map(Value::as_array).flatten().any(|network| network["name"] == name)
 }
 
-/// The paths of the named volumes that an app or a job mounts.
+/// The paths of the named volumes that an app, a pod or a job mounts.
 pub(super) fn named_volumes(workload: &Value) -> Vec<String> {
     let text = |field: &str| workload[field].as_str().unwrap_or_default();
     let path = PathId::new(&format!("{}/{}/{}", text("group"), text("name"), text("id")));
     let home = path.top().unwrap_or_else(PathId::root);
     let container = Container::of(workload);
-    let named =
-        container.volumes.items().iter().filter_map(|one| NamedVolume::new(one.external_name()?).ok());
+    let of_pod = workload["volumes"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|one| one["external"]["name"].as_str());
+    let names = container.volumes.items().iter().filter_map(|one| one.external_name()).chain(of_pod);
+    let named = names.filter_map(|name| NamedVolume::at(name, "/").ok());
     named.filter_map(|volume| Some(volume.path(path.as_str(), home.as_str()).ok()?.to_string())).collect()
 }
 

@@ -10,6 +10,7 @@ mod list;
 pub(crate) mod named;
 mod purge;
 mod restore;
+pub(crate) mod sources;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

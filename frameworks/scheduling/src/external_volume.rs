@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::named_volumes::{DRIVER, NamedVolume, VolumeError, check_driver};
+use model::named_volumes::{DRIVER, NamedVolume, VolumeError, check_driver, home};
 use serde::{Deserialize, Serialize};
 use wire::v1;
 use wire::v1::volume::Mode;
@@ -58,8 +58,9 @@ impl ExternalVolume {
     pub fn check_paths(container: &Field<'_>, workload: &str) {
         for volume in container.get("volumes").items() {
             let field = volume.get("external").get("name");
-            let named = field.text().and_then(|name| NamedVolume::new(&name).ok());
-            if let Some(Err(why)) = named.map(|named| named.path(workload, "/")) {
+            let name = field.text().filter(|name| NamedVolume::at(name, "/").is_ok());
+            let path = |name: String| NamedVolume::at(&name, home(workload, "*", false))?.path(workload, "/");
+            if let Some(Err(why)) = name.map(path) {
                 field.refuse(&why.to_string());
             }
         }
@@ -72,7 +73,7 @@ impl ExternalVolume {
         let options = self.options.iter().map(|(key, value)| (key.trim().trim_start_matches("dvdi/"), value));
         let (drivers, options): (Vec<_>, Vec<_>) = options.partition(|(key, _)| *key == "driver");
         drivers.into_iter().try_for_each(|(_, driver)| check_driver(driver))?;
-        let mut named = NamedVolume::new(&self.name)?;
+        let mut named = NamedVolume::at(&self.name, "/")?;
         options.into_iter().try_for_each(|(key, value)| named.set_option(key, value))?;
         Ok(named)
     }

@@ -109,7 +109,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "/virtual_addresses",
         "[virtual IPs](../networking/service-discovery.md#virtual-ips) and their backends",
     ),
-    ("/volumes", "[named volumes](../workloads/volumes.md#named-volumes) and how many containers use each"),
+    ("/volumes", "[named volumes](../workloads/volumes.md#named-volumes) and their users"),
     ("/weights", "[weights](../mesos/roles.md) of roles"),
 ];
 
@@ -162,6 +162,7 @@ const REQUESTS: &[(&str, &str)] = &[
         "GET. PUT `/PATH` with the value (`allow_empty=true`). DELETE `/PATH`. \
          POST: `{directory, hashes}` (SHA-256); returns keyed `digests`",
     ),
+    ("/volumes", "At the master, GET: `path`. POST: `{forget: {path, id, agent_id}}`"),
 ];
 
 /// The files that dispatch the operator calls of each server. Both also use `lib/serving/src/process_api.rs`.

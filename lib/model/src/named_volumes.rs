@@ -43,6 +43,9 @@ pub enum VolumeError {
          each true or false"
     )]
     Option(String),
+    /// A workload of a team or group names a volume outside of all of them.
+    #[error("the volume {0} is only for workloads outside of teams and groups")]
+    AtRoot(String),
     /// The volume belongs to another path.
     #[error("the volume {volume} is for {} and all below it, not for {workload}", .volume.directory())]
     Foreign {
@@ -161,6 +164,15 @@ impl NamedVolume {
         }
         name.parse::<VolumePath>()?;
         Ok(NamedVolume { name: name.to_owned(), creates: true, copies: true })
+    }
+
+    /// Like [`NamedVolume::new`], but also for a path as `tepui volume list` prints it. Plain names are in `home`.
+    pub fn at(text: &str, home: &str) -> Result<NamedVolume, VolumeError> {
+        let Some(name) = text.trim().strip_prefix('/') else { return NamedVolume::new(text) };
+        if home != "/" && !name.contains('/') {
+            return Err(VolumeError::AtRoot(quoted(text)));
+        }
+        NamedVolume::new(name)
     }
 
     /// Reads Mesos' message.

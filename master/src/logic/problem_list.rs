@@ -11,6 +11,7 @@ impl State {
             super::agent_problems::of_agents,
             super::agent_problems::of_hosts,
             super::agent_problems::of_drains,
+            super::volumes::problems,
             super::agent_problems::of_stranded_workloads,
             super::teams::restrict::problems,
         ];

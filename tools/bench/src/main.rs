@@ -32,6 +32,7 @@ mod stack;
 mod stalls;
 mod throughput;
 mod update;
+mod volumes;
 
 use std::process::ExitCode;
 
@@ -61,6 +62,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("marathon", marathon::run),
     ("jobs", jobs::run),
     ("stack", stack::run),
+    ("volumes", volumes::run),
     ("names", names::run),
     ("gateway", gateway::run),
     ("console", console::run),

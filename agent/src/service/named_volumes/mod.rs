@@ -197,6 +197,9 @@ impl NamedVolumes {
             {
                 Err(NamedVolumeError::Lost(claim.path.clone()))
             }
+            Some(ExpectedVolume { id: Some(id), .. }) if !exists && self.deleted().join(id).exists() => {
+                Err(NamedVolumeError::Lost(claim.path.clone()))
+            }
             None if !exists && !claim.creates => Err(NamedVolumeError::Missing(claim.path.clone())),
             _ => Ok(()),
         }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use marathon::api::json::Embed;
 use marathon::api::schema::read_app;
-use marathon::logic::{Launch, PathId};
+use marathon::logic::{Event, Launch, PathId};
 use marathon::messages::task_info;
 use model::named_volumes::named_source;
+use model::volumes::{Presence, VolumeRecord, VolumeUpdate};
 use model::{AgentId, TaskState, Timestamp};
 use serde_json::{Value, json};
 
@@ -64,20 +65,44 @@ fn after_first_run() -> Scheduler {
     scheduler.fail_over(Duration::ZERO)
 }
 
+/// Sends the master's records of `/shop/data`, each with its agent and the workloads that have used it.
+fn send_records(scheduler: &mut Scheduler, state: Presence, copies: &[(&str, &[&str])]) {
+    let records = copies.iter().map(|(agent, workloads)| VolumeRecord {
+        path: "/shop/data".to_owned(),
+        agent_id: (*agent).to_owned(),
+        host: format!("{agent}.example.org"),
+        state,
+        workloads: workloads.iter().map(|path| (*path).to_owned()).collect(),
+        ..VolumeRecord::default()
+    });
+    let paths = [("/shop/data".to_owned(), records.collect())].into();
+    scheduler.step(Event::Volumes(VolumeUpdate { paths, ..VolumeUpdate::default() }.into()));
+}
+
 #[test]
-fn app_waits_for_its_volume_host_unless_a_constraint_excludes_it() {
+fn app_waits_for_its_volume_until_that_is_forgotten() {
     let mut scheduler = after_first_run();
+    let explain = |scheduler: &Scheduler| {
+        format!("{:?}", scheduler.view().explanation(scheduler.now, &PathId::new("/shop/db"), true))
+    };
+    send_records(&mut scheduler, Presence::Present, &[("a0", &["/shop/db"])]);
     assert!(scheduler.offer(&["mem:1", SMALL_AND_LARGE[1]]).is_empty());
-    let explained = scheduler.view().explanation(scheduler.now, &PathId::new("/shop/db"), true);
-    assert!(format!("{explained:?}").contains("Its named volumes are on a0.example.org."), "{explained:?}");
-    scheduler.put("/shop/db", json!({"constraints": [["hostname", "LIKE", "a.*"]]}));
-    assert!(scheduler.offer(&["mem:1", SMALL_AND_LARGE[1]]).is_empty());
+    assert!(explain(&scheduler).contains("Its named volumes are on a0.example.org."));
+    send_records(&mut scheduler, Presence::Missing, &[("a0", &["/shop/db"])]);
+    assert!(scheduler.offer(&SMALL_AND_LARGE).is_empty());
+    assert!(explain(&scheduler).contains("tepui volume forget"));
     scheduler.put("/shop/db", json!({"constraints": [["hostname", "IS", "a1.example.org"]]}));
-    let moved = scheduler.offer(&SMALL_AND_LARGE);
-    assert_eq!(agents(&moved), ["a1"]);
-    scheduler.report(&moved[0].id, TaskState::Gone);
-    scheduler.put("/shop/db", json!({"constraints": []}));
-    assert!(scheduler.offer(&SMALL_AND_LARGE[..1]).is_empty());
+    assert!(scheduler.offer(&SMALL_AND_LARGE).is_empty());
+    send_records(&mut scheduler, Presence::Present, &[]);
+    assert_eq!(agents(&scheduler.offer(&SMALL_AND_LARGE)), ["a1"]);
+}
+
+#[test]
+fn app_keeps_its_host_under_an_older_master_and_among_adopted_copies() {
+    assert_eq!(agents(&after_first_run().offer(&SMALL_AND_LARGE)), ["a0"]);
+    let mut scheduler = after_first_run();
+    send_records(&mut scheduler, Presence::Present, &[("a0", &[]), ("a1", &["/shop/dump"])]);
+    assert_eq!(agents(&scheduler.offer(&SMALL_AND_LARGE)), ["a0"]);
 }
 
 #[test]
@@ -89,6 +114,7 @@ fn apps_find_the_volume_of_a_deleted_app_and_share_its_host() {
         ("/shop/db", "data", json!([["hostname", "UNIQUE"]]), ["a0", "a1"]),
     ] {
         let mut scheduler = after_first_run();
+        send_records(&mut scheduler, Presence::Present, &[("a0", &["/shop/db"])]);
         scheduler.delete("/shop/db");
         let mut body = app(&json!({"name": name}));
         body["id"] = json!(id);
@@ -105,7 +131,7 @@ fn unsupported_volume_drivers_options_and_paths_are_rejected() {
         (json!({"name": "a", "options": {"dvdi/driver": "rexray"}}), "driver 'rexray'"),
         (json!({"name": "a", "provider": "csi"}), "driver 'csi'"),
         (json!({"name": "a", "options": {"dvdi/device": "/etc"}}), "option 'device'"),
-        (json!({"name": "/etc"}), "not a valid volume name"),
+        (json!({"name": "/etc"}), "only for workloads outside of teams"),
         (json!({"name": "blog/a"}), "the volume /blog/a is for /blog and all below it, not for /shop/db"),
     ] {
         let refusal = read_app(&app(&external), &PathId::root(), &cluster()).unwrap_err();

@@ -99,6 +99,7 @@ fn refused_changes(shop: &Shop) -> Vec<(&'static str, &'static str, String)> {
         ("POST", "/access", json!({"team": {"name": "shop", "add": ["vera"]}}).to_string()),
         ("POST", "/claims", json!({"share": {"name": "host:a.example", "path": "/shop"}}).to_string()),
         ("POST", "/claims", json!({"release": {"name": "host:a.example", "path": "/shop"}}).to_string()),
+        ("POST", "/volumes", json!({"forget": {"path": "/shop/a", "id": "a", "agent_id": "a"}}).to_string()),
         ("POST", "/images/pull", json!({"image": "web", "path": "/shop", "agents": ["all"]}).to_string()),
         ("POST", "/access/teams", json!({"create": {"name": "shop", "add": ["vera"]}}).to_string()),
         ("POST", "/access/tokens", token.to_string()),

@@ -1,12 +1,13 @@
 //! Named volumes of a team, on two agents and through the gateway.
 
+use integration::eventually;
 use integration::images::busybox;
 
 use crate::server::site::{Site, Size, start_first_server};
 
 #[test]
 #[ignore = "needs root"]
-fn team_workloads_are_pinned_to_their_named_volumes() {
+fn team_workloads_follow_their_named_volumes_and_never_start_empty() {
     let site = Site::new();
     let mut server = site.host(1);
     let printed = start_first_server(&mut server, "tepui server");
@@ -14,7 +15,7 @@ fn team_workloads_are_pinned_to_their_named_volumes() {
     busybox().write(&user.path("image"));
     let image = format!("oci:{}", user.path("image").display());
     let allow = format!("--local_image_dirs={}", user.path("").display());
-    let _agents = [2, 3].map(|number| site.host_with(number, &format!("{} {allow}", printed.agent)));
+    let agents = [2, 3].map(|number| site.host_with(number, &format!("{} {allow}", printed.agent)));
     user.run(&printed.login);
     site.wait_until_healthy(Size { servers: 1, agents: 2 });
     for team in ["shop", "blog"] {
@@ -36,12 +37,47 @@ fn team_workloads_are_pinned_to_their_named_volumes() {
     assert!(!user.run("tepui volume list --context=blog").contains("/shop"));
     user.try_run("tepui volume delete /shop/data --context=blog").expect(1);
 
-    user.run("tepui context use shop && tepui volume delete /shop/data && tepui volume restore /shop/data");
-    assert_eq!(run("shop", "data", "grep -c run /d/log").expect(0).stdout, "5\n");
+    user.run("tepui context use shop && tepui volume delete data && tepui volume restore data");
+    assert_eq!(run("shop", "/shop/data", "grep -c run /d/log").expect(0).stdout, "5\n");
 
     let app = serde_json::json!({"id": "/shop/db", "cmd": "exec sleep 1000", "cpus": 0.1, "mem": 32, "instances": 2,
         "container": {"docker": {"image": image}, "volumes": [{"containerPath": "/d", "mode": "RW", "external": {"name": "db"}}]}});
     user.run(&format!("echo '{app}' >app.json; tepui app create app.json && tepui app restart /shop/db"));
     let volumes = user.run("tepui volume list");
     assert_eq!(volumes.matches("/shop/db").count(), 1, "{volumes}");
+
+    let pod = serde_json::json!({"id": "/shop/pod", "volumes": [{"name": "d", "external": {"name": "data"}}],
+        "containers": [{"name": "c", "resources": {"cpus": 0.1, "mem": 32}, "image": {"kind": "DOCKER", "id": image},
+            "exec": {"command": {"shell": "echo pod >>/d/log; exec sleep 1000"}}, "volumeMounts": [{"name": "d", "mountPath": "/d"}]}]});
+    user.run(&format!("echo '{pod}' >pod.json; tepui app create pod.json"));
+    user.run(&format!(
+        "tepui job create --name=dump --group=/shop --schedule='0 0 1 1 *' --image={image} -v /shop/data:/d \
+         --command='echo job >>/d/log' && tepui job run dump"
+    ));
+    eventually("the lines of pod and job", || {
+        (run("shop", "data", "wc -l </d/log").stdout.trim() == "7").then_some(())
+    });
+    site.wait_for("tepui volume list --wide", |listed| listed.stdout.contains(" /shop/pod,("));
+    user.run("tepui app delete /shop/pod");
+
+    // The data disk is not mounted, comes back, and is then lost for good.
+    let directories = agents.iter().map(|agent| agent.state_dir().join("agent/volumes/named/shop%2Fdata"));
+    let [data] = &directories.filter(|directory| directory.exists()).collect::<Vec<_>>()[..] else {
+        panic!("not one copy")
+    };
+    let aside = data.with_file_name("../aside");
+    std::fs::rename(data, &aside).unwrap();
+    assert!(run("shop", "data", "true").expect(1).stderr.contains("tepui volume forget"));
+    let is_missing = |expected| {
+        site.wait_for("tepui status --json", |status| status.stdout.contains("volume_missing") == expected)
+    };
+    is_missing(true).expect(1);
+    std::fs::rename(&aside, data).unwrap();
+    is_missing(false);
+    assert_eq!(run("shop", "data", "grep -c run /d/log").expect(0).stdout, "5\n");
+    user.try_run("tepui volume forget data").expect(1);
+    std::fs::remove_dir_all(data).unwrap();
+    is_missing(true);
+    user.run("tepui volume forget data");
+    assert_eq!(run("shop", "data", "ls /d").expect(0).stdout, "");
 }

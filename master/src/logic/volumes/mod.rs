@@ -4,6 +4,7 @@
 //! together with all later messages to its agent. Only a deletion on the agent or an operator's call removes a record.
 
 mod launch;
+mod problems;
 mod reports;
 mod table;
 mod watchers;
@@ -28,6 +29,7 @@ use super::tables::{Framework, Task};
 use super::timers::Timer;
 
 pub(super) use launch::{bind, check_launch};
+pub(super) use problems::problems;
 pub(super) use reports::on_report;
 pub use table::{Inventory, StoredVolumes, VolumeChanges, VolumeTable};
 pub(super) use watchers::on_subscribed;
@@ -119,6 +121,11 @@ pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
         work.by_agent.entry(record.agent_id.clone()).or_default().insert(record.path.clone());
         record.number = number;
         record.containers = 0;
+        // Since the backup it has probably been created and filled.
+        if work.is_adopting && record.state == Presence::Creating {
+            record.state = Presence::Present;
+            work.unwritten.records.insert(number, Some(record.clone()));
+        }
         records.push(record);
     }
     state.volumes.map = VolumeMap::of(records, Default::default());

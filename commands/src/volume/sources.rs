@@ -1,0 +1,59 @@
+//! Tells named volumes from host paths in `--volume`, where a path from `tepui volume list` looks like a bind mount.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::{AgentFlags, Master};
+use command_line::invocation::{CommandError, block_on};
+use command_line::print::{self, visible};
+use model::volumes::VolumeList;
+use sdk::http::HttpRequest;
+use wire::query::encode;
+
+/// Without an answer, the sources are host paths.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The absolute sources among values of `--volume` that are the paths of named volumes. A path that the volume's agent
+/// allows as a bind mount stays one.
+pub(crate) fn named_paths(
+    values: &[String],
+    master: impl AsyncFnOnce() -> Option<Master>,
+) -> Result<BTreeSet<String>, CommandError> {
+    let sources = values.iter().filter_map(|value| Some(value.split_once(':')?.0.trim()));
+    let sources: Vec<&str> = sources.filter(|source| source.starts_with('/')).collect();
+    if sources.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let lookup = Box::pin(async {
+        let mut named = BTreeSet::new();
+        let master = master().await?;
+        for source in sources {
+            if is_named(&master, source).await == Some(true) {
+                named.insert(source.to_owned());
+            }
+        }
+        Some(named)
+    });
+    block_on(async {
+        Ok(tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.ok().flatten().unwrap_or_default())
+    })
+}
+
+async fn is_named(master: &Master, source: &str) -> Option<bool> {
+    let reply = master.request(&HttpRequest::get(format!("/volumes?path={}", encode(source)))).await.ok()?;
+    let list: VolumeList = serde_json::from_slice(&reply.body).ok()?;
+    let agent = &list.volumes.first()?.record.agent_id;
+    let flags = async { master.agent(agent).await.ok()?.get::<AgentFlags>("/flags").await.ok() };
+    let flags = if list.down.contains(agent) { None } else { flags.await };
+    let allowed = flags.map(|answer| answer.flags.host_path_volume_dirs).unwrap_or_default();
+    let is_on_host = allowed
+        .split(',')
+        .map(str::trim)
+        .any(|dir| !dir.is_empty() && std::path::Path::new(source).starts_with(dir));
+    print::note(visible(&if is_on_host {
+        format!("{source} is a path on the host; for the named volume, write {}", &source[1..])
+    } else {
+        format!("{source} is a named volume; for the path on the host, write {source}/")
+    }));
+    Some(!is_on_host)
+}

@@ -1,0 +1,322 @@
+//! Named volumes under the real master and the schedulers' copy of its records, with hosts that model their disks.
+//!
+//! Each task appends a line to a volume, and must find all earlier lines there. Messages and registry writes are late
+//! or lost. Hosts fail, are renamed, readdressed, reinstalled or get a new agent id, and disks are unmounted. The master
+//! fails over, or is restored from an old backup. Some launches ignore the placement rule. When the faults stop, every
+//! volume must be usable again. `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
+
+mod host;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use master::logic::{
+    CallId, Effect, Event, ForgottenVolume, LinkId, OperatorAction, RegistryOperation, RegistryState,
+    SchedulerAction, SchedulerEvent, Settings, State, StreamId, Subscription, WriteId,
+};
+use model::named_volumes::NamedVolume;
+use model::random::SeededRng;
+use model::volumes::{Terms, VolumeUpdate, WATCH_LABEL};
+use model::{FrameworkId, Role, Timestamp, resources};
+use scheduling::{Agent, KnownVolumes};
+use security::access::PATH_LABEL;
+use wire::v1;
+
+use crate::{master_node, messages};
+use host::Host;
+
+const HOSTS: usize = 3;
+const VOLUMES: usize = 6;
+const STEPS: usize = 400;
+const DEFAULT_SEEDS: u64 = 20;
+const FRAMEWORK: &str = "scheduler";
+
+struct Cluster {
+    random: SeededRng,
+    now: Timestamp,
+    /// The source of ids.
+    count: u64,
+    master: State,
+    registry: RegistryState,
+    backup: RegistryState,
+    writes: VecDeque<(WriteId, RegistryOperation)>,
+    known: KnownVolumes,
+    hosts: Vec<Host>,
+    /// The number of lines that were written to each volume.
+    lines: BTreeMap<String, u64>,
+}
+
+impl Cluster {
+    fn new(seed: u64, checks_ids: bool) -> Cluster {
+        Cluster {
+            random: SeededRng::new(seed),
+            now: Timestamp::ZERO,
+            count: 0,
+            master: State::new(master_node::settings(0, 0), seed, Timestamp::ZERO),
+            registry: RegistryState::default(),
+            backup: RegistryState::default(),
+            writes: VecDeque::new(),
+            known: KnownVolumes::default(),
+            hosts: (0..HOSTS).map(|index| Host::new(index, checks_ids)).collect(),
+            lines: BTreeMap::new(),
+        }
+    }
+
+    fn pick(&mut self, bound: usize) -> usize {
+        self.random.below(bound as u64) as usize
+    }
+
+    fn next(&mut self) -> u64 {
+        self.count += 1;
+        self.count
+    }
+
+    fn step(&mut self, event: Event) {
+        let mut effects = Vec::new();
+        self.master.step(self.now, event, &mut effects);
+        for effect in effects {
+            match effect {
+                Effect::Persist { write_id, change } => self.writes.push_back((write_id, change)),
+                Effect::ToAgent { link, message } => {
+                    if let Some(host) = self.hosts.iter_mut().find(|host| host.link == Some(link)) {
+                        host.inbox.push_back(*message);
+                    }
+                }
+                Effect::CloseLink { link } => {
+                    if let Some(index) = self.hosts.iter().position(|host| host.link == Some(link)) {
+                        self.disconnect(index);
+                    }
+                }
+                Effect::ToFramework { event: SchedulerEvent::Message(message), .. } => {
+                    self.known.apply(VolumeUpdate::from_message(&message).expect("there are no executors"));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Starts a new leader. The writes of the previous one are lost.
+    fn elect(&mut self) {
+        (0..HOSTS).for_each(|index| self.disconnect(index));
+        self.writes.clear();
+        let term = self.next();
+        // The hosts answer no pings.
+        let settings =
+            Settings { agent_ping_timeout: Duration::from_secs(86_400), ..master_node::settings(term, term) };
+        self.master = State::new(settings, self.random.next_u64(), self.now);
+        self.known = KnownVolumes::default();
+        self.step(Event::Elected(self.registry.clone().into()));
+        let info = v1::FrameworkInfo {
+            id: Some((&FrameworkId::from(FRAMEWORK)).into()),
+            name: FRAMEWORK.to_owned(),
+            user: "u".to_owned(),
+            checkpoint: Some(true),
+            labels: sdk::launch::labels([(WATCH_LABEL, "*")]),
+            ..Default::default()
+        };
+        let subscription =
+            Subscription { info: info.into(), suppressed_roles: Vec::new(), constraints: None };
+        self.step(Event::Subscribe {
+            stream: StreamId(term),
+            stream_token: "t".into(),
+            caller: Default::default(),
+            subscription,
+        });
+    }
+
+    fn connect(&mut self, index: usize) {
+        let link = LinkId(self.next());
+        self.hosts[index].connect(link);
+    }
+
+    fn disconnect(&mut self, index: usize) {
+        if let Some(link) = self.hosts[index].disconnect() {
+            self.step(Event::LinkLost { link });
+        }
+    }
+
+    fn store(&mut self) {
+        if let Some((write_id, change)) = self.writes.pop_front() {
+            self.registry.apply(&change);
+            self.step(Event::Persisted { write_id, done: true });
+        }
+    }
+
+    /// Delivers one message in each direction.
+    fn deliver(&mut self, index: usize) -> Result<(), String> {
+        let host = &mut self.hosts[index];
+        if let Some((link, message)) = host.link.zip(host.outbox.pop_front()) {
+            self.step(messages::event_of(link, message));
+        }
+        self.hosts[index].receive(&mut self.lines)
+    }
+
+    /// Connects all hosts, and delivers everything.
+    fn settle(&mut self) -> Result<(), String> {
+        while !self.writes.is_empty() || !self.hosts.iter().all(Host::is_idle) {
+            self.store();
+            for index in 0..HOSTS {
+                self.connect(index);
+                self.deliver(index)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn pass(&mut self, seconds: u64) {
+        self.now = self.now + Duration::from_secs(seconds);
+        self.known.expire(self.now);
+        self.step(Event::Tick);
+    }
+
+    fn launch(&mut self, volume: usize, follows_rule: bool) {
+        self.pass(1);
+        let named = NamedVolume::new(&format!("v{volume}")).expect("a valid name");
+        let workload = format!("/app{}", self.pick(2));
+        let demand = self.known.map.demand(&workload, "*", std::slice::from_ref(&named), Terms::single());
+        let placement = self.known.map.place(&demand);
+        let mut offers: Vec<_> = self.master.offers.values().cloned().collect();
+        offers.retain(|offer| {
+            !follows_rule || placement.as_ref().is_ok_and(|one| one.allows(offer.agent.as_str()))
+        });
+        self.random.shuffle(&mut offers);
+        let Some(agent) = offers.first().map(|offer| offer.agent.clone()) else { return };
+        if follows_rule {
+            self.known.assume(self.now, &demand, &Agent::new(agent.clone(), String::new()));
+        }
+        let task = v1::TaskInfo {
+            name: format!("/v{volume}"),
+            task_id: v1::TaskId { value: format!("t{}", self.next()) },
+            agent_id: (&agent).into(),
+            resources: resources::parse("cpus:0.1;mem:32", &Role::star()).expect("valid resources").to_wire(),
+            command: Some(v1::CommandInfo { value: Some("true".to_owned()), ..Default::default() }),
+            container: Some(v1::ContainerInfo {
+                r#type: v1::container_info::Type::Mesos.into(),
+                volumes: vec![named.to_wire("/data", v1::volume::Mode::Rw)],
+                ..Default::default()
+            }),
+            labels: sdk::launch::labels(
+                demand.label().into_iter().chain([(PATH_LABEL.to_owned(), workload)]),
+            ),
+            ..Default::default()
+        };
+        let action = SchedulerAction::Accept {
+            offers: offers
+                .iter()
+                .filter(|offer| offer.agent == agent)
+                .map(|offer| offer.id.clone())
+                .collect(),
+            operations: vec![sdk::launch::launch_tasks(vec![task])],
+            refuse_seconds: Some(0.0),
+        };
+        let stream_token = Some("t".to_owned());
+        self.step(Event::Scheduler {
+            call: CallId(0),
+            framework: FRAMEWORK.into(),
+            caller: Box::default(),
+            stream_token,
+            action,
+        });
+    }
+
+    fn operate(&mut self, action: OperatorAction) {
+        self.step(Event::Operator { call: CallId(0), caller: Default::default(), action });
+    }
+
+    /// Does what the list of problems advises: mounts disks, removes former agents, and forgets destroyed volumes.
+    fn repair(&mut self) -> Result<(), String> {
+        self.hosts.iter_mut().for_each(|host| host.mount(true));
+        self.settle()?;
+        let members = self.registry.admitted.keys().chain(self.registry.unreachable.keys());
+        let former: Vec<_> = members
+            .filter(|id| self.hosts.iter().all(|host| host.id.as_ref() != Some(*id)))
+            .cloned()
+            .collect();
+        former.into_iter().for_each(|agent| self.operate(OperatorAction::MarkAgentGone { agent }));
+        self.settle()?;
+        for record in self.master.volumes.map.clone().all().filter(|record| record.is_lost()) {
+            let path = record.path.clone();
+            if !self.hosts.iter().any(|host| host.has(&path)) {
+                self.lines.remove(&path);
+            }
+            let volume = ForgottenVolume { path, id: record.id.clone(), agent_id: record.agent_id.clone() };
+            self.operate(OperatorAction::ForgetVolume(volume.into()));
+        }
+        self.settle()
+    }
+
+    /// A fault that takes a reboot or an operator, and so comes after the last reports have arrived.
+    fn slow_fault(&mut self, index: usize) -> Result<(), String> {
+        self.settle()?;
+        match self.pick(8) {
+            0 | 1 => self.hosts[index].mount(false),
+            2 => self.repair()?,
+            3 => self.backup = self.registry.clone(),
+            4 => {
+                self.repair()?;
+                self.registry = self.backup.clone();
+                self.registry.volumes.unlisted = None;
+                self.elect();
+            }
+            5 => {
+                if let Some(path) = self.hosts[index].delete_volume() {
+                    self.lines.remove(&path);
+                }
+                self.settle()?;
+            }
+            _ => {
+                self.disconnect(index);
+                let choice = self.pick(4);
+                let number = self.next();
+                self.hosts[index].change_identity(choice, number);
+                self.settle()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn run(&mut self) -> Result<(), String> {
+        self.elect();
+        self.settle()?;
+        self.backup = self.registry.clone();
+        for _ in 0..STEPS {
+            let index = self.pick(HOSTS);
+            let volume = self.pick(VOLUMES);
+            match self.pick(40) {
+                0 => self.elect(),
+                1 => self.disconnect(index),
+                2 | 3 => self.slow_fault(index)?,
+                4..8 => self.connect(index),
+                8..14 => self.store(),
+                14..16 => self.launch(volume, false),
+                16..23 => self.launch(volume, true),
+                _ => self.deliver(index)?,
+            }
+        }
+        self.repair()?;
+        (0..4).for_each(|_| self.pass(6));
+        for volume in 0..VOLUMES {
+            let before = self.lines.clone();
+            self.launch(volume, true);
+            self.settle()?;
+            if self.lines == before {
+                return Err(format!("/v{volume} can't be used: {:?}", self.master.volumes));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn no_task_starts_on_an_empty_or_stale_volume() {
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    for seed in number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(DEFAULT_SEEDS), |one| one..one + 1)
+    {
+        assert_eq!(Cluster::new(seed, true).run(), Ok(()), "SIM_SEED={seed}");
+    }
+}
+
+#[test]
+fn a_volume_starts_empty_if_agents_ignore_its_id() {
+    assert!((0..200).any(|seed| Cluster::new(seed, false).run().is_err_and(|why| why.contains("has 0 of"))));
+}
