@@ -163,6 +163,7 @@ fn example_launch(name: &JobName, spec: &Spec) -> LaunchInfo {
     let amount = Amount::Ranges(Ranges::one(1, u16::MAX.into()));
     let ports = Resource { name: "ports".into(), amount, kind: Arc::default() };
     let launch = Launch {
+        volume_label: None,
         task: TaskId::new("example"),
         job: name.clone(),
         run: RunId::Requested(0),
