@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use model::problems::{Problem, Subject};
 use model::{Milli, Role};
 use tokio::task::spawn_blocking;
 
@@ -83,7 +84,9 @@ fn add_gpus(
 
 /// A stale spec doesn't stop the agent, which may have running tasks.
 fn warn_of_specs(registry: &Registry, devices: &Devices) {
-    registry.problems.iter().for_each(|problem| tracing::warn!("{problem}"));
+    let remedy = "regenerate or remove the CDI spec, and restart the agent";
+    let unusable = |why| Problem::warning("device_spec_unusable", Subject::this_host(), why, remedy);
+    serving::problems::set("CDI specs", registry.problems.iter().map(unusable));
     let mut edits = Edits::default();
     let gpus = registry.gpus(devices.chosen_gpus.as_deref());
     if let Err(error) = gpus.iter().try_for_each(|gpu| edits.add_device(gpu.device)) {

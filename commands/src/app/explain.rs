@@ -10,7 +10,7 @@ use command_line::print::{self, TextTable, visible};
 use sdk::explanation::Explanation;
 use serde_json::{Value, json};
 
-use super::{app_argument, app_of, listeners, offers, status};
+use super::{app_argument, app_of, listeners, offers, reported, status};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 
@@ -41,6 +41,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             explained =
                 listeners::explain(explained, &listeners::find_closed(&marathon, &expected).await, !is_well);
         }
+        explained.remedies.extend(reported::by_hosts(flags, &id).await);
         Ok(print_explanation(&id, &explained)?)
     })
 }

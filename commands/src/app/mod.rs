@@ -16,6 +16,7 @@ mod offers;
 mod pods;
 mod ports;
 mod pulls;
+mod reported;
 mod restart;
 mod rollback;
 mod scale;

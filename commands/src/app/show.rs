@@ -32,7 +32,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let versions = marathon.versions(&id).await?;
         let addresses = marathon.addresses(id.as_str()).await;
         let Details { mut apps, volumes, .. } = marathon.details(&id).await;
-        about(&app, &apps.pop().unwrap_or_default(), marathon.problem().await, &addresses).print()?;
+        let problem = match marathon.problem().await {
+            Some(problem) => problem,
+            None => super::reported::by_hosts(flags, &id).await.join(". "),
+        };
+        about(&app, &apps.pop().unwrap_or_default(), problem, &addresses).print()?;
         if !app.tasks.is_empty() {
             print::line("")?;
             instances(&app).print()?;
@@ -46,11 +50,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })
 }
 
-fn about(app: &App, row: &AppRow, problem: Option<String>, found: &AddressList) -> TextTable {
+fn about(app: &App, row: &AppRow, problem: String, found: &AddressList) -> TextTable {
     let addresses: Vec<String> = found.addresses.iter().map(expose::describe).collect();
     let rows = [
         ("state", if row.is_crash_looping { status::CRASH_LOOP } else { status::state(app) }.to_owned()),
-        ("problem", problem.unwrap_or_default()),
+        ("problem", problem),
         ("instances", format!("{} of {} run", app.tasks_running, app.instances)),
         ("restarts", if row.restarts == 0 { String::new() } else { row.restarts.to_string() }),
         ("addresses", addresses.join(", ")),

@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 /// A gateway's request to the leader of the cluster service. Each can be repeated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AcmeCall {
-    /// The random id of the gateway's process.
+    /// Identifies the gateway's process.
     pub gateway: String,
     /// Names the ACME server, each of which has its own files. Empty if the gateway uses none.
     pub issuer: String,
     pub action: AcmeAction,
 }
 
-/// The strings are the names of files: a host name for its certificate, or another name for the account.
+/// Files have names that the gateways choose, and locks are named by their host.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AcmeAction {
@@ -22,7 +22,6 @@ pub enum AcmeAction {
     Get(String),
     /// Stores a file, unless the stored one is at least as new.
     Put(String, AcmeFile),
-    Remove(String),
     /// Takes the right to order a certificate. It lapses when the gateway stops making calls.
     Lock(String),
     Unlock(String),

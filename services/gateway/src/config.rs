@@ -83,6 +83,21 @@ impl Config {
         }
     }
 
+    /// Shares the ACME account and certificates with the other gateways of a cluster.
+    pub fn share_certificates(&mut self, store: crate::ClusterStore) {
+        if let Some(ingress) = &mut self.ingress {
+            ingress.cluster_store = Some(store);
+        }
+    }
+
+    /// Gives the operators' port the certificates of the ingress for these host names, which commas separate.
+    pub fn certify_console_for(&mut self, names: &str) {
+        if let Some(ingress) = &mut self.ingress {
+            let names = names.split(',').map(|name| name.trim().trim_end_matches('.').to_ascii_lowercase());
+            ingress.console_names = names.filter(|name| !name.is_empty()).collect();
+        }
+    }
+
     /// Reads the flags. `client` connects to the masters.
     pub fn from_flags(flags: &Flags, client: HttpClient) -> Result<Config, BadFlag> {
         let ip = flags.ip.get()?;

@@ -45,7 +45,16 @@ impl View {
             let remedy = format!("see `tepui job show {name}`");
             Some(problem("job_waiting", "a run waits for an agent that fits", remedy))
         } else if job.record.disabled {
-            None
+            let is_by_failures =
+                (1..=job.record.errors_since_success).contains(&self.settings.disable_after_failures);
+            is_by_failures.then(|| {
+                let cause = format!("it was disabled because {}", job.failure_cause());
+                problem(
+                    "job_failed",
+                    &cause,
+                    format!("see `tepui job logs {name}`, and enable or delete the job"),
+                )
+            })
         } else if job.record.errors_since_success > 0 {
             let remedy = format!("see `tepui job logs {name}`, and repeat it with `tepui job run {name}`");
             Some(problem("job_failed", &job.failure_cause(), remedy))

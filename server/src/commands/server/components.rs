@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster::{Defaults, Handle, KeyFile, Membership};
 use command_line::invocation::CommandError;
 use coordination::{HostPort, Leader};
-use gateway::ClusterServer;
+use gateway::{ClusterServer, ClusterStore};
 use model::flags::{BadFlag, FlagGroup, FlagValues};
 use sdk::http::HttpClient;
 use security::access::SERVER_PRINCIPAL;
@@ -213,6 +213,11 @@ impl<'a> Components<'a> {
         config.token_key = Some(layout.key(KeyFile::Gateway));
         config.state_file = Some(layout.gateway().join("routes.state"));
         config.certify_apps_with(layout.key(KeyFile::CaKey));
+        config.share_certificates(self.certificate_store());
+        // Scripts that trust only the cluster's CA under these names would break.
+        if self.defaults == Defaults::Production {
+            config.certify_console_for(self.flags.tls_names.trimmed().unwrap_or_default());
+        }
         let server = ClusterServer {
             masters: self.handle.detector(),
             service: SocketAddr::new(self.handle.address(), ports.cluster),
@@ -220,6 +225,15 @@ impl<'a> Components<'a> {
             chronos_port: ports.chronos,
         };
         Ok(config.with_cluster_server(server).with_console(self.console(ports.gateway, own.cluster.text())))
+    }
+
+    fn certificate_store(&self) -> ClusterStore {
+        let handle = self.handle.clone();
+        let process = format!("{} {}", handle.address(), authority::now());
+        ClusterStore::new(process, self.handle.layout().key(KeyFile::CaKey), move |call| {
+            let handle = handle.clone();
+            Box::pin(async move { handle.acme(call).await })
+        })
     }
 
     fn agent(&self, membership: &Membership) -> Result<AgentPart, CommandError> {

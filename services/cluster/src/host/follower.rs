@@ -8,6 +8,7 @@ use authority::HostKey;
 use coordination::{HostPort, LeaderDetector};
 use model::error_chain;
 use sdk::http::{HttpClient, HttpRequest};
+use serving::problems::{self, Problem, Subject};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -23,6 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Pause after no server has answered.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(2);
+const PROBLEM_SOURCE: &str = "link to the cluster service";
 
 /// Follows the cluster until it is dropped.
 #[derive(Debug)]
@@ -88,7 +90,6 @@ struct Poller {
 impl Poller {
     async fn run(self) -> ClusterError {
         let mut generation = self.member.view.generation;
-        let mut last_problem = None;
         loop {
             let mut has_answered = false;
             for server in self.endpoints() {
@@ -97,20 +98,19 @@ impl Poller {
             }
             // A restored cluster may not know this agent, and adopts it when it checks in.
             if has_answered && self.view.current().generation == generation {
-                last_problem = None;
                 continue;
             }
             match self.check_in().await {
                 Ok(()) => generation = self.view.current().generation,
                 Err(error) if error.reason() == Some(Reason::NotMember) => return error,
                 Err(error) => {
-                    let problem = Some(std::mem::discriminant(&error));
-                    if std::mem::replace(&mut last_problem, problem) != problem {
-                        let error = error.suggest_address(
-                            "or if --cluster_port has changed, restart this agent with a new token",
-                        );
-                        tracing::warn!("failed to follow the cluster, will retry: {}", error_chain(&error));
-                    }
+                    let cause = format!(
+                        "failed to follow the cluster, so it can't find a new leader or renew its certificate: {}",
+                        error_chain(&error)
+                    );
+                    let remedy = "if --cluster_port has changed, restart this agent with a new token";
+                    let problem = Problem::critical("host_cut_off", Subject::this_host(), cause, remedy);
+                    problems::set(PROBLEM_SOURCE, [problem]);
                 }
             }
             tokio::time::sleep(OUTAGE_PAUSE).await;
@@ -155,6 +155,7 @@ impl Poller {
             let request = HttpRequest { timeout, ..HttpRequest::get(path) };
             let polled = exchange::<Announcement>(&self.client, server, &request).await;
             let Ok(announcement) = polled else { return tag.is_some() };
+            problems::clear(PROBLEM_SOURCE);
             tag = Some(announcement.tag());
             // A server that is cut off, or was removed, may still name a former leader.
             if self.view.current().is_newer_than(&announcement.view) {

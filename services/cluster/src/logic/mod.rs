@@ -5,8 +5,10 @@
 //! | `cluster` | the [`ClusterView`] |
 //! | `host/ADDRESS` | an agent or server |
 //! | `token/HASH` | a token, by the hash of its secret |
+//! | `acme/ISSUER/NAME` | an encrypted ACME account or certificate |
 //! | `removed/HASH` | a removed host, by the hash of its key |
 
+mod acme;
 mod hosts;
 mod ledger;
 mod moves;
@@ -83,6 +85,7 @@ pub(crate) enum Call {
         from: Storage,
         to: Storage,
     },
+    Acme(authority::acme::AcmeCall),
     RecordBackup(Backup),
     SetDefaults(Defaults),
 }
@@ -106,6 +109,7 @@ pub(crate) struct State {
     view: ClusterView,
     is_view_changed: bool,
     ledger: Ledger,
+    acme: acme::Acme,
 }
 
 impl State {
@@ -128,13 +132,14 @@ impl State {
     }
 
     fn empty(view: ClusterView) -> State {
-        State { view, is_view_changed: false, ledger: Ledger::new() }
+        State { view, is_view_changed: false, ledger: Ledger::new(), acme: acme::Acme::new() }
     }
 
     pub(crate) fn load(records: &BTreeMap<String, Vec<u8>>) -> Result<State, ClusterError> {
         let view = stored_view(records);
         let mut state = State::empty(view.ok_or_else(|| ClusterError::Damaged(VIEW_KEY.to_owned()))?);
         state.ledger.load(records)?;
+        state.acme.files.load(records)?;
         Ok(state)
     }
 
@@ -179,7 +184,7 @@ impl State {
     /// The changes since the last call. They must be stored before any result or view is sent.
     pub(crate) fn take_changes(&mut self) -> Vec<RecordChange> {
         let view = std::mem::take(&mut self.is_view_changed).then(|| put(VIEW_KEY.to_owned(), &self.view));
-        self.ledger.take_changes().chain(view).collect()
+        self.ledger.take_changes().chain(self.acme.files.take_changes()).chain(view).collect()
     }
 
     pub(crate) fn apply(&mut self, call: Call, now: u64) -> Result<Value, Refusal> {
@@ -191,6 +196,7 @@ impl State {
             Call::ServerStarted { number, certificate_until } => {
                 json!(self.record_start(number, certificate_until))
             }
+            Call::Acme(call) => json!(self.acme.apply(call, now)?),
             Call::Hosts => json!(self.host_infos()),
             Call::RemoveHost { address, kind } => json!(self.remove_host(address, kind, now)?),
             Call::RevokedKeys => json!(self.ledger.revoked_keys(now)),

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authority::acme::{AcmeCall, AcmeReply};
 use coordination::{LeaderDetector, Lease};
 use http::StatusCode;
 use sdk::grants::GrantsCopy;
@@ -167,6 +168,13 @@ impl Handle {
     pub async fn record_backup(&self, backup: Backup) -> Result<(), ClusterError> {
         let view = self.call(Call::RecordBackup(backup)).await?;
         self.0.view.accept(view).await
+    }
+
+    /// Makes one attempt, since gateways poll, and a leader of an earlier version never accepts the call.
+    pub async fn acme(&self, call: AcmeCall) -> Result<AcmeReply, Refusal> {
+        let reply = tokio::time::timeout(CALL_TIMEOUT, self.try_call(&Call::Acme(call))).await.ok().flatten();
+        let reply = reply.transpose()?.and_then(|reply| serde_json::from_value(reply).ok());
+        reply.ok_or_else(|| Reason::Unavailable.because("the cluster service has no leader of this version"))
     }
 
     pub async fn hosts(&self) -> Result<Vec<HostInfo>, ClusterError> {

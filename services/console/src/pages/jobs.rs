@@ -102,24 +102,19 @@ impl<'a> JobsPage<'a> {
     }
 }
 
-/// State of a job, with a description of its problem.
-pub fn state(job: &JobRow, now: f64) -> (Status, String) {
+pub fn state(job: &JobRow, now: f64) -> Status {
     let since = job.since.map(|since| time::words(now - since)).unwrap_or_default();
-    let (look, word, why) = match job.state.as_str() {
-        "running" => (Look::Run, format!("Running, {since}"), ""),
-        "disabled" => (Look::Off, "Switched off".to_owned(), ""),
-        "failing" if job.failures > 1 => (
-            Look::Bad,
-            format!("Failed {} times", count(job.failures)),
-            "The job has failed each time since its last success.",
-        ),
-        "failing" => (Look::Bad, "Failed".to_owned(), "The last run of this job failed."),
-        "missed" => (Look::Warn, "Missed".to_owned(), "The last run of this job was not started in time."),
-        "waiting" => (Look::Wait, format!("Waiting, {since}"), "No agent has enough resources for this job."),
-        "succeeded" => (Look::Ok, "Succeeded".to_owned(), ""),
-        _ => (Look::Off, "Not run yet".to_owned(), ""),
+    let (look, word) = match job.state.as_str() {
+        "running" => (Look::Run, format!("Running, {since}")),
+        "disabled" => (Look::Off, "Switched off".to_owned()),
+        "failing" if job.failures > 1 => (Look::Bad, format!("Failed {} times", count(job.failures))),
+        "failing" => (Look::Bad, "Failed".to_owned()),
+        "missed" => (Look::Warn, "Missed".to_owned()),
+        "waiting" => (Look::Wait, format!("Waiting, {since}")),
+        "succeeded" => (Look::Ok, "Succeeded".to_owned()),
+        _ => (Look::Off, "Not run yet".to_owned()),
     };
-    (Status::new(look, word), why.to_owned())
+    Status::new(look, word)
 }
 
 /// Describes a job's schedule, such as `every 15 min`. Cron expressions stay unchanged.

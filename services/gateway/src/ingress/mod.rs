@@ -19,6 +19,7 @@ mod handler;
 mod instances;
 mod load;
 mod login;
+mod problems;
 mod routes;
 mod servers;
 mod settings;
@@ -38,6 +39,7 @@ use std::time::{Duration, Instant};
 use discovery::Directory;
 use instant_acme::ChallengeType;
 use routing::labels;
+use rustls::server::ResolvesServerCert;
 use security::ServerTls;
 use serving::metrics::{Descriptions, Snapshot};
 use serving::server::ProxyProtocol;
@@ -47,7 +49,7 @@ use tokio::task::JoinSet;
 
 use crate::proxy::ReverseProxy;
 use acme::{AcmeClient, AcmeSettings, Challenges};
-use certificates::{CertificateStore, DirError, Issuer, server_config};
+use certificates::{CertificateStore, ConsoleCertificates, DirError, Issuer, server_config};
 use handler::{Counters, Handler};
 use login::BasicAuthChecker;
 use routes::{RoutingTable, TableBuilder};
@@ -55,10 +57,12 @@ use servers::{Generation, Servers};
 use tcp::TcpPorts;
 
 pub(crate) use acme::ChallengeRelay;
+pub use acme::ClusterStore;
 pub(crate) use announce::Listeners;
 pub use flags::IngressFlags;
 pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
+pub(crate) use problems::report_lost_master;
 pub use settings::IngressSettings;
 
 /// Descriptions of [`IngressMetrics`].
@@ -106,6 +110,8 @@ pub(crate) struct Ingress {
     /// The ports that containers can reach.
     pub(crate) listeners: Listeners,
     pub(crate) metrics: IngressMetrics,
+    /// For the operators' port; none without HTTPS.
+    pub(crate) console_certificates: Option<Arc<dyn ResolvesServerCert>>,
     /// Dropping it makes all servers stop accepting.
     stop: watch::Sender<()>,
     generation: watch::Sender<Generation>,
@@ -135,6 +141,7 @@ impl IngressMetrics {
 struct Tls {
     server: ServerTls,
     challenges: Challenges,
+    console: Arc<dyn ResolvesServerCert>,
 }
 
 impl Ingress {
@@ -152,6 +159,8 @@ impl Ingress {
         let (tables, routes) = watch::channel(Arc::new(RoutingTable::default()));
         let mut parts = JoinSet::new();
         let tls = https.is_some().then(|| start_tls(&settings, relay, &routes, &mut parts)).transpose()?;
+        let console_certificates = tls.as_ref().map(|tls| tls.console.clone());
+        parts.spawn(problems::report_unreachable_apps(routes.clone()));
         let mut builder = TableBuilder::new(settings.group);
         builder.allowed_ports = settings.tcp_ports;
         let own = serving::address::own_addresses();
@@ -200,6 +209,7 @@ impl Ingress {
             addresses,
             listeners,
             metrics,
+            console_certificates,
             stop,
             generation,
             is_drained: false,
@@ -268,7 +278,8 @@ fn start_tls(
 ) -> Result<Tls, IngressError> {
     let open = |acme: &AcmeSettings| {
         let dir = acme.dir.clone();
-        AcmeClient::open(acme.clone(), relay.clone()).map_err(|source| IngressError::AcmeDir { dir, source })
+        AcmeClient::open(acme.clone(), relay.clone(), settings.cluster_store.clone())
+            .map_err(|source| IngressError::AcmeDir { dir, source })
     };
     let acme = settings.acme.as_ref().map(open).transpose()?;
     let own = settings.certificates.iter().map(|dir| ("certificates", dir.clone()));
@@ -278,15 +289,23 @@ fn start_tls(
     let issuer = settings.ca_key.as_deref().map(|key| Issuer::load(key, routes.clone())).transpose()?;
     let server = ServerTls::with_config(server_config(store.clone(), challenges.clone(), issuer)?);
     parts.spawn(store.clone().watch_files());
+    let names = settings.console_names.clone();
+    parts.spawn(problems::report_expiring_certificates(store.clone(), routes.clone(), names.clone()));
+    let console = Arc::new(ConsoleCertificates { store: store.clone(), names: names.clone() });
     if let Some(acme) = acme {
+        if let Some(shared) = acme.shared.clone() {
+            parts.spawn(shared.follow());
+        }
         if let Some(relay) = relay {
             parts.spawn(relay.follow(challenges.clone()));
         }
         let http = settings.http_port.map(|_| ChallengeType::Http01);
         let kinds = http.into_iter().chain([ChallengeType::TlsAlpn01]).collect();
-        parts.spawn(acme.run(store, routes.clone(), kinds));
+        parts.spawn(acme.run(store, routes.clone(), names, kinds));
+    } else if let Some(cluster) = settings.cluster_store.clone() {
+        parts.spawn(cluster.report_missing_flag());
     }
-    Ok(Tls { server, challenges })
+    Ok(Tls { server, challenges, console })
 }
 
 /// Rebuilds the routing table after each change in the cluster.
@@ -307,6 +326,7 @@ async fn follow_directory(
             let Ok((same, table)) = tokio::task::spawn_blocking(build).await else { return };
             builder = same;
             if let Some(table) = table {
+                serving::problems::set("ingress routes", builder.problems.clone());
                 tables.send_replace(Arc::new(table));
             }
             tokio::time::sleep(started.elapsed() * (BUILD_SHARE - 1)).await;

@@ -31,6 +31,9 @@ pub struct IngressSettings {
     pub(super) acme: Option<AcmeSettings>,
     /// Key file of the CA for host names that have no other certificate.
     pub(crate) ca_key: Option<PathBuf>,
+    pub(crate) cluster_store: Option<super::ClusterStore>,
+    /// Host names of the operators' port that get certificates like those of apps.
+    pub(crate) console_names: Vec<String>,
 }
 
 impl IngressSettings {
@@ -51,6 +54,8 @@ impl IngressSettings {
             certificates: flags.certificates.path(),
             acme: acme(flags)?,
             ca_key: None,
+            cluster_store: None,
+            console_names: Vec::new(),
         };
         if settings.has_proxy_protocol && !has_trusted_proxies {
             let why = "needs --trusted_proxies, the networks of the load balancers";

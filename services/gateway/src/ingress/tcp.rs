@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use serving::problems::{self, Problem};
 use serving::server::ProxyProtocol;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -34,7 +35,7 @@ pub(super) struct TcpPorts {
     servers: Servers,
     open: BTreeMap<u16, OpenPort>,
     /// Ports that can't be opened. Each is logged once.
-    refused: BTreeSet<u16>,
+    refused: BTreeMap<u16, Problem>,
     listeners: JoinSet<()>,
     /// The keys of `open`.
     numbers: watch::Sender<BTreeSet<u16>>,
@@ -56,7 +57,7 @@ impl TcpPorts {
             ip,
             servers,
             open: BTreeMap::new(),
-            refused: BTreeSet::new(),
+            refused: BTreeMap::new(),
             listeners: JoinSet::new(),
             numbers: watch::Sender::default(),
         }
@@ -98,6 +99,7 @@ impl TcpPorts {
             }
             let table = routes.borrow_and_update().clone();
             self.update(&table, &sender);
+            problems::set(&format!("ingress ports on {}", self.ip), self.refused.values().cloned());
             if table.is_known {
                 // Their apps were removed during the restart.
                 sockets::close_inherited(|_| true);
@@ -121,15 +123,15 @@ impl TcpPorts {
                 sockets::close(open.socket);
             }
         }
-        self.refused.retain(|port| table.tcp.contains_key(port));
+        self.refused.retain(|port, _| table.tcp.contains_key(port));
         for (&port, route) in &table.tcp {
             let Entry::Vacant(entry) = self.open.entry(port) else { continue };
             let listener = match sockets::open(self.ip, port) {
                 Ok(listener) => Arc::new(listener),
                 Err(error) => {
-                    if self.refused.insert(port) {
-                        tracing::warn!(port, app = route.app, "can't open a port for an app: {error}");
-                    }
+                    let cause = format!("the ingress can't open port {port} for it: {error}");
+                    let remedy = "choose another port, or stop the program that listens there";
+                    self.refused.insert(port, route.workload.problem("route_closed", cause, remedy));
                     continue;
                 }
             };

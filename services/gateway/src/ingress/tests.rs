@@ -96,6 +96,8 @@ impl Cluster {
             certificates: None,
             acme: None,
             ca_key: None,
+            cluster_store: None,
+            console_names: Vec::new(),
         };
         change(&mut settings);
         let trusted_proxies = TrustedProxies::parse("127.0.0.1").unwrap();

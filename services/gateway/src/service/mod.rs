@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
-use crate::ingress::{ChallengeRelay, Ingress, IngressError};
+use crate::ingress::{ChallengeRelay, Ingress, IngressError, report_lost_master};
 use crate::metrics::Metrics;
 use crate::operators::{Operators, Parts};
 use crate::proxy::{ProxySettings, ReverseProxy};
@@ -68,7 +68,7 @@ impl Gateway {
     pub fn start(mut config: Config) -> Result<Gateway, GatewayError> {
         let workers =
             Workers::start(available_parallelism().map_or(2, usize::from)).map_err(GatewayError::Threads)?;
-        let tls = config.tls.clone().map(ServerTls::load).transpose().map_err(ServerError::from)?;
+        let mut tls = config.tls.clone().map(ServerTls::load).transpose().map_err(ServerError::from)?;
         let guard = Arc::new(RequestGuard::load(&config.guard).map_err(ServerError::from)?);
         warn_of_passwords(&config, &guard);
         let tokens = match &config.token_key {
@@ -109,6 +109,10 @@ impl Gateway {
             if let Some(ChallengeRelay { client, leader }) = relay {
                 watched_files.spawn(started.listeners.clone().announce(client, leader, grants.clone()));
             }
+            if let Some(certificates) = started.console_certificates.clone() {
+                tls = tls.map(|tls| tls.preferring(certificates));
+            }
+            watched_files.spawn(report_lost_master(directory.clone()));
             ingress = Some(started);
         }
         let metrics = Metrics {

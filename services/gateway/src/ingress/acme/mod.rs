@@ -3,15 +3,19 @@
 //! the server suggests it (ARI).
 //!
 //! `schedule` picks the next name, `order` talks to the server, and `storage` keeps the account and
-//! certificates, which are then loaded like any others. Nothing is sent without `--acme_directory`.
+//! certificates, which are then loaded like any others. In a cluster, `shared` copies them between the servers.
+//! Nothing is sent without `--acme_directory`.
 
 mod challenges;
 mod order;
 mod relay;
 mod schedule;
+mod seal;
+mod shared;
 mod storage;
 mod transport;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -23,6 +27,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use instant_acme::{
     Account, AccountCredentials, CertificateIdentifier, ChallengeType, ExternalAccountKey, NewAccount,
 };
+use model::Timestamp;
 use security::tls::Validity;
 use tokio::sync::watch;
 
@@ -30,11 +35,13 @@ use super::certificates::{CertificateStore, now};
 use super::routes::RoutingTable;
 use order::{OrderError, Wanted, order_certificate};
 use schedule::{HostName, Schedule, Step};
+use shared::SharedFiles;
 use storage::Storage;
 use transport::{AcmeHttp, certificate_id};
 
 pub(super) use challenges::{ALPN_CHALLENGE, Challenges};
 pub(crate) use relay::ChallengeRelay;
+pub use shared::ClusterStore;
 
 /// Timeout of a whole order.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
@@ -42,6 +49,8 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
 const LOCK_INTERVAL: Duration = Duration::from_secs(1);
 /// A certificate that is younger than this may not have been loaded yet.
 const LOAD_TIME: Duration = Duration::from_secs(20);
+/// Interval at which a failure is checked against the certificates from other sources.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Where certificates are ordered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +85,14 @@ impl ExternalAccount {
     }
 }
 
+/// The last order for a host name has failed.
+struct Failure {
+    cause: String,
+    remedy: String,
+    /// Of the certificate that it had then.
+    validity: Option<Validity>,
+}
+
 /// Orders certificates, one after the other.
 pub(super) struct AcmeClient {
     settings: AcmeSettings,
@@ -83,20 +100,33 @@ pub(super) struct AcmeClient {
     http: Option<AcmeHttp>,
     relay: Option<ChallengeRelay>,
     account: Option<Account>,
+    /// The stored form of `account`, and of one that the server didn't know.
+    credentials: Vec<u8>,
+    rejected_credentials: Vec<u8>,
     schedule: Schedule,
+    failures: BTreeMap<String, Failure>,
+    pub(super) shared: Option<Arc<SharedFiles>>,
     pub(super) challenges: Challenges,
 }
 
 impl AcmeClient {
     /// Opens the directory with account and certificates.
-    pub(super) fn open(settings: AcmeSettings, relay: Option<ChallengeRelay>) -> io::Result<AcmeClient> {
+    pub(super) fn open(
+        settings: AcmeSettings,
+        relay: Option<ChallengeRelay>,
+        cluster: Option<ClusterStore>,
+    ) -> io::Result<AcmeClient> {
         let storage = Storage::open(&settings.dir, &settings.directory)?;
         Ok(AcmeClient {
             settings,
+            shared: cluster.map(|cluster| Arc::new(SharedFiles::new(cluster, storage.clone()))),
             storage,
             http: None,
             relay,
             account: None,
+            credentials: Vec::new(),
+            rejected_credentials: Vec::new(),
+            failures: BTreeMap::new(),
             schedule: Schedule::default(),
             challenges: Challenges::default(),
         })
@@ -107,29 +137,18 @@ impl AcmeClient {
         self.storage.certificates()
     }
 
-    /// Orders certificates for the routes' host names until the sender of `routes` is dropped. After a
+    /// Orders certificates for the names of routes and console until the sender of `routes` is dropped. After a
     /// failure, the next challenge type in `kinds` is tried.
     pub(super) async fn run(
         mut self,
         store: CertificateStore,
         mut routes: watch::Receiver<Arc<RoutingTable>>,
+        console_names: Vec<String>,
         kinds: Vec<ChallengeType>,
     ) {
         loop {
-            let step = {
-                let table = routes.borrow_and_update().clone();
-                let certificates = store.now();
-                let dir = self.certificates();
-                let names = table.host_names().filter(|name| is_public(name)).map(|name| {
-                    let certificate = certificates.of_name(name);
-                    HostName {
-                        name,
-                        validity: certificate.map(|certificate| certificate.validity),
-                        is_own: certificate.is_none_or(|certificate| certificate.file.starts_with(&dir)),
-                    }
-                });
-                self.schedule.next(now(), names)
-            };
+            let table = routes.borrow_and_update().clone();
+            let step = self.next_step(&store, &table, &console_names);
             let id_of = |name: &str| certificate_id(store.now().of_name(name)?.key.cert.first()?);
             match step {
                 Step::FetchWindow(name, validity) => self.fetch_window(&name, validity, id_of(&name)).await,
@@ -137,7 +156,12 @@ impl AcmeClient {
                     let count = u32::try_from(kinds.len()).unwrap_or(1).max(1);
                     let kind =
                         kinds.get((failures % count) as usize).cloned().unwrap_or(ChallengeType::Http01);
-                    self.obtain(&Wanted { name: &name, kind: &kind, replaces: id_of(&name) }).await;
+                    let validity = store.now().of_name(&name).map(|certificate| certificate.validity);
+                    let wanted = Wanted { name: &name, kind: &kind, replaces: id_of(&name) };
+                    match self.obtain(&wanted, validity).await {
+                        Some(failure) => self.failures.insert(name.clone(), failure),
+                        None => self.failures.remove(&name),
+                    };
                 }
                 Step::Wait(pause) => tokio::select! {
                     () = tokio::time::sleep(pause) => {}
@@ -148,6 +172,35 @@ impl AcmeClient {
                     }
                 },
             }
+        }
+    }
+
+    /// Also reports the failures that still matter.
+    fn next_step(
+        &mut self,
+        store: &CertificateStore,
+        table: &RoutingTable,
+        console_names: &[String],
+    ) -> Step {
+        let certificates = store.now();
+        let names = table.host_names().chain(console_names.iter().map(String::as_str));
+        let names: BTreeSet<&str> = names.filter(|name| is_public(name)).collect();
+        let validity_of = |name: &str| certificates.of_name(name).map(|certificate| certificate.validity);
+        self.failures
+            .retain(|name, failure| names.contains(name.as_str()) && failure.validity == validity_of(name));
+        let problems = self.failures.iter().map(|(name, Failure { cause, remedy, .. })| {
+            table.certificate_problem("certificate_order_failed", name, cause, remedy)
+        });
+        serving::problems::set("ACME orders", problems);
+        let dir = self.certificates();
+        let names = names.into_iter().map(|name| HostName {
+            name,
+            validity: validity_of(name),
+            is_own: certificates.of_name(name).is_none_or(|certificate| certificate.file.starts_with(&dir)),
+        });
+        match self.schedule.next(now(), names) {
+            Step::Wait(pause) if !self.failures.is_empty() => Step::Wait(pause.min(RECHECK_INTERVAL)),
+            step => step,
         }
     }
 
@@ -177,52 +230,71 @@ impl AcmeClient {
     }
 
     /// Orders a certificate, stores it, and records the result.
-    async fn obtain(&mut self, wanted: &Wanted<'_>) {
-        let Wanted { name, kind, .. } = *wanted;
-        tracing::info!(name, ?kind, "ordering a certificate from {}", self.settings.directory);
+    async fn obtain(&mut self, wanted: &Wanted<'_>, validity: Option<Validity>) -> Option<Failure> {
+        let name = wanted.name;
+        let loaded_until = SystemTime::now() - LOAD_TIME;
+        if let Some(shared) = &self.shared
+            && !shared.try_lock(name).await
+        {
+            self.schedule.defer(now(), name);
+            return None;
+        }
         // Boxed, because it is large and rare.
-        let ordering = Box::pin(tokio::time::timeout(ORDER_TIMEOUT, self.order(wanted)));
+        let ordering = Box::pin(tokio::time::timeout(ORDER_TIMEOUT, self.order(wanted, loaded_until)));
         let result =
             ordering.await.unwrap_or_else(|_| Err(OrderError::Server("the order timed out".to_owned())));
         let retry_at = self.http.as_ref().map_or(0, AcmeHttp::take_retry_time);
+        // The lock of a refused name is kept, or the other gateways would use up the server's limit of failures.
+        let is_refused = matches!(result, Err(OrderError::Refused(_) | OrderError::Limited(_)));
+        match &self.shared {
+            Some(shared) if !is_refused => shared.unlock(name).await,
+            Some(shared) => shared.mark_changed().await,
+            None => {}
+        }
         let Err(error) = result else {
             tracing::info!(name, "obtained a new certificate");
-            return self.schedule.succeeded(now(), name);
+            self.schedule.succeeded(now(), name);
+            return None;
         };
         let pause = match &error {
             OrderError::Refused(_) => self.schedule.name_failed(now(), name, false),
             OrderError::Limited(_) => self.schedule.name_failed(now(), name, true),
             OrderError::UnknownAccount | OrderError::Server(_) => self.schedule.server_failed(now()),
         };
-        let limited = matches!(error, OrderError::Refused(_) | OrderError::Limited(_)).then_some(name);
+        let limited = is_refused.then_some(name);
         let pause = if retry_at > 0 { self.schedule.retry_at(now(), limited, retry_at) } else { pause };
-        tracing::warn!(
-            name,
-            "no certificate from {}: {error}; next try in {} s",
-            self.settings.directory,
-            pause.as_secs()
-        );
         if matches!(error, OrderError::UnknownAccount) {
             // The next order creates a new one.
             self.account = None;
-            if let Err(error) = self.write(Storage::remove_account).await {
-                tracing::error!("failed to remove the old account: {error}");
-            }
+            self.rejected_credentials = std::mem::take(&mut self.credentials);
         }
+        let advice = match error {
+            OrderError::Refused(_) => {
+                "check that the name resolves to the ingress, and that ports 80 and 443 are open"
+            }
+            OrderError::Limited(_) | OrderError::UnknownAccount => "wait",
+            OrderError::Server(_) => "check --acme_directory and the connection to it",
+        };
+        let next = Timestamp::ZERO + Duration::from_secs(now()) + pause;
+        Some(Failure {
+            cause: format!("no certificate from {}: {error}", self.settings.directory),
+            remedy: format!("{advice}. The next try is at {next}, or after a restart of that server"),
+            validity,
+        })
     }
 
-    async fn order(&mut self, wanted: &Wanted<'_>) -> Result<(), OrderError> {
-        let loaded_until = SystemTime::now() - LOAD_TIME;
+    async fn order(&mut self, wanted: &Wanted<'_>, loaded_until: SystemTime) -> Result<(), OrderError> {
         let _lock = loop {
             match self.storage.try_lock().map_err(|error| self.unwritable(&error))? {
                 Some(lock) => break lock,
                 None => tokio::time::sleep(LOCK_INTERVAL).await,
             }
         };
-        // Another gateway with the same directory was faster.
+        // Another gateway was faster.
         if self.storage.is_newer(wanted.name, loaded_until) {
             return Ok(());
         }
+        tracing::info!(name = wanted.name, kind = ?wanted.kind, "ordering a certificate from {}", self.settings.directory);
         let account = match self.account.clone() {
             Some(account) => account,
             None => self.open_account().await?,
@@ -236,9 +308,11 @@ impl AcmeClient {
     /// Opens the stored account, or creates one.
     async fn open_account(&mut self) -> Result<Account, OrderError> {
         let builder = Account::builder_with_http(Box::new(self.http()?));
-        if let Some(stored) = self.storage.account().map_err(|error| self.unwritable(&error))? {
+        let stored = self.storage.account().map_err(|error| self.unwritable(&error))?;
+        if let Some(stored) = stored.filter(|stored| *stored != self.rejected_credentials) {
             let credentials: AccountCredentials =
                 serde_json::from_slice(&stored).map_err(instant_acme::Error::from)?;
+            self.credentials = stored;
             return Ok(builder.from_credentials(credentials).await?);
         }
         let contact = self.settings.email.as_ref().map(|email| format!("mailto:{email}"));
@@ -250,6 +324,7 @@ impl AcmeClient {
         let (account, credentials) =
             builder.create(&wanted, self.settings.directory.clone(), key.as_ref()).await?;
         let credentials = serde_json::to_vec(&credentials).map_err(instant_acme::Error::from)?;
+        self.credentials.clone_from(&credentials);
         self.write(move |storage| storage.put_account(&credentials)).await?;
         Ok(account)
     }
@@ -259,9 +334,7 @@ impl AcmeClient {
         &self,
         work: impl FnOnce(&Storage) -> io::Result<()> + Send + 'static,
     ) -> Result<(), OrderError> {
-        let storage = self.storage.clone();
-        let written = tokio::task::spawn_blocking(move || work(&storage)).await;
-        written.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| self.unwritable(&error))
+        self.storage.on_thread(work).await.map_err(|error| self.unwritable(&error))
     }
 
     fn unwritable(&self, error: &io::Error) -> OrderError {
@@ -271,7 +344,10 @@ impl AcmeClient {
 
 /// Whether a public CA could issue a certificate for this host name.
 fn is_public(name: &str) -> bool {
-    name.contains('.') && name.parse::<IpAddr>().is_err() && !name.ends_with(".localhost")
+    name.contains('.')
+        && !name.contains('*')
+        && name.parse::<IpAddr>().is_err()
+        && !name.ends_with(".localhost")
 }
 
 #[cfg(test)]

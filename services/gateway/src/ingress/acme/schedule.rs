@@ -24,6 +24,8 @@ const FIRST_SERVER_PAUSE: u64 = 10;
 const MAX_SERVER_PAUSE: u64 = 3600;
 /// Time allowed for loading a new certificate from its file.
 const LOAD_TIME: u64 = 30;
+/// Pause between attempts to get the lock of a name.
+const LOCK_PAUSE: u64 = 3;
 /// Maximum wait, since certificates may change in the meantime.
 const MAX_WAIT: u64 = 600;
 /// Usual and shortest interval at which the renewal window of a certificate is fetched.
@@ -156,6 +158,12 @@ impl Schedule {
         };
         pause.until = time.clamp(now + FIRST_SERVER_PAUSE, now + MAX_RETRY_AFTER);
         Duration::from_secs(pause.until - now)
+    }
+
+    /// Takes back the last order, because this gateway didn't get the name's lock.
+    pub(super) fn defer(&mut self, now: u64, name: &str) {
+        self.orders.pop_back();
+        self.pauses.entry(name.to_owned()).or_default().until = now + LOCK_PAUSE;
     }
 
     pub(super) fn succeeded(&mut self, now: u64, name: &str) {

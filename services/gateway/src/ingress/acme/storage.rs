@@ -1,11 +1,18 @@
 //! Stores the account and certificates on disk, readable only by their owner. Each ACME server has its own
 //! directory, so that certificates from a staging server are never used in production.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
+
+use authority::acme::AcmeVersion;
+use ring::digest::{SHA256, digest};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use security::tls::Validity;
 
 const ACCOUNT: &str = "account.json";
 
@@ -63,9 +70,57 @@ impl Storage {
         atomic_file::write(&self.0.join(ACCOUNT), account)
     }
 
-    /// Removes an account that the server doesn't know.
-    pub(super) fn remove_account(&self) -> io::Result<()> {
-        fs::remove_file(self.0.join(ACCOUNT))
+    /// The name of the ACME server.
+    pub(super) fn issuer(&self) -> String {
+        self.0.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    pub(super) async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Storage) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let storage = self.clone();
+        tokio::task::spawn_blocking(move || work(&storage)).await.map_err(io::Error::other)?
+    }
+
+    fn path_of(&self, file: &str) -> PathBuf {
+        if file == ACCOUNT { self.0.join(file) } else { self.certificates().join(file) }
+    }
+
+    /// The versions of the account and all certificates, by the names of their files.
+    pub(super) fn versions(&self) -> io::Result<BTreeMap<String, AcmeVersion>> {
+        let files =
+            fs::read_dir(self.certificates())?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+        let files = files.filter(|file| !file.starts_with('.')).chain([ACCOUNT.to_owned()]);
+        Ok(files.filter_map(|file| self.read(&file).map(|(version, _)| (file, version))).collect())
+    }
+
+    /// None if the file is missing or damaged.
+    pub(super) fn read(&self, file: &str) -> Option<(AcmeVersion, Vec<u8>)> {
+        let path = self.path_of(file);
+        let content = fs::read(&path).ok()?;
+        let validity = if file == ACCOUNT {
+            serde_json::from_slice::<serde_json::Value>(&content).ok()?;
+            let created =
+                fs::metadata(&path).ok()?.modified().ok()?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+            Validity { from: created.as_secs(), until: u64::MAX }
+        } else {
+            PrivateKeyDer::from_pem_slice(&content).ok()?;
+            let chain: Vec<_> = CertificateDer::pem_slice_iter(&content).collect::<Result<_, _>>().ok()?;
+            Validity::of(chain.first()?)?
+        };
+        let digest = hex::encode(&digest(&SHA256, &content).as_ref()[..8]);
+        Some((AcmeVersion { issued: validity.from, expires: validity.until, digest }, content))
+    }
+
+    /// Writes a file of another gateway. The time of the account's file is its version.
+    pub(super) fn adopt(&self, file: &str, content: &[u8], issued: u64) -> io::Result<()> {
+        let path = self.path_of(file);
+        atomic_file::write(&path, content)?;
+        match SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(issued)) {
+            Some(created) if file == ACCOUNT => File::open(path)?.set_modified(created),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn put_certificate(&self, name: &str, pem: &[u8]) -> io::Result<()> {
@@ -99,8 +154,9 @@ mod tests {
             again.is_newer("shop.example", SystemTime::UNIX_EPOCH)
                 && !again.is_newer("a.b", SystemTime::UNIX_EPOCH)
         );
-        again.remove_account().unwrap();
-        assert_eq!(again.account().unwrap(), None);
+        assert!(again.versions().unwrap().is_empty(), "damaged files are not shared");
+        again.adopt(ACCOUNT, b"{}", 1000).unwrap();
+        assert_eq!(again.versions().unwrap()[ACCOUNT].issued, 1000);
         assert_eq!(Storage::open(root.path(), "https://other/dir").unwrap().account().unwrap(), None);
     }
 }

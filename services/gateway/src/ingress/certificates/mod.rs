@@ -1,6 +1,7 @@
 //! Certificates for the apps' host names: loaded from directories, selected by SNI, and reloaded when files
 //! change.
 
+mod console;
 mod dir;
 mod issuer;
 mod resolver;
@@ -9,17 +10,16 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustls::sign::CertifiedKey;
 use security::HotReload;
+use serving::problems::{Problem, Subject};
 
+pub(super) use console::ConsoleCertificates;
 pub(super) use dir::Certificate;
 pub(super) use issuer::Issuer;
 pub(super) use resolver::server_config;
-
-/// Interval of warnings about certificates that expire.
-const WARNING_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 
 /// A directory with certificates can't be read.
 #[derive(Debug, thiserror::Error)]
@@ -97,31 +97,20 @@ impl CertificateStore {
         self.0.now()
     }
 
-    /// Reads changed files, and warns before certificates expire; never returns.
+    /// Reads changed files; never returns.
     pub(super) async fn watch_files(self) {
-        tokio::join!(self.0.clone().watch_files(), self.warn_before_expiry());
-    }
-
-    async fn warn_before_expiry(&self) {
-        loop {
-            tokio::time::sleep(WARNING_INTERVAL).await;
-            let table = self.now();
-            let by_file = table
-                .by_name
-                .keys()
-                .filter_map(|name| table.of_name(name))
-                .map(|certificate| (certificate.file.as_path(), certificate));
-            by_file.collect::<HashMap<_, _>>().values().for_each(|certificate| warn_of_expiry(certificate));
-        }
+        self.0.watch_files().await;
     }
 }
 
 fn read_dir(flag: &'static str, dir: &Path) -> Result<Vec<Certificate>, DirError> {
     let failed = |source| DirError { flag, dir: dir.to_owned(), source };
     let (certificates, problems) = dir::read(&dir::files(dir).map_err(failed)?);
-    for problem in problems {
-        tracing::warn!("--{flag}: {problem}");
-    }
+    let problems = problems.iter().map(|why| {
+        let cause = format!("--{flag}: {why}");
+        Problem::warning("certificate_unusable", Subject::this_host(), cause, "replace or remove the file")
+    });
+    serving::problems::set(flag, problems);
     for certificate in &certificates {
         if certificate.names.is_empty() {
             tracing::warn!(

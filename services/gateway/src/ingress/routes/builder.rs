@@ -11,9 +11,11 @@ use model::FrameworkId;
 use model::endpoints::{EndpointStatus, serving_status};
 use model::resources::Ranges;
 use routing::claims::{CREATED_LABEL, Claim as Name, Kind, Standing, TaskClaims};
+use security::access::PATH_LABEL;
+use serving::problems::{Problem, ProblemList};
 
-use super::RoutingTable;
 use super::claims::{AppClaims, Claim, Claims, Place};
+use super::{RoutingTable, Workload};
 use crate::ingress::instances::Instance;
 use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions};
 
@@ -39,6 +41,7 @@ struct App {
     /// The labels of its tasks, oldest first. During an update, old and new tasks have different ones.
     versions: Vec<Version>,
     last_seen: Instant,
+    workload: Workload,
 }
 
 #[derive(Debug)]
@@ -47,6 +50,7 @@ struct Version {
     exposures: Exposures,
     /// The claims that the master has granted to the app. Only these get routes.
     owned: BTreeSet<Name>,
+    problems: Vec<Problem>,
 }
 
 /// The tasks of an app.
@@ -64,8 +68,8 @@ pub(in crate::ingress) struct TableBuilder {
     apps: BTreeMap<AppId, App>,
     next_number: u64,
     instances: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
-    /// Conflicts that have already been logged.
-    pub(super) conflicts: BTreeSet<String>,
+    /// The problems of the last table.
+    pub(in crate::ingress) problems: Vec<Problem>,
     /// Hash of the last table's inputs.
     last_hash: Option<u64>,
 }
@@ -108,6 +112,8 @@ impl TableBuilder {
         let mut instances = InstanceTable { former, present: BTreeMap::new() };
         let mut apps: Vec<(&AppId, &App)> = self.apps.iter().collect();
         apps.sort_by_key(|(id, app)| (!tasks.contains_key(*id), app.number));
+        let mut problems = Vec::new();
+        let mut upstreams = Vec::new();
         let mut used = BTreeMap::<&str, usize>::new();
         for (id, app) in apps {
             let tasks = tasks.get(id).map(Vec::as_slice).unwrap_or_default();
@@ -115,25 +121,22 @@ impl TableBuilder {
                 let used = used.entry(team).or_default();
                 let routes: usize = app.versions.iter().map(|version| version.exposures.routes()).sum();
                 if *used + routes > MAX_TEAM_ROUTES {
-                    claims.conflicts.push(format!(
-                        "app '{}' has no routes: the apps below {team} may have {MAX_TEAM_ROUTES} in all; remove some",
-                        id.name
-                    ));
+                    let cause =
+                        format!("it has no routes: the apps below {team} may have {MAX_TEAM_ROUTES} in all");
+                    problems.push(app.workload.problem("route_closed", cause, "remove some"));
                     continue;
                 }
                 *used += routes;
             }
-            claims.add(
-                &id.name,
-                app.number,
-                app.claims(tasks, directory, &self.own_listeners, &mut instances),
-            );
+            let wanted = app.claims(tasks, directory, &self.own_listeners, &mut instances, &mut problems);
+            claims.add(&app.workload, app.number, wanted);
+            let own = std::mem::take(&mut instances.present);
+            upstreams.push((app.workload.clone(), own.values().cloned().collect()));
+            self.instances.extend(own);
         }
-        self.instances = instances.present;
-        let conflicts: BTreeSet<String> = std::mem::take(&mut claims.conflicts).into_iter().collect();
-        conflicts.difference(&self.conflicts).for_each(|conflict| tracing::warn!("{conflict}"));
-        self.conflicts = conflicts;
-        Some(claims.into_table())
+        problems.append(&mut claims.conflicts);
+        self.problems = ProblemList::from_iter(problems).problems;
+        Some(RoutingTable { upstreams, ..claims.into_table() })
     }
 
     /// Records the labels of an app's tasks, and reads new ones. Returns the host names that it has gained.
@@ -141,7 +144,9 @@ impl TableBuilder {
         let mut gained = Vec::new();
         let app = self.apps.entry(id.clone()).or_insert_with(|| {
             self.next_number += 1;
-            App { number: self.next_number, versions: Vec::new(), last_seen: now }
+            let path = tasks.first().and_then(|(_, task)| task.labels.get(PATH_LABEL)).cloned();
+            let workload = Workload { name: id.name.clone(), path };
+            App { number: self.next_number, versions: Vec::new(), last_seen: now, workload }
         });
         app.versions.retain(|version| tasks.iter().any(|(_, task)| task.labels == version.labels));
         for (_, task) in tasks {
@@ -149,39 +154,45 @@ impl TableBuilder {
                 continue;
             }
             let mut exposures = labels::read(&task.labels, &self.group);
-            remove_forbidden_ports(&mut exposures, &self.allowed_ports, &id.name);
+            let mut problems = remove_forbidden_ports(&mut exposures, &self.allowed_ports, &app.workload);
             for problem in &exposures.problems {
-                tracing::warn!(app = id.name, "a label has no effect, and its route is closed: {problem}");
+                let cause = format!("a label has no effect, and its route is closed: {problem}");
+                problems.push(app.workload.problem("route_closed", cause, "correct the label"));
             }
             let standing = Standing::read(&task.labels);
             let mut owned = TaskClaims::at_gateway(&task.labels).into_all();
             owned.retain(|name| standing.owns(name));
             exposures.tcp.retain(|exposure| owned.contains(&Name::port(exposure.listen)));
             for name in &standing.unowned {
-                tracing::warn!(
-                    app = id.name,
-                    name,
-                    "an app doesn't own one of its names; see `tepui claim list`"
-                );
+                let cause = format!("it doesn't own the name {name}");
+                problems.push(app.workload.problem("route_closed", cause, "see `tepui claim list`"));
             }
             let is_new = |name: &&Name| !app.versions.iter().any(|version| version.owned.contains(name));
             gained.extend(owned.iter().filter(|name| name.kind() == Kind::Host).filter(is_new).cloned());
-            app.versions.push(Version { labels: task.labels.clone(), exposures, owned });
+            app.versions.push(Version { labels: task.labels.clone(), exposures, owned, problems });
         }
         gained
     }
 }
 
-/// Removes the ports that the operator hasn't allowed. That is usual for a port with a host name, and logged for others.
-fn remove_forbidden_ports(exposures: &mut Exposures, allowed: &Ranges, app: &str) {
+/// Removes the ports that the operator hasn't allowed. That is usual for a port with a host name, and a problem for others.
+fn remove_forbidden_ports(exposures: &mut Exposures, allowed: &Ranges, app: &Workload) -> Vec<Problem> {
+    let mut problems = Vec::new();
     exposures.tcp.retain(|exposure| {
         let port = exposure.listen;
         let is_allowed = allowed.contains(&Ranges::one(port.into(), port.into()));
         if !is_allowed && !exposures.http.iter().any(|http| http.port == exposure.port) {
-            tracing::warn!(port, app, "can't open a port for an app: it is not in --ingress_tcp_ports");
+            let cause =
+                format!("the ingress can't open port {port} for it: it is not in --ingress_tcp_ports");
+            problems.push(app.problem(
+                "route_closed",
+                cause,
+                "choose another port, or have that flag extended",
+            ));
         }
         is_allowed
     });
+    problems
 }
 
 /// The tasks with labels about load balancing, by app, and a hash of everything that matters for their routes.
@@ -222,7 +233,7 @@ fn serving(tasks: &[(&TaskKey, &Task)], directory: &Directory) -> Option<Endpoin
     serving_status(tasks.iter().map(|(_, task)| directory.endpoint(task).status))
 }
 
-/// The instances of the former table, and of the new one.
+/// The instances of the former table, and those of one app in the new one.
 struct InstanceTable {
     former: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
     present: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
@@ -245,19 +256,31 @@ impl App {
         directory: &Directory,
         own_listeners: &BTreeSet<SocketAddr>,
         instances: &mut InstanceTable,
+        problems: &mut Vec<Problem>,
     ) -> AppClaims {
         let mut claims = AppClaims::default();
         let serving = serving(tasks, directory);
         for (number, version) in self.versions.iter().enumerate() {
             let own: Tasks<'_> =
                 tasks.iter().filter(|(_, task)| task.labels == version.labels).copied().collect();
+            if !own.is_empty() {
+                problems.extend_from_slice(&version.problems);
+            }
             let mut instances_of = |port: &PortChoice| -> Vec<Arc<Instance>> {
                 let available =
                     own.iter().filter(|(_, task)| Some(directory.endpoint(task).status) == serving);
                 let instance = |(key, task): &(&TaskKey, &Task)| {
                     let fixed = fixed_address(directory, task, port).filter(|at| !own_listeners.contains(at));
-                    let address = fixed.or_else(|| directory.address(task, port_index(task, port)?))?;
-                    Some(instances.get(key, address))
+                    let address = fixed.or_else(|| directory.address(task, port_index(task, port)?));
+                    if address.is_none() {
+                        let cause = "a route leads to a port that its instances don't have";
+                        problems.push(self.workload.problem(
+                            "route_closed",
+                            cause,
+                            "add the port, or correct the label",
+                        ));
+                    }
+                    Some(instances.get(key, address?))
                 };
                 available.filter_map(instance).collect()
             };

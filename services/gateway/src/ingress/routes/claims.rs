@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use super::{Route, RoutingTable};
+use serving::problems::Problem;
+
+use super::{Route, RoutingTable, Workload};
 use crate::ingress::instances::{Instance, Instances};
 use crate::ingress::labels::{HostPattern, PathPattern, RouteOptions};
 
@@ -68,7 +70,7 @@ impl AppClaims {
 
 /// The current winner of a place.
 struct Owner {
-    app: String,
+    app: Workload,
     /// Apps with lower numbers are older.
     number: u64,
     claim: Claim,
@@ -78,26 +80,27 @@ struct Owner {
 #[derive(Default)]
 pub(super) struct Claims {
     owners: BTreeMap<Place, Owner>,
-    /// Messages about apps that lost a conflict.
-    pub(super) conflicts: Vec<String>,
+    /// Problems of apps that lost a conflict.
+    pub(super) conflicts: Vec<Problem>,
 }
 
 impl Claims {
     /// Adds an app's claims. The larger weight wins, then the older app. Apps without tasks come last.
-    pub(super) fn add(&mut self, app: &str, number: u64, claims: AppClaims) {
+    pub(super) fn add(&mut self, app: &Workload, number: u64, claims: AppClaims) {
         for (place, (_, claim)) in claims.0 {
-            let mut owner = Owner { app: app.to_owned(), number, claim };
+            let mut owner = Owner { app: app.clone(), number, claim };
             if let Some(known) = self.owners.get_mut(&place) {
                 let rank = |owner: &Owner| (owner.claim.has_tasks, owner.claim.weight, Reverse(owner.number));
                 if rank(&owner) > rank(known) {
                     std::mem::swap(&mut owner, known);
                 }
                 if owner.claim.has_tasks {
-                    self.conflicts.push(format!(
-                        "{place} belongs to app '{}', which is older or has a larger weight; app '{}' gets no requests \
-                         for it: change its labels",
-                        known.app, owner.app
-                    ));
+                    let cause = format!(
+                        "{place} belongs to app '{}', which is older or has a larger weight, so app '{}' gets no \
+                         requests for it",
+                        known.app.name, owner.app.name
+                    );
+                    self.conflicts.push(owner.app.problem("route_conflict", cause, "change its labels"));
                 }
             } else {
                 self.owners.insert(place, owner);
@@ -110,7 +113,8 @@ impl Claims {
         let mut table = RoutingTable { is_known: true, ..RoutingTable::default() };
         for (place, Owner { app, claim, .. }) in self.owners {
             let instances = Instances::new(claim.instances);
-            let route = Arc::new(Route { app, options: claim.options, instances });
+            let route =
+                Arc::new(Route { app: app.name.clone(), workload: app, options: claim.options, instances });
             match place {
                 Place::Path(false, host, path) => table.http.add(host, path, route),
                 Place::Path(true, host, path) => table.https.add(host, path, route),

@@ -6,9 +6,12 @@ mod claims;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
+use std::fmt::Display;
 use std::sync::Arc;
 
-use super::instances::Instances;
+use serving::problems::{Problem, Subject};
+
+use super::instances::{Instance, Instances};
 use super::labels::{HostPattern, PathPattern, RouteOptions};
 
 pub(super) use builder::TableBuilder;
@@ -21,12 +24,32 @@ pub(super) struct RoutingTable {
     https: HostTable,
     /// Apps by the ports that they have for themselves.
     pub(super) tcp: BTreeMap<u16, Arc<Route>>,
+    /// The instances of each app that are in rotation.
+    pub(super) upstreams: Vec<(Workload, Vec<Arc<Instance>>)>,
+}
+
+/// An app as the subject of problems.
+#[derive(Clone, Debug)]
+pub(super) struct Workload {
+    name: String,
+    /// None for tasks of other schedulers than Marathon and Chronos.
+    path: Option<String>,
+}
+
+impl Workload {
+    pub(super) fn problem(&self, kind: &str, cause: impl Display, remedy: &str) -> Problem {
+        match &self.path {
+            Some(path) => Problem::warning(kind, Subject::new("app", path), cause, remedy).owned_by(path),
+            None => Problem::warning(kind, Subject::new("workload", &self.name), cause, remedy),
+        }
+    }
 }
 
 #[derive(Debug)]
 pub(super) struct Route {
     /// Name of the app, for the log.
     pub(super) app: String,
+    pub(super) workload: Workload,
     pub(super) options: Arc<RouteOptions>,
     pub(super) instances: Instances,
 }
@@ -59,6 +82,13 @@ impl RoutingTable {
     /// All host names that clients can use with HTTPS, without patterns.
     pub(super) fn host_names(&self) -> impl Iterator<Item = &str> {
         self.https.exact.keys().map(String::as_str)
+    }
+
+    /// A problem with the certificate of a host name, which the owner of its widest route sees too.
+    pub(super) fn certificate_problem(&self, kind: &str, host: &str, cause: &str, remedy: &str) -> Problem {
+        let problem = Problem::warning(kind, Subject::new("certificate", host), cause, remedy);
+        let owner = self.https.exact.get(host).and_then(|routes| routes.last()?.1.workload.path.as_ref());
+        owner.into_iter().fold(problem, Problem::owned_by)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -195,7 +195,7 @@ fn older_app_wins_a_host_name_conflict() {
     cluster.add("2", task("app", 2000, &[SHOP, ("HAPROXY_1_VHOST", "app.example")]));
     assert_eq!(cluster.found("shop.example/"), "zoo 1000");
     assert_eq!(cluster.found("app.example/"), "app 2001");
-    assert_eq!(cluster.builder.conflicts.len(), 1);
+    assert_eq!(cluster.builder.problems.iter().filter(|problem| problem.kind == "route_conflict").count(), 1);
     cluster.add("3", task("vip", 3000, &[SHOP, ("HAPROXY_0_BACKEND_WEIGHT", "1")]));
     assert_eq!(cluster.found("shop.example/"), "vip 3000");
     cluster.update("3", model::TaskState::Failed, None);
@@ -321,10 +321,15 @@ fn team_over_its_route_limit_does_not_affect_others() {
     ];
     cluster.add("web", task("web", 2000, &labels));
     assert_eq!(cluster.found("bank.example/1"), "web 2000");
-    let refused: Vec<_> =
-        cluster.builder.conflicts.iter().filter(|line| line.contains("no routes")).collect();
+    let refused: Vec<_> = cluster
+        .builder
+        .problems
+        .iter()
+        .map(ToString::to_string)
+        .filter(|line| line.contains("no routes"))
+        .collect();
     assert!(
-        refused.len() == 1 && refused[0].contains("'many20'") && refused[0].contains("/shop"),
+        refused.len() == 1 && refused[0].contains("many20:") && refused[0].contains("/shop"),
         "{refused:?}"
     );
 }

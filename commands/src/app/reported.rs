@@ -1,0 +1,24 @@
+//! The problems of an app that Marathon doesn't know, such as a failed order for its certificate.
+
+use std::time::Duration;
+
+use api::PathId;
+use client::status::STATUS_PATH;
+use command_line::cluster_api::ClusterApi;
+use command_line::flags::Flags;
+use model::problems::ProblemList;
+
+/// The status takes longer only while a server is down.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Those that hosts have reported; none without a cluster of `tepui server`.
+pub(super) async fn by_hosts(flags: &Flags, id: &PathId) -> Vec<String> {
+    let Some(Ok(cluster)) = flags.context.is_some().then(|| ClusterApi::connect(flags)) else {
+        return Vec::new();
+    };
+    let fetched =
+        tokio::time::timeout(STATUS_TIMEOUT, Box::pin(cluster.get::<ProblemList>(STATUS_PATH))).await;
+    let Ok(Ok(ProblemList { problems })) = fetched else { return Vec::new() };
+    let own = problems.iter().filter(|one| one.path.as_deref() == Some(id.as_str()) && !one.hosts.is_empty());
+    own.map(|one| if one.subject.name == id.as_str() { one.details() } else { one.to_string() }).collect()
+}

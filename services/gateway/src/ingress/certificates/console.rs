@@ -1,0 +1,39 @@
+//! The certificates of the ingress on the operators' port, so that browsers trust the console.
+
+use std::sync::Arc;
+
+use rustls::CipherSuite;
+use rustls::crypto::ring::ALL_CIPHER_SUITES;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+
+use super::{CertificateStore, now};
+
+/// Has no certificate for clients that need the one from the cluster's CA.
+#[derive(Debug)]
+pub(in crate::ingress) struct ConsoleCertificates {
+    pub(in crate::ingress) store: CertificateStore,
+    /// In lower case, also such as `*.example.com`.
+    pub(in crate::ingress) names: Vec<String>,
+}
+
+impl ResolvesServerCert for ConsoleCertificates {
+    fn resolve(&self, client: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let name = client.server_name()?.to_ascii_lowercase();
+        let wildcard = format!("*.{}", name.split_once('.').map_or("", |(_, domain)| domain));
+        if is_tepui(&client) || !(self.names.contains(&name) || self.names.contains(&wildcard)) {
+            return None;
+        }
+        self.store.now().of_name(&name).filter(|found| found.is_valid(now())).map(|found| found.key.clone())
+    }
+}
+
+/// The CLI trusts only the cluster's CA, under any name, and released versions don't identify themselves. But unlike
+/// browsers it sends no ALPN, and unlike other TLS libraries it offers only the cipher suites of rustls.
+fn is_tepui(client: &ClientHello<'_>) -> bool {
+    let is_own = |suite: &CipherSuite| {
+        *suite == CipherSuite::TLS_EMPTY_RENEGOTIATION_INFO_SCSV
+            || ALL_CIPHER_SUITES.iter().any(|own| own.suite() == *suite)
+    };
+    client.alpn().is_none() && client.cipher_suites().iter().all(is_own)
+}

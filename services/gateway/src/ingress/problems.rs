@@ -1,0 +1,108 @@
+//! Background checks that add the ingress' entries to the cluster's list of problems. None of them returns.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use discovery::DirectoryWatch;
+use serving::problems::{self, Problem, Subject};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::certificates::{CertificateStore, now};
+use super::routes::RoutingTable;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than an election.
+const MASTER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Most instances that are probed at a time.
+const MAX_PROBES: usize = 100;
+
+pub(crate) async fn report_lost_master(directory: Arc<DirectoryWatch>) {
+    let mut connected = Instant::now();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        if directory.is_connected() {
+            connected = Instant::now();
+        }
+        let problem = (connected.elapsed() > MASTER_TIMEOUT).then(|| {
+            let cause = "its ingress has no connection to a master, and serves the last known routes";
+            let remedy = "check that a master leads, and that the firewall allows its port";
+            Problem::critical("routes_outdated", Subject::this_host(), cause, remedy)
+        });
+        problems::set("ingress link to the master", problem);
+    }
+}
+
+/// Reports instances that are in rotation but accept no connection. An instance is probed only from a client's failed
+/// request until its first success, so working apps get no extra connections.
+pub(super) async fn report_unreachable_apps(routes: watch::Receiver<Arc<RoutingTable>>) {
+    let mut failures = BTreeMap::<SocketAddr, String>::new();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let table = routes.borrow().clone();
+        let mut probes = JoinSet::new();
+        for address in suspects(&table, &failures).into_iter().take(MAX_PROBES) {
+            probes.spawn(probe(address));
+        }
+        failures = probes.join_all().await.into_iter().flatten().collect();
+        problems::set("ingress upstreams", unreachable_apps(&table, &failures));
+    }
+}
+
+fn suspects(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> BTreeSet<SocketAddr> {
+    let instances = table.upstreams.iter().flat_map(|(_, instances)| instances);
+    let suspects = instances.filter(|one| one.load.has_failed() || failures.contains_key(&one.address));
+    suspects.map(|one| one.address).collect()
+}
+
+async fn probe(address: SocketAddr) -> Option<(SocketAddr, String)> {
+    match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        Ok(connected) => Some((address, connected.err()?.kind().to_string())),
+        Err(_) => Some((address, "timed out".to_owned())),
+    }
+}
+
+fn unreachable_apps(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> Vec<Problem> {
+    let problems = table.upstreams.iter().filter_map(|(app, instances)| {
+        let (address, why) = instances.iter().find_map(|one| failures.get_key_value(&one.address))?;
+        let cause = format!("the ingress can't connect to its instance at {address}: {why}");
+        let remedy = "check that it listens on its port on all addresses, and that no firewall between the hosts blocks it";
+        Some(app.problem("app_unreachable", cause, remedy))
+    });
+    problems.collect()
+}
+
+pub(super) async fn report_expiring_certificates(
+    store: CertificateStore,
+    routes: watch::Receiver<Arc<RoutingTable>>,
+    console_names: Vec<String>,
+) {
+    loop {
+        sleep(CERTIFICATE_INTERVAL).await;
+        let table = routes.borrow().clone();
+        problems::set(
+            "expiry of ingress certificates",
+            expiring_certificates(&store, &table, &console_names),
+        );
+    }
+}
+
+fn expiring_certificates(
+    store: &CertificateStore,
+    table: &RoutingTable,
+    console_names: &[String],
+) -> Vec<Problem> {
+    let certificates = store.now();
+    let problems = table.host_names().chain(console_names.iter().map(String::as_str)).filter_map(|name| {
+        let cause = format!("it {}", certificates.of_name(name)?.validity.warning(now())?);
+        let remedy = "renew its file in --certificates, or fix its ACME order";
+        Some(table.certificate_problem("certificate_expiring", name, &cause, remedy))
+    });
+    problems.collect()
+}
