@@ -53,6 +53,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
     let mem = if spec.pod.is_some() { plenty } else { spec.mem };
     let scalars = [("cpus", plenty), ("mem", mem), ("disk", plenty), ("gpus", plenty)];
     launch_info(&Launch {
+        volume_label: None,
         id: InstanceId { app: app.clone(), uuid: Uuid::MIN },
         instance,
         spec: SharedSpec::new(spec.clone()),
