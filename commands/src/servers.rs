@@ -78,7 +78,9 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             }
         };
         let host: HostInfo = api.delete(&format!("/cluster/hosts/{address}?kind=server")).await?;
-        let text = format!("{address}: removed; erase its work directory, which has the keys of the cluster");
+        let text = format!(
+            "{address}: removed; the cluster's keys and any volumes are still on its disk. With a new token it can join again"
+        );
         Ok(print::result(as_json, &json!(host), &text)?)
     })
 }

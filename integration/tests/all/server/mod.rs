@@ -4,6 +4,7 @@
 pub mod authentication;
 mod joins;
 mod one_server;
+mod recovery;
 mod remote;
 pub mod settings;
 pub mod shop;

@@ -30,11 +30,22 @@ impl<'a> Shop<'a> {
     /// Creates the app, and waits until this server serves it.
     #[track_caller]
     pub fn deploy(site: &'a Site, server: &FreshHost) -> Shop<'a> {
-        site.user.run(&format!("echo {PASSWORD} | tepui secret set /shop/password"));
-        site.user.run(&format!(
+        Shop::create(&site.user);
+        Shop::find(site, server)
+    }
+
+    #[track_caller]
+    pub fn create(user: &FreshHost) {
+        user.run(&format!("echo {PASSWORD} | tepui secret set /shop/password"));
+        user.run(&format!(
             "tepui app create --id=/shop/web --cpus=0.1 --mem=32 --secret_env=PASSWORD=/shop/password \
              --volume=data:/mnt,10MiB --expose={HOST_NAME} --command='{COMMAND}'"
         ));
+    }
+
+    /// Waits until this server serves the app.
+    #[track_caller]
+    pub fn find(site: &'a Site, server: &FreshHost) -> Shop<'a> {
         let page = wait_for_page(site, server, |_| true);
         assert!(page.starts_with(PASSWORD), "{page}");
         Shop { site, page }

@@ -9,6 +9,7 @@ use clap::{ArgMatches, Command};
 use cluster::{HostOptions, Layout, Membership};
 use command_line::flags::{FlagSet, JsonFlag};
 use command_line::invocation::{CommandResult, Invocation, run_async};
+use command_line::local_server::server_dir;
 use command_line::logging::Level;
 use command_line::print;
 use commands::backup::ZooKeeperFlags;
@@ -21,8 +22,8 @@ use crate::commands::join::not_opened;
 
 model::flags! {
     pub struct RecoverFlags {
-        /// Work directory of the stopped server.
-        work_dir: PathBuf = "/var/lib/tepui/server",
+        /// Work directory of the stopped server. Default: that of the installed service, or /var/lib/tepui/server.
+        work_dir: Option<PathBuf>,
         /// Address of this server, if it has changed.
         ip: Option<IpAddr>,
         stopped: ZooKeeperFlags,
@@ -42,7 +43,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
     let own: RecoverFlags = flags.typed();
     let as_json = flags.json()?;
-    let layout = Layout::new(own.work_dir.non_empty());
+    let layout = Layout::new(own.work_dir.path().unwrap_or_else(server_dir));
     let host = HostOptions { ip: own.ip.get()?, ..HostOptions::default() };
     let former = Membership::read(&layout).map_err(not_opened)?.filter(Membership::is_server);
     command_line::process::forbid_core_files();

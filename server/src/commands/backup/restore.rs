@@ -8,6 +8,7 @@ use clap::{ArgMatches, Command};
 use cluster::{AGENT_DIR, HostOptions, Layout, Membership, SERVER_DIR};
 use command_line::flags::{FlagSet, JsonFlag};
 use command_line::invocation::{CommandResult, Invocation, failed, run_async};
+use command_line::local_server::server_dir;
 use command_line::logging::Level;
 use command_line::print;
 use commands::backup::archive::Archive;
@@ -24,8 +25,8 @@ use crate::commands::server::Component;
 model::flags! {
     pub struct RestoreFlags {
         passphrase: PassphraseFlag,
-        /// Work directory of the new server.
-        work_dir: PathBuf = "/var/lib/tepui/server",
+        /// Work directory of the new server. Default: that of the installed service, or /var/lib/tepui/server.
+        work_dir: Option<PathBuf>,
         /// Address of the new server. Default: the source address of the route to the former servers.
         ip: Option<IpAddr>,
         /// Replace the state of the stopped server in --work_dir. That state is set aside, and volumes stay in place.
@@ -49,7 +50,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let dry_run = own.dry_run.get()?;
     let may_replace = own.replace.get()?;
-    let layout = Layout::new(own.work_dir.non_empty());
+    let layout = Layout::new(own.work_dir.path().unwrap_or_else(server_dir));
     let host = HostOptions { ip: own.ip.get()?, ..HostOptions::default() };
     let path = file_of(matches);
     let name = || path.display().to_string();

@@ -8,10 +8,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use authority::client::Servers;
 use clap::ArgMatches;
-use cluster::{ClusterError, Ensemble, KeyFile, Keys, Layout, Membership, SERVER_DIR, Storage};
+use cluster::{ClusterError, Ensemble, KeyFile, Keys, Layout, Membership, Storage};
 use command_line::cluster_api::ClusterApiFlags;
 use command_line::flags::Flags;
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
+use command_line::local_server::server_dir;
 use command_line::print;
 use commands::backup::ZooKeeperFlags;
 use coordination::{FencedStore as _, FileStore, Session, StoreContents, ZooKeeperStore, ZooKeeperUrl};
@@ -35,7 +36,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 fn read_if_stopped(flags: &Flags) -> Result<Option<Vec<u8>>, CommandError> {
     let ClusterApiFlags { work_dir, .. } = flags.typed();
-    let layout = Layout::new(work_dir.path().unwrap_or_else(|| SERVER_DIR.into()));
+    let layout = Layout::new(work_dir.path().unwrap_or_else(server_dir));
     let Some(member) = Membership::read(&layout).ok().flatten().filter(Membership::is_server) else {
         return Ok(None);
     };

@@ -85,7 +85,7 @@ pub fn describe(command: Command) -> Command {
                  tepui run alpine echo hello\n  \
                  tepui app create --id=web --image=busybox --command='exec httpd -f -p $PORT' --expose=web.localhost\n  \
                  tepui job create --name=clock --schedule='* * * * *' --command=date\n\n\
-                 --work_dir keeps images, output of tasks, apps and jobs for the next start; delete it to start over. On \
+                 --work_dir keeps images, volumes, apps and jobs for the next start; give another one to start over. On \
                  a terminal only warnings are logged; RUST_LOG=info shows more.",
             ),
     )

@@ -14,7 +14,7 @@ use crate::commands::install::Settings;
 use crate::settings::catalog::GATEWAY;
 
 const FIXED: &str = "all servers use the same ports, which can change only on a cluster's single server, before the \
-                     move to ZooKeeper (see `tepui servers remove` and `tepui restore`)";
+                     move to ZooKeeper (see `tepui servers remove` and `tepui recover`)";
 
 model::flags! {
     pub struct PortFlags {

@@ -237,3 +237,46 @@ fn a_restore_keeps_agents_and_adopts_those_that_joined_later() {
     assert_refused(cluster.renew(5, &late, false), "was removed");
     cluster.renew(5, &late, true).unwrap();
 }
+
+#[test]
+fn agents_move_and_swap_addresses_with_a_new_token() {
+    let mut cluster = Cluster::new();
+    let [first, second] = [key(), key()];
+    cluster.join("agent", 4, HostKind::Agent, &first).unwrap();
+    cluster.join("agent", 5, HostKind::Agent, &second).unwrap();
+    assert_refused(cluster.join("agent", 6, HostKind::Agent, &first), "with a new token");
+    cluster.token("new", NewToken::agent()).unwrap();
+    assert_refused(cluster.join("new", 5, HostKind::Agent, &first), "is the address of the agent h5");
+    assert_eq!(cluster.join("new", 4, HostKind::Agent, &second).unwrap()["first_address"], "10.0.0.5");
+    cluster.join("new", 5, HostKind::Agent, &first).unwrap();
+    assert!(!cluster.is_revoked(&first) && !cluster.is_revoked(&second));
+    // The certificate for the previous address is still valid.
+    assert_refused(cluster.renew(4, &first, true), "was removed");
+    cluster.renew(4, &second, false).unwrap();
+    assert_eq!(cluster.state().host_infos().len(), 3);
+}
+
+#[test]
+fn certificates_that_are_newer_than_a_backup_replace_its_records() {
+    let mut cluster = Cluster::new();
+    let [moved, reinstalled, older] = [key(), key(), key()];
+    cluster.join("agent", 4, HostKind::Agent, &moved).unwrap();
+    let mut restored = cluster.state();
+    restored.restore(host(9, HostKind::Server, &key()), START + DAY);
+    cluster.store(restored);
+    assert_eq!(cluster.state().view.former_servers, [ip(1)]);
+
+    cluster.now = START - 1;
+    assert_refused(cluster.renew(4, &older, true), "was removed");
+    cluster.now = START + DAY;
+    assert_refused(cluster.renew(9, &reinstalled, true), "was removed");
+    cluster.renew(4, &reinstalled, true).unwrap();
+    assert!(cluster.is_revoked(&moved));
+    assert_refused(cluster.renew(4, &moved, true), "was removed");
+    cluster.renew(5, &moved, true).unwrap();
+    assert!(!cluster.is_revoked(&moved));
+
+    cluster.token("new", NewToken::server(1)).unwrap();
+    cluster.join("new", 1, HostKind::Server, &key()).unwrap();
+    assert!(cluster.state().view.former_servers.is_empty());
+}

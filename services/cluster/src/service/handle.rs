@@ -301,7 +301,8 @@ impl Handle {
             ),
             Storage::Moving { .. } => "the cluster is moving its state into ZooKeeper; try again in a minute".to_owned(),
             Storage::ZooKeeper { .. } => {
-                "the cluster has no leader; check with `tepui status` that a majority of its servers is running".to_owned()
+                "the cluster has no leader; check with `tepui status` that a majority of its servers is running. If \
+                 they are lost, stop this server and run `tepui recover`".to_owned()
             }
         })
     }

@@ -1,0 +1,151 @@
+//! Repairs in a host's own work directory. The shop's task keeps running through all of them.
+
+use integration::{FreshHost, within};
+
+use super::shop::Shop;
+use super::site::{CHANGE_TIMEOUT, Site, Size, start_first_server};
+
+const PASSPHRASE: &str = "--passphrase_file=passphrase";
+
+/// A command that [`stop`] can stop.
+fn daemon(line: &str) -> String {
+    format!("echo $$ >>daemons; exec {line}")
+}
+
+#[track_caller]
+fn stop(host: &FreshHost) {
+    host.run("for pid in $(tac daemons); do kill $pid; while [ -e /proc/$pid/exe ]; do sleep 0.1; done; done; rm daemons");
+}
+
+/// Gives a host an address that no other host of the site has.
+fn change_address(host: &mut FreshHost) {
+    let [a, b, c, last] = host.network.ip.octets();
+    host.network.ip = [a, b, c, last + 100].into();
+    host.network.shell(&format!("ip address flush dev eth0; ip address add {}/24 dev eth0", host.network.ip));
+}
+
+#[track_caller]
+fn assert_fails(host: &FreshHost, line: &str, remedy: &str) {
+    let error = host.try_run(line).expect(1).stderr;
+    assert!(error.contains(remedy), "expected {remedy:?}:\n{error}");
+}
+
+#[track_caller]
+fn retry(host: &FreshHost, line: &str) {
+    within(CHANGE_TIMEOUT, line, || (host.try_run(line).code == 0).then_some(()));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn one_server_survives_a_full_disk_damaged_stores_and_new_addresses() {
+    let site = Site::new();
+    let mut server = site.host(1);
+    server.run(
+        "mount -t tmpfs -o size=48M disk /var/lib/tepui; umask 077; echo correct horse battery >passphrase",
+    );
+    let printed = start_first_server(&mut server, &daemon("tepui server"));
+    let mut agent = site.host_with(2, &daemon(&printed.agent));
+    site.user.run(&printed.login);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    let shop = Shop::deploy(&site, &server);
+    site.user.run("tepui app create --id=/spare --cpus=0.1 --mem=32 -- sleep 1000");
+
+    let fill = "cat /dev/zero >>/var/lib/tepui/fill";
+    assert_fails(&server, fill, "No space left");
+    assert_fails(&site.user, "echo value | tepui secret set /new", "is full");
+    assert_fails(&site.user, "tepui app scale /spare 2", "is full");
+    site.user.run("tepui app scale /spare 0");
+    stop(&server);
+    assert_fails(&server, fill, "No space left");
+    server.start(&daemon("tepui server"));
+    shop.assert_undisturbed(&server);
+    site.user.run("tepui app delete /spare");
+    site.wait_for("tepui status", |output| output.code == 1 && output.stdout.contains("is full"));
+    server.run("rm /var/lib/tepui/fill");
+    site.user.run("echo value | tepui secret set /new");
+
+    stop(&server);
+    server.run(&format!("tepui backup saved {PASSPHRASE}"));
+    for damage in ["truncate -s 0 stores/marathon/*.redb", "rm stores/master/*.redb", "rm keys/secrets.key"] {
+        server.run(&format!("cd /var/lib/tepui/server && {damage}"));
+        assert_fails(&server, "tepui server", "`tepui restore BACKUP --replace`");
+    }
+    assert_fails(&server, &format!("tepui restore saved {PASSPHRASE}"), "give --replace");
+    server.run(&format!("tepui restore saved {PASSPHRASE} --replace"));
+
+    stop(&agent);
+    change_address(&mut server);
+    change_address(&mut agent);
+    assert_fails(&server, "tepui server", "--ip=ADDRESS");
+    assert_fails(&agent, "tepui agent", "with a new token");
+    let moved = format!("tepui server --ip={}", server.network.ip);
+    let printed = start_first_server(&mut server, &moved);
+    agent.start(&printed.agent);
+    site.user.run(&printed.login);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    shop.assert_undisturbed(&server);
+    shop.assert_restarts_with_its_data(&server);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_server_adopts_separate_daemons_with_their_tasks() {
+    let site = Site::new();
+    let mut host = site.host(1);
+    host.start(&daemon("tepui master --work_dir=/var/lib/tepui/master"));
+    for name in ["agent", "marathon", "chronos"] {
+        host.start(&daemon(&format!(
+            "tepui {name} --master=127.0.0.1:5050 --work_dir=/var/lib/tepui/{name}"
+        )));
+    }
+    retry(&host, "tepui app list && tepui job create --name=nightly --schedule=@yearly --command=true");
+    Shop::create(&host);
+    let task = "pgrep -f '^busybox httpd'";
+    retry(&host, task);
+    let before = host.run(task);
+
+    let adopt = "cd /var/lib/tepui && tepui adopt --master_state=master --marathon_state=marathon \
+                 --chronos_state=chronos --agent_dir=agent";
+    assert_fails(&host, adopt, "stop it");
+    stop(&host);
+    assert!(host.run(adopt).starts_with("adopted 1 app, 1 job"));
+    site.user.run(&start_first_server(&mut host, "tepui server --agent").login);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    let shop = Shop::find(&site, &host);
+    shop.assert_undisturbed(&host);
+    assert_eq!(host.run(task), before);
+    assert!(!site.user.run("tepui access list").contains("everyone"));
+    shop.assert_restarts_with_its_data(&host);
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn one_of_three_servers_becomes_the_cluster_and_the_others_join_again() {
+        let site = Site::new();
+        let mut first = site.host(1);
+        let printed = start_first_server(&mut first, &daemon("tepui server --agent"));
+        let [mut survivor, mut third] = [2, 3].map(|number| site.host_with(number, &daemon(&printed.server)));
+        site.user.run(&printed.login);
+        site.wait_until_healthy(Size { servers: 3, agents: 1 });
+        let shop = Shop::deploy(&site, &first);
+
+        stop(&survivor);
+        assert_fails(&survivor, "tepui recover", "other servers are running");
+        stop(&first);
+        stop(&third);
+        assert!(survivor.run("tepui recover").starts_with("recovered 1 app"));
+        start_first_server(&mut survivor, &printed.server);
+        third.try_run("tepui server").expect(3);
+
+        // This host gets a new key and a new address at once.
+        change_address(&mut first);
+        first.start(&format!("{} --agent", site.join_command("server")));
+        third.start(&site.join_command("server"));
+        site.wait_until_healthy(Size { servers: 3, agents: 1 });
+        shop.assert_undisturbed(&survivor);
+        shop.assert_restarts_with_its_data(&survivor);
+    }
+}
