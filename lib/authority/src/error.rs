@@ -53,7 +53,7 @@ pub enum ClusterError {
     NotJoined(PathBuf),
     #[error(
         "{} already has the data of a server, but no usable cluster.json; give --join with a new server token if \
-         other servers are running, or else run `tepui restore BACKUP --replace`",
+         other servers are running, or else run `tepui recover`",
         .0.display()
     )]
     NotEmpty(PathBuf),
@@ -69,7 +69,8 @@ pub enum ClusterError {
     AddressChanged { joined: IpAddr, remedy: &'static str },
     #[error(
         "the state of this server is missing or damaged ({cause}); check that its disk is mounted. Otherwise give --join \
-         with a new server token if other servers have the state, or run `tepui restore BACKUP --replace`. Both keep its volumes"
+         with a new server token if other servers have the state, or run `tepui restore BACKUP --replace`, or without \
+         a backup `tepui recover`. Its volumes stay in place"
     )]
     StateLost { cause: String },
     #[error("invalid name for the certificate of this server: {0}")]

@@ -88,7 +88,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         }
         let staging = Staging::begin(&layout).await?;
         let member = prepare(&staging.layout(), &host, &sources, &own).await?;
-        let summary = stopped::read(&member, &ZooKeeperFlags::default()).await?.summary()?;
+        let summary =
+            stopped::read(&member, &ZooKeeperFlags::default(), stopped::Damage::Refuse).await?.summary()?;
         let member = staging.commit(member)?;
         if let Some(dir) = own.agent_dir.path() {
             link_agent(&layout, &dir)?;

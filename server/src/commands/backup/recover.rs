@@ -6,18 +6,19 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use clap::{ArgMatches, Command};
-use cluster::{HostOptions, Layout, Membership};
+use cluster::{ClusterError, HostKind, HostOptions, Layout, Membership, Storage};
 use command_line::flags::{FlagSet, JsonFlag};
 use command_line::invocation::{CommandResult, Invocation, run_async};
 use command_line::local_server::server_dir;
 use command_line::logging::Level;
 use command_line::print;
 use commands::backup::ZooKeeperFlags;
+use coordination::{FencedStore as _, FileStore};
 use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::restore::{next_steps, restore};
-use super::stopped;
+use super::stopped::{self, Damage};
 use crate::commands::join::not_opened;
 
 model::flags! {
@@ -26,6 +27,8 @@ model::flags! {
         work_dir: Option<PathBuf>,
         /// Address of this server, if it has changed.
         ip: Option<IpAddr>,
+        /// Start with empty stores in place of damaged ones, if there is no backup. Their records are lost.
+        skip_damaged: bool,
         stopped: ZooKeeperFlags,
         json: JsonFlag,
     }
@@ -45,20 +48,40 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let layout = Layout::new(own.work_dir.path().unwrap_or_else(server_dir));
     let host = HostOptions { ip: own.ip.get()?, ..HostOptions::default() };
-    let former = Membership::read(&layout).map_err(not_opened)?.filter(Membership::is_server);
+    let damage = if own.skip_damaged.get()? { Damage::Skip } else { Damage::Refuse };
+    let former = match Membership::read(&layout).map_err(ClusterError::into_lost_state) {
+        Err(ClusterError::StateLost { .. }) => None,
+        read => read.map_err(not_opened)?.filter(Membership::is_server),
+    };
     command_line::process::forbid_core_files();
     run_async(Box::pin(async {
+        let former = if former.is_some() { former } else { stored_membership(&layout).await };
         let former = former.with_context(|| {
             format!("{} has no server; give its --work_dir, or restore a backup", layout.root().display())
         })?;
         require_stopped(&former).await?;
-        let snapshot = stopped::read(&former, &own.stopped).await?;
+        let snapshot = stopped::read(&former, &own.stopped, damage).await?;
         let summary = snapshot.summary()?;
         let member = restore(&snapshot, &layout, &host).await?;
         let mut json = summary.to_json();
         json["address"] = json!(member.address);
         Ok(print::result(as_json, &json, &format!("recovered {summary}\n{}", next_steps(&member)))?)
     }))
+}
+
+/// The membership of a server that has lost its `cluster.json`. The files are outdated once a move to ZooKeeper has begun.
+async fn stored_membership(layout: &Layout) -> Option<Membership> {
+    let contents = FileStore::open_existing(&layout.cluster_store()).ok()?.read().await.ok()??;
+    let view = cluster::stored_view(&contents.records)?;
+    let Storage::Embedded { server } = view.storage else { return None };
+    Some(Membership {
+        layout: layout.clone(),
+        address: server,
+        kind: HostKind::Server,
+        view,
+        external: Vec::new(),
+        is_new: false,
+    })
 }
 
 /// Another server that runs would make a second cluster, and may have newer state.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use authority::client::Servers;
 use clap::ArgMatches;
 use cluster::{ClusterError, Ensemble, KeyFile, Keys, Layout, Membership, Storage};
@@ -15,7 +15,9 @@ use command_line::invocation::{CommandError, CommandResult, Invocation, block_on
 use command_line::local_server::server_dir;
 use command_line::print;
 use commands::backup::ZooKeeperFlags;
-use coordination::{FencedStore as _, FileStore, Session, StoreContents, ZooKeeperStore, ZooKeeperUrl};
+use coordination::{
+    FencedStore as _, FencedStoreError, FileStore, Session, StoreContents, ZooKeeperStore, ZooKeeperUrl,
+};
 use ensemble::{DataCopy, Installation};
 
 use super::snapshot::{EncodedStore, Snapshot};
@@ -29,6 +31,13 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(180);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 type Contents = BTreeMap<String, EncodedStore>;
+
+/// What to do about an embedded store that is missing or damaged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Damage {
+    Refuse,
+    Skip,
+}
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     commands::backup::run_with(invocation, matches, read_if_stopped)
@@ -52,7 +61,7 @@ fn read_if_stopped(flags: &Flags) -> Result<Option<Vec<u8>>, CommandError> {
             return Ok(None);
         }
         print::note("this server is stopped, so the backup has the state as of its stop");
-        let snapshot = read(&member, &flags.typed()).await.map_err(failed)?;
+        let snapshot = read(&member, &flags.typed(), Damage::Refuse).await.map_err(failed)?;
         serde_json::to_vec(&snapshot).map(Some).map_err(failed)
     }))
 }
@@ -70,14 +79,19 @@ pub(super) async fn is_running(member: &Membership) -> bool {
     is_serving(&member.layout) || has_server_at(member, member.address).await
 }
 
-pub(super) async fn read(member: &Membership, flags: &ZooKeeperFlags) -> anyhow::Result<Snapshot> {
+pub(super) async fn read(
+    member: &Membership,
+    flags: &ZooKeeperFlags,
+    damage: Damage,
+) -> anyhow::Result<Snapshot> {
     let Membership { layout, address, view, .. } = member;
-    let keys = Keys::read(layout)?;
+    let keys =
+        Keys::read(layout).context("the cluster's keys are missing; run `tepui restore BACKUP --replace`")?;
     let stores = match &view.storage {
         Storage::Embedded { server } | Storage::Moving { from: server, .. } if server != address => {
             bail!("only the server {server} has the cluster's state; run this there, or restore a backup")
         }
-        Storage::Embedded { .. } | Storage::Moving { .. } => read_files(layout).await?,
+        Storage::Embedded { .. } | Storage::Moving { .. } => read_files(layout, damage).await?,
         Storage::ZooKeeper { ensemble: Ensemble::External { url } } => {
             Box::pin(read_zookeeper(url.trim_start_matches("zk://"), &keys)).await?
         }
@@ -94,12 +108,26 @@ pub(super) async fn read(member: &Membership, flags: &ZooKeeperFlags) -> anyhow:
     Ok(snapshot)
 }
 
-async fn read_files(layout: &Layout) -> anyhow::Result<Contents> {
+async fn read_files(layout: &Layout, damage: Damage) -> anyhow::Result<Contents> {
     let mut stores = Contents::new();
     for component in Component::ALL {
-        let opened = FileStore::open_existing(&component.file(layout));
-        let mut store = opened.map_err(|error| ClusterError::from(error).into_lost_state())?;
-        stores.insert(component.name().to_owned(), store.read().await?.unwrap_or_default().into());
+        let contents = match FileStore::open_existing(&component.file(layout)) {
+            Err(lost @ FencedStoreError::Lost { .. }) => {
+                let refusal = format!("{lost}; run `tepui restore BACKUP --replace`");
+                ensure!(component != Component::Cluster, refusal);
+                ensure!(
+                    damage == Damage::Skip,
+                    "{refusal}, or give up this store's records with `tepui recover --skip_damaged`"
+                );
+                print::note(format_args!(
+                    "warning: the {} store starts empty. Running tasks stay; stop them before you create their workloads again",
+                    component.name()
+                ));
+                None
+            }
+            store => store?.read().await?,
+        };
+        stores.insert(component.name().to_owned(), contents.unwrap_or_default().into());
     }
     Ok(stores)
 }

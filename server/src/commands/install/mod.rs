@@ -73,6 +73,9 @@ impl Installer {
         let plan = || {
             let mut settings = settings(table, flags, matches)?;
             settings.insert(files::WORK_DIR, absolute(work_dir)?);
+            if unit == Unit::Server {
+                settings.insert("create_cluster", "false".to_owned());
+            }
             let mut installation = Installation::default();
             let binary = installation.add_binary()?;
             installation.add_proxy(unit)?;

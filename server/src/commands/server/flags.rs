@@ -16,6 +16,9 @@ model::flags! {
     pub struct ServerFlags {
         join: JoinFlag,
         install: InstallFlag,
+        /// Create a cluster if --work_dir has none. --install turns this off for the service, where an empty directory
+        /// means a missing disk.
+        create_cluster: bool = "true",
         /// Also run tasks on this host.
         agent: bool,
         /// Directory for the keys and the state of the cluster.

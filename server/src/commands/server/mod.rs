@@ -109,6 +109,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     command_line::process::forbid_core_files();
     let options = Options::from_flags(&flags, &values.values)?;
     let host = flags.host()?;
+    let may_be_empty = installer.is_some() || token.is_some() || flags.create_cluster.get()?;
+    if !may_be_empty && matches!(layout.membership().try_exists(), Ok(false)) {
+        let cause = format!("{} doesn't exist, and --create_cluster is off", layout.membership().display());
+        return Err(failed(cluster::ClusterError::StateLost { cause }));
+    }
     reserve::make_room_for_start(&layout);
     block_on(Box::pin(async {
         let mut membership = Box::pin(cluster::open_server(&layout, &host, token.as_deref()))
