@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -18,16 +18,18 @@ use crate::{Daemon, Host, OrFail, within};
 
 /// The private addresses of a [`Machine`], as in `vm/guest.sh`. Ports are forwarded to the first.
 pub const ADDRESSES: [&str; 2] = ["10.0.0.1", "10.0.0.2"];
-/// The address at which a [`Machine`] reaches 127.0.0.1 of its router.
+pub const IPV6_ADDRESS: &str = "fd00::1";
+/// The private address of a [`Machine`]'s router, which is also its DNS server.
 pub const ROUTER_ADDRESS: &str = "10.0.0.254";
 /// Timeout of one command or wait that involves a [`Machine`].
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(180);
-/// Port of the root shell, in the machine and on its router's loopback interface.
-const SHELL_PORT: u16 = 23;
+/// Port of the root shell, which the router must reach.
+pub const SHELL_PORT: u16 = 23;
 /// Precedes a command's exit code in the shell's output.
 const EXIT_MARK: &str = "--- exit code ";
 /// Files that are downloaded once for all machines, with the script that downloads them.
-const DOWNLOADS: [(&str, &str); 2] = [("kernel", "kernel.sh"), ("debian", "debian.sh")];
+const DOWNLOADS: [(&str, &str); 3] =
+    [("kernel", "kernel.sh"), ("debian", "debian.sh"), ("stock", "stock.sh")];
 /// Time limit of one boot. Under emulation everything takes some ten times longer.
 const BOOT_TIMEOUT_SECONDS: u64 = 900;
 /// Commands in the machine's container image, all from busybox.
@@ -148,7 +150,7 @@ pub struct Forward {
     pub private: u16,
 }
 
-/// A running machine behind NAT. Its package is in /packages, and not installed yet.
+/// A running machine behind NAT, with systemd-resolved and ufw. Two versions of its package are in /packages.
 #[derive(Debug)]
 pub struct Machine {
     qemu: Daemon,
@@ -158,17 +160,23 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Builds and boots a machine, with qemu's user networking on the host `router`.
+    /// Builds and boots a machine, connected to the host `router`.
     #[track_caller]
     pub fn boot(router: Host, forwards: &[Forward]) -> Machine {
         let dir = build(&Scenario { name: "shell", programs: &[], runtime_tests: &[] });
         let console = dir.join("console.log");
         fs::write(&console, "").or_fail(console.display());
-        let mut nic = format!("user,model=virtio-net-pci,ipv6=off,net=10.0.0.0/24,host={ROUTER_ADDRESS}");
-        let mut forward =
-            |from: SocketAddr, to| nic.push_str(&format!(",hostfwd=tcp:{from}-{}:{to}", ADDRESSES[0]));
-        forward((Ipv4Addr::LOCALHOST, SHELL_PORT).into(), SHELL_PORT);
-        forwards.iter().for_each(|port| forward(router.socket(port.public), port.private));
+        router.shell(&format!(
+            "ip tuntap add tap0 mode tap; ip address add {ROUTER_ADDRESS}/24 dev tap0; \
+             ip address add fd00::fe/64 dev tap0 nodad; ip link set tap0 up; echo 1 >/proc/sys/net/ipv4/ip_forward; \
+             nft 'add table ip nat; add chain ip nat ports {{ type nat hook prerouting priority -100; }}'"
+        ));
+        for Forward { public, private } in forwards {
+            let rule =
+                format!("ip daddr {} tcp dport {public} dnat to {}:{private}", router.ip, ADDRESSES[0]);
+            router.shell(&format!("nft add rule ip nat ports {rule}"));
+        }
+        let nic = "tap,model=virtio-net-pci,ifname=tap0,script=no,downscript=no";
         let mut command = router.command(workspace().join("integration/vm/run.sh"));
         command.arg(dir).arg(testkit::timeout_secs(BOOT_TIMEOUT_SECONDS).as_secs().to_string()).arg(nic);
         let mut machine =
@@ -192,7 +200,6 @@ impl Machine {
     fn wait_for_shell(&mut self) {
         within(STEP_TIMEOUT, "the machine has booted", || {
             assert!(self.qemu.runs(), "qemu has exited");
-            // qemu accepts connections before the machine has a network.
             self.qemu.log().contains("--- the shell").then(|| self.try_run("true").ok())?
         });
     }
@@ -204,7 +211,7 @@ impl Machine {
     }
 
     fn try_run(&self, line: &str) -> io::Result<String> {
-        let mut shell = self.router.run(|| TcpStream::connect((Ipv4Addr::LOCALHOST, SHELL_PORT)))?;
+        let mut shell = self.router.run(|| TcpStream::connect((ADDRESSES[0], SHELL_PORT)))?;
         shell.set_read_timeout(Some(testkit::timeout(STEP_TIMEOUT)))?;
         shell.write_all(format!("({line}) </dev/null 2>&1; printf '\\n{EXIT_MARK}%s\\n' $?\n").as_bytes())?;
         let mut output = String::new();

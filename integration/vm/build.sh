@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the virtual machine's initramfs and root disk: Debian with systemd, packages of the binary under test, an image,
 # and the test scripts. Nothing is mounted or installed on the host.
-# Usage: SCENARIO=cgroups|units|shell build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/ and debian/; PATH is where a program goes)
+# Usage: SCENARIO=cgroups|units|shell build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/, debian/ and stock/; PATH is where a program goes)
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$(cd "$1" && pwd)
@@ -11,7 +11,7 @@ shift 3
 
 root="$dir/root"
 rm -rf "$root"
-cp -a "$dir/debian/." "$root"
+if [ "$SCENARIO" = shell ]; then cp -a "$dir/stock/." "$root"; else cp -a "$dir/debian/." "$root"; fi
 # Copies a program without its debug information, since the emulated disk is slow.
 add_program() {
     mkdir -p "$root$(dirname "$2")" && strip -o "$root$2" "$1"
@@ -24,8 +24,7 @@ add_package() {
 case $SCENARIO in
 # dpkg is slow under emulation, and this scenario needs no units.
 cgroups) add_program "$tepui" /usr/bin/tepui ;;
-units) for version in 1 2; do add_package "$version"; done ;;
-shell) add_package 1 ;;
+units | shell) for version in 1 2; do add_package "$version"; done ;;
 esac
 while [ $# -ge 2 ]; do
     add_program "$1" "$2"
@@ -42,7 +41,11 @@ if [ "$SCENARIO" = units ]; then
     echo 'cpus:2;mem:1000' >"$root/etc/tepui/agent/resources"
     echo 127.0.0.1 >"$root/etc/tepui/master/ip"
 fi
-install -m 644 /dev/null "$root/etc/resolv.conf"
+if [ "$SCENARIO" = shell ]; then
+    echo DNS=10.0.0.254 >>"$root/etc/systemd/resolved.conf"
+else
+    install -m 644 /dev/null "$root/etc/resolv.conf"
+fi
 echo vm >"$root/etc/hostname"
 printf '127.0.0.1 localhost vm\n' >"$root/etc/hosts"
 printf '/dev/vda / ext4 defaults 0 0\n' >"$root/etc/fstab"
@@ -69,7 +72,7 @@ AllowIsolate=yes
 UNIT
 ln -sf tepui-test.target "$root/etc/systemd/system/default.target"
 # Masks units that no test needs. They would take long under emulation.
-for unit in systemd-{udevd,udev-trigger,udev-settle,timesyncd,networkd,resolved,network-generator,hwdb-update}.service \
+for unit in systemd-{udevd,udev-trigger,udev-settle,timesyncd,networkd,network-generator,hwdb-update}.service \
     systemd-{binfmt,firstboot,journal-catalog-update,journal-flush,sysusers,sysctl,modules-load}.service \
     systemd-{tmpfiles-setup,tmpfiles-setup-dev,random-seed,update-utmp,machine-id-commit,logind}.service \
     systemd-{networkd,initctl}.socket systemd-tmpfiles-clean.timer systemd-ask-password-console.path \
@@ -78,5 +81,5 @@ for unit in systemd-{udevd,udev-trigger,udev-settle,timesyncd,networkd,resolved,
     ln -sf /dev/null "$root/etc/systemd/system/$unit"
 done
 rm -f "$dir/root.img"
-mke2fs -q -t ext4 -d "$root" "$dir/root.img" 1200M
+mke2fs -q -t ext4 -d "$root" "$dir/root.img" 2000M
 rm -rf "$root"

@@ -12,6 +12,7 @@ elif [ "$(cat /scenario)" = shell ]; then
     ip link set eth0 up
     ip address add 10.0.0.1/24 dev eth0
     ip address add 10.0.0.2/24 dev eth0
+    ip address add fd00::1/64 dev eth0
     ip route add default via 10.0.0.254
     systemctl start multi-user.target
     mark 'the shell'

@@ -2,6 +2,7 @@
 //! gets one command with a token.
 
 pub mod authentication;
+mod host;
 mod joins;
 mod one_server;
 mod recovery;

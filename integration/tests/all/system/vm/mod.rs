@@ -3,6 +3,7 @@
 //! fork bomb; and the tests of the runtime that depend on the version of cgroups.
 
 mod readme;
+mod stock_host;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
 //! The README as a new user follows it: the package on a host behind NAT, and a laptop with an unprivileged account that
-//! the host doesn't have. The cluster then goes through restarts of its services and a power failure.
+//! the host doesn't have. The host has systemd-resolved, and ufw with the manual's rules. The cluster then goes through a
+//! package upgrade, a power failure and a failed change of its flags, and is uninstalled.
 //!
 //! The machine has two addresses, and plays both the README's server and its agent.
 
@@ -8,9 +9,14 @@ use std::time::{Duration, Instant};
 
 use integration::docs::{Page, matches, repository};
 use integration::images::busybox;
-use integration::machine::{ADDRESSES, Forward, Machine, ROUTER_ADDRESS, STEP_TIMEOUT};
-use integration::{CommandOutput, FreshHost, Network, OrFail, Registry, needs};
+use integration::machine::{ADDRESSES, Forward, IPV6_ADDRESS, Machine, ROUTER_ADDRESS, STEP_TIMEOUT};
+use integration::{CommandOutput, FreshHost, Network, OrFail, Registry, needs, within};
 use serde_json::json;
+
+use super::stock_host::{
+    assert_only_public_ports_answer, assert_state, enable_firewall, kernel_state, start_resolver,
+};
+use crate::server::traffic::{Https, Traffic};
 
 /// The router's name, which only the laptop knows.
 const PUBLIC_NAME: &str = "cluster.example";
@@ -20,6 +26,12 @@ const REGISTRY_PORT: u16 = 5000;
 /// Each request takes processor time from the emulated machine.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const COUNT_DEVICES: &str = "ls /sys/class/net | wc -l";
+/// Debian's packages were only unpacked, so dpkg doesn't know them. Without its path, busybox's dpkg would run.
+const INSTALL_PACKAGE: &str = "/usr/bin/dpkg --force-depends --force-unsafe-io --install";
+/// Each start adds a line to the page. `/cgi-bin/events` is an endless event stream.
+const DATABASE: &str = r##"echo start >>data/index.html; mkdir -p data/cgi-bin; f=data/cgi-bin/events
+printf "#!/bin/sh\necho Content-Type: text/event-stream; echo; while echo data: x; do sleep 2; done" >$f
+chmod +x $f; exec httpd -f -h data"##;
 const SHOP_PAGE: &str = "Our products: tea, coffee";
 
 struct Trial {
@@ -28,38 +40,48 @@ struct Trial {
     machine: Machine,
     start: Instant,
     _registry: Registry,
-    _network: Network,
+    network: Network,
 }
 
 #[test]
 #[ignore = "needs root, Debian, x86-64"]
 fn the_readme_works_through_nat_and_its_cluster_survives_a_power_failure() {
-    needs!("qemu-system-x86_64", "mmdebstrap", "umoci", "docker-registry", "skopeo", "curl", "nft");
+    needs!("qemu-system-x86_64", "mmdebstrap", "umoci", "docker-registry", "skopeo", "curl", "nft", "jq");
     let mut trial = Trial::start();
     let devices = trial.as_root(COUNT_DEVICES);
+    enable_firewall(&trial.machine);
+    let before = kernel_state(&trial.machine);
     trial.start_cluster();
     trial.run_examples();
+    trial.on_laptop("tepui network create lan --subnet=10.1.0.0/24");
     trial.create_database();
-    trial.restart_services();
+    trial.check_host();
+    trial.upgrade_package();
     trial.cut_power();
+    trial.check_host();
     trial.delete_workloads();
     trial.as_root("systemctl stop tepui-agent");
     trial.as_root(&format!("until [ $({COUNT_DEVICES}) = {devices} ]; do sleep 1; done"));
     trial.run_tasks_on_the_server();
+    trial.fail_installation();
+    trial.uninstall(&before);
 }
 
 impl Trial {
     fn start() -> Trial {
         let start = Instant::now();
-        let network = Network::with_hosts(2);
+        let network = Network::with_hosts(3);
         let router = network.host(0);
         let registry = Registry::start();
         registry.push("busybox", &busybox());
         router.shell(&format!(
-            "nft 'add table ip hub; add chain ip hub output {{ type nat hook output priority 0; }}; \
-             add rule ip hub output ip daddr 127.0.0.1 tcp dport {REGISTRY_PORT} dnat to {}'",
+            "echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet; \
+             nft 'add table ip hub; add chain ip hub registry {{ type nat hook prerouting priority 0; }}; \
+             add rule ip hub registry tcp dport {REGISTRY_PORT} dnat to {}'",
             registry.address()
         ));
+        start_resolver();
+        network.host(2).shell(&format!("ip route add default via {}", router.ip));
         let laptop = FreshHost::boot(network.host(1), "laptop");
         laptop.run(&format!("echo {} {PUBLIC_NAME} >>/etc/hosts", router.ip));
         laptop.run(&format!("cp -r '{}' .", repository().join("examples").display()));
@@ -69,7 +91,7 @@ impl Trial {
             machine: Machine::boot(router, &[GATEWAY, INGRESS]),
             start,
             _registry: registry,
-            _network: network,
+            network,
         }
     }
 
@@ -128,9 +150,9 @@ impl Trial {
     }
 
     fn start_cluster(&self) {
-        self.as_root("grep -w memory /sys/fs/cgroup/cgroup.controllers && ! id anna");
-        // Debian's packages were only unpacked, so dpkg doesn't know them. Without its path, busybox's dpkg would run.
-        self.as_root("/usr/bin/dpkg --force-depends --force-unsafe-io --install /packages/tepui_*.deb");
+        self.as_root("grep -w memory /sys/fs/cgroup/cgroup.controllers && ! id anna && ! grep -E '^(overlay|bridge|veth|vxlan) ' /proc/modules");
+        self.as_root(&format!("{INSTALL_PACKAGE} /packages/tepui_1_*.deb"));
+        self.as_root("mkdir /etc/tepui/server && echo 5secs >/etc/tepui/server/ingress_drain_timeout");
         // The test's registry stands in for Docker Hub.
         self.as_root(&format!(
             "printf 'TEPUI_%s={ROUTER_ADDRESS}:{REGISTRY_PORT}\\n' DOCKER_REGISTRY INSECURE_REGISTRIES | \
@@ -162,10 +184,10 @@ impl Trial {
         self.wait_for_page("shop.example", SHOP_PAGE);
     }
 
-    /// An app with a fixed address in an overlay network. Each start adds a line to its persistent volume.
+    /// An app with a fixed address in an overlay network, and a persistent volume.
     fn create_database(&self) {
         let app = json!({
-            "id": "db", "cpus": 0.1, "mem": 32, "cmd": "echo start >>data/index.html; exec httpd -f -h data",
+            "id": "db", "cpus": 0.1, "mem": 32, "cmd": DATABASE,
             "networks": [{"mode": "container", "name": "lan", "labels": {"ipAddress": "10.1.0.50"}}],
             "container": {
                 "docker": {"image": "busybox"},
@@ -174,14 +196,39 @@ impl Trial {
             },
             "labels": {"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": "db.example", "TEPUI_DRAIN_DELAY": "0"},
         });
-        self.on_laptop("tepui network create lan --subnet=10.1.0.0/24");
-        self.on_laptop(&format!("echo '{app}' | tepui app create --no-wait -"));
+        self.on_laptop(&format!("printf %s '{app}' | tepui app create --no-wait -"));
         self.wait_for_page("db.example", "start");
     }
 
-    fn restart_services(&self) {
-        self.as_root("systemctl restart tepui-server tepui-agent");
+    /// Checks the firewall, IPv6, outside names, and the result of the agent's host check.
+    fn check_host(&self) {
+        assert_only_public_ports_answer(&self.machine, &self.network.host(2));
+        assert_eq!(self.request(&format!("[{IPV6_ADDRESS}]"), "shop.example").send().text, SHOP_PAGE);
+        self.wait_for("tepui exec db -- nslookup -type=a outside.example. | grep -c 192.0.2.7", "1");
+        self.wait_for(
+            "tepui status --json | jq -c '[.problems[] | select(.subject.type != \"cluster\")]'",
+            "[]",
+        );
+        self.as_root("! journalctl -b -p warning -u 'tepui-*' | grep overlayfs");
+    }
+
+    fn request(&self, address: &str, host: &str) -> Https {
+        Https::get(&self.laptop, &format!("http://{address}/")).with("--header", &format!("Host: {host}"))
+    }
+
+    /// No request fails, although an event stream never ends.
+    fn upgrade_package(&self) {
+        let processes = || self.as_root("systemctl show --value -p MainPID tepui-server tepui-agent");
+        let before = processes();
+        let stream =
+            self.laptop.spawn(&format!("curl -sN -H 'Host: db.example' http://{PUBLIC_NAME}/cgi-bin/events"));
+        within(STEP_TIMEOUT, "an event", || stream.stdout().contains("data: x").then_some(()));
+        let traffic = Traffic::start(self.request(ADDRESSES[0], "db.example"), "start");
+        self.as_root(&format!("{INSTALL_PACKAGE} /packages/tepui_2_*.deb"));
         self.wait_until_healthy();
+        traffic.assert_none_failed();
+        assert!(processes().split_whitespace().zip(before.split_whitespace()).all(|(new, old)| new != old));
+        self.as_root("journalctl -p warning -u tepui-server | grep 'did not finish'");
         self.wait_for_page("db.example", "start");
     }
 
@@ -203,14 +250,32 @@ impl Trial {
         self.wait_for("tepui reservation list --json >reserved && ! grep cpus reserved", "");
     }
 
-    /// The README's form for a single machine. Its tasks also survive a restart of the service.
+    /// The README's form for a single machine.
     fn run_tasks_on_the_server(&self) {
         self.on_laptop(&format!("tepui agents remove {} --force", ADDRESSES[1]));
-        self.as_root("tepui server --agent --install");
+        self.as_root("HTTPS_PROXY=http://proxy.example NO_PROXY=10.0.0.0/8 tepui server --agent --install");
+        self.as_root("grep -c proxy.example /proc/$(systemctl show --value -p MainPID tepui-server)/environ");
         self.wait_until_healthy();
-        self.on_laptop("tepui run -d --name=steady busybox sleep 3600");
-        self.as_root("systemctl restart tepui-server");
+        self.create_database();
+        assert_eq!(self.as_root("tepui exec db -- sh -c 'ulimit -c'"), "0");
+    }
+
+    /// Only the service finds this mistake, after it has stored the new port in the cluster.
+    fn fail_installation(&self) {
+        let traffic = Traffic::start(self.request(ADDRESSES[0], "db.example"), "start");
+        let error = self.as_root("! tepui server --install --gateway_port=8001 --certificates=/missing");
+        assert!(error.contains("former settings again") && error.contains("/missing"), "{error}");
         self.wait_until_healthy();
-        self.wait_for("tepui exec steady -- echo alive", "alive");
+        traffic.assert_none_failed();
+        self.wait_for_page("db.example", "start");
+    }
+
+    fn uninstall(&self, before: &str) {
+        let output = self.as_root("tepui uninstall");
+        assert!(output.contains("/var/lib/tepui/server"), "{output}");
+        assert_state(&self.machine, before);
+        self.as_root("! grep -sE 'tepui|httpd' /proc/*/comm && ! ls -R /run/tepui");
+        self.as_root("grep -r start /var/lib/tepui/server/agent/volumes");
+        self.as_root("tepui uninstall --purge && ! ls -R /var/lib/tepui");
     }
 }
