@@ -118,29 +118,30 @@ tests:
           - exp_labels: {severity: critical, instance: m2}
             exp_annotations: {summary: "m2 lacks the key of 4 secrets; tasks that use them can't start."}
 
-  - name: an old backup
+  - name: a problem that all servers list is one alert
     interval: 1m
     input_series:
-      - {series: mesos_tepui_backup_last_secs, values: 60x20}
-      - {series: mesos_tepui_backup_max_age_secs, values: 540x20}
+      - {series: 'mesos_tepui_problems{instance="m1", kind="backup_overdue", severity="critical"}', values: 1x20}
+      - {series: 'mesos_tepui_problems{instance="m2", kind="backup_overdue", severity="critical"}', values: 1x20}
+      - {series: 'mesos_tepui_problems{instance="m1", kind="job_failed", severity="warning"}', values: 3x20}
+      - {series: 'mesos_tepui_problems{instance="m1", kind="app_down", severity="warning"}', values: 2x20}
+      - {series: 'mesos_tepui_problems{instance="m1", severity="warning"}', values: 0x20}
+      - {series: chronos_jobs_failing, values: 3x20}
     alert_rule_test:
-      - {alertname: TepuiBackupOld, eval_time: 15m}
-      - alertname: TepuiBackupOld
-        eval_time: 16m
+      - {alertname: TepuiCriticalProblem, eval_time: 1m}
+      - {alertname: ChronosJobsFail, eval_time: 10m}
+      - alertname: TepuiCriticalProblem
+        eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: warning}
-            exp_annotations: {summary: "The last backup is 15m 0s old; see `tepui status`."}
-
-  - name: no backup after the first day
-    interval: 4m
-    input_series:
-      - {series: mesos_tepui_backup_last_secs, values: 0x361}
-      - {series: mesos_tepui_backup_max_age_secs, values: 0x361}
-    alert_rule_test:
-      - {alertname: TepuiBackupOld, eval_time: 23h}
-      - {alertname: TepuiNoBackup, eval_time: 23h}
-      - alertname: TepuiNoBackup
-        eval_time: 24h
+          - exp_labels: {severity: critical, kind: backup_overdue}
+            exp_annotations: {summary: "1 problems of the kind backup_overdue; `tepui status` has causes and remedies."}
+      - alertname: TepuiAppsDown
+        eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: warning}
-            exp_annotations: {summary: "The cluster has no backup; run `tepui backup`."}
+          - exp_labels: {severity: critical, kind: app_down}
+            exp_annotations: {summary: "2 apps are down; `tepui status` has causes and remedies."}
+      - alertname: TepuiWarning
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: job_failed}
+            exp_annotations: {summary: "3 problems of the kind job_failed; `tepui status` has causes and remedies."}

@@ -69,6 +69,7 @@ pages! {
     hosts: "docs/operations/hosts.md",
     backup: "docs/operations/backup.md",
     recovery: "docs/operations/recovery.md",
+    problems: "docs/operations/problems.md",
     monitoring: "docs/operations/monitoring.md",
     troubleshooting: "docs/operations/troubleshooting.md",
     users: "docs/security/users.md",

@@ -86,7 +86,7 @@ fn metrics_match_mesos() {
 }
 
 /// Prefixes of metrics that only `tepui server` has all of. The test of docs/operations/monitoring.md scrapes it.
-const SERVER_METRICS: [&str; 3] = ["mesos_gateway_", "mesos_ensemble_", "mesos_tepui_backup_"];
+const SERVER_METRICS: [&str; 3] = ["mesos_gateway_", "mesos_ensemble_", "mesos_tepui_problems"];
 
 /// The names of the other metrics in the alert rules and the dashboard.
 fn names_in(text: &str) -> BTreeSet<&str> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, anyhow, bail};
 use authority::{HostKind, Layout, Membership};
 use coordination::HostPort;
-use http::{Method, StatusCode};
+use http::Method;
 use http_client::{HttpClient, HttpRequest, HttpResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -26,11 +26,6 @@ model::flags! {
         json: JsonFlag,
     }
 }
-
-/// The cluster's message for a request that the caller may not make.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Forbidden(String);
 
 pub struct ClusterApi {
     http: HttpClient,
@@ -76,9 +71,6 @@ impl ClusterApi {
         }
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         match body["message"].as_str() {
-            Some(message) if response.status == StatusCode::FORBIDDEN => {
-                Err(Forbidden(visible(message)).into())
-            }
             Some(message) => bail!("{}", visible(message)),
             None => bail!(
                 "{} at {}: {} {}",

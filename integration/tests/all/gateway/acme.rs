@@ -1,7 +1,7 @@
 //! Certificates from an ACME server: Debian's pebble, on a test host of its own.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use integration::certificates::Authority;
 use integration::process::Daemon;
@@ -15,7 +15,7 @@ use super::{https_get, start_apps};
 const EXTERNAL_KEY: &str = "a2V5LW9mLXRoZS1leHRlcm5hbC1hY2NvdW50LWluLXRlc3Rz";
 
 /// An ACME server, and a name server that resolves every name to the gateway's host.
-struct Pebble {
+pub struct Pebble {
     servers: [Daemon; 2],
     /// Authority of the server's own certificate.
     authority: Authority,
@@ -25,7 +25,7 @@ struct Pebble {
 impl Pebble {
     /// Starts the server. It checks host names at the usual ports of the gateway's host.
     #[track_caller]
-    fn start(host: Host, gateway: &Host, dir: &Path) -> Pebble {
+    pub fn start(host: Host, gateway: &Host, dir: &Path) -> Pebble {
         let authority = Authority::new(dir, "authority");
         let certificate = authority.issue("pebble", &format!("IP:{}", host.ip));
         let settings = json!({"pebble": {
@@ -33,6 +33,7 @@ impl Pebble {
             "managementListenAddress": host.socket(15_000).to_string(),
             "certificate": certificate.cert, "privateKey": certificate.key, "httpPort": 80, "tlsPort": 443,
             "externalAccountBindingRequired": true, "externalAccountMACKeys": {"shop": EXTERNAL_KEY},
+            "domainBlocklist": ["blocked.example"],
         }});
         let file = dir.join("pebble.json");
         fs::write(&file, settings.to_string()).or_fail(file.display());
@@ -54,6 +55,31 @@ impl Pebble {
         pebble
     }
 
+    /// The flags with which a gateway orders here.
+    pub fn flags(&self, dir: &Path) -> Vec<String> {
+        let key = dir.join("external-key");
+        if !key.exists() {
+            fs::write(&key, EXTERNAL_KEY).or_fail(key.display());
+        }
+        vec![
+            format!("--acme_directory=https://{}/dir", self.host.socket(14_000)),
+            format!("--acme_ca_file={}", self.authority.file().display()),
+            "--acme_email=ops@shop.example".to_owned(),
+            "--acme_eab_key_id=shop".to_owned(),
+            format!("--acme_eab_key_file={}", key.display()),
+        ]
+    }
+
+    pub fn save_root(&self, dir: &Path) -> PathBuf {
+        let root = dir.join("root.pem");
+        fs::write(&root, self.root().or_fail("pebble's authority")).or_fail(root.display());
+        root
+    }
+
+    pub fn count_issued(&self) -> usize {
+        self.servers[1].log().matches("Issued certificate serial").count()
+    }
+
     /// The authority that signs the certificates, which is made anew at each start.
     fn root(&self) -> Result<String, String> {
         let at = self.host.socket(15_000);
@@ -71,22 +97,12 @@ fn certificates_come_from_an_acme_server() {
     let marathon = Marathon::start(&cluster, &[]);
     let dir = cluster.path("acme");
     let pebble = Pebble::start(network.host(1), &here, &dir);
-    let root = dir.join("root.pem");
-    fs::write(&root, pebble.root().or_fail("pebble's authority")).or_fail(root.display());
-
-    let key = dir.join("external-key");
-    fs::write(&key, EXTERNAL_KEY).or_fail(key.display());
+    let root = pebble.save_root(&dir);
     // The ACME server reaches only the first one.
     let ports = [(80, 443), (81, 444)];
     let _gateways = ports.map(|(http, https)| {
-        let flags = [
-            format!("--acme_directory=https://{}/dir", pebble.host.socket(14_000)),
-            format!("--acme_ca_file={}", pebble.authority.file().display()),
-            format!("--acme_dir={}", dir.join(format!("gateway-{http}")).display()),
-            "--acme_email=ops@shop.example".to_owned(),
-            "--acme_eab_key_id=shop".to_owned(),
-            format!("--acme_eab_key_file={}", key.display()),
-        ];
+        let mut flags = pebble.flags(&dir);
+        flags.push(format!("--acme_dir={}", dir.join(format!("gateway-{http}")).display()));
         let env = TestEnv::new();
         Gateway::start_at(
             [env.socket(0), here.socket(http), here.socket(https)],

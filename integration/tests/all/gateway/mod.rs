@@ -1,6 +1,6 @@
 //! `tepui gateway`: the operators' port with Admin Router's routes, and ingress.
 
-mod acme;
+pub mod acme;
 mod clients;
 mod ingress;
 mod operators;

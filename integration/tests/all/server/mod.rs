@@ -2,9 +2,11 @@
 //! gets one command with a token.
 
 pub mod authentication;
+mod certificates;
 mod host;
 mod joins;
 mod one_server;
+mod problems;
 mod recovery;
 mod remote;
 pub mod settings;

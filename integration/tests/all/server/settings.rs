@@ -22,11 +22,11 @@ const PORTS: [(u16, &str); 10] = [
 const PORT_OFFSET: u16 = 20_000;
 
 /// A line whose process [`stop`] can find.
-fn stoppable(line: &str) -> String {
+pub fn stoppable(line: &str) -> String {
     format!("echo $$ >pid; exec env {line}")
 }
 
-fn stop(host: &FreshHost) {
+pub fn stop(host: &FreshHost) {
     host.run("kill $(cat pid); while kill -0 $(cat pid); do sleep 0.1; done");
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use model::problems::{Problem, ProblemList, Subject};
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
-pub(super) const LOCAL_PROBLEMS_PATH: &str = "/cluster/server/problems";
+pub(super) const LOCAL_PROBLEMS_PATH: &str = "/cluster/local_problems";
 
 /// A disk is full below both limits, like that of an agent.
 const MIN_FREE_BYTES: u64 = 1_000_000_000;

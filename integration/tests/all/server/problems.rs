@@ -1,0 +1,76 @@
+//! The list of problems, as administrators, team members and Prometheus see it.
+
+use std::collections::BTreeSet;
+
+use integration::CommandOutput;
+use integration::images::busybox;
+use serde_json::Value;
+
+use super::settings::{stop, stoppable};
+use super::site::{Site, Size, start_first_server};
+
+/// The problems in the output of `tepui status --json`, each as `KIND NAME`.
+fn listed(output: &CommandOutput) -> BTreeSet<String> {
+    let status: Value = serde_json::from_str(&output.stdout).unwrap_or_default();
+    let problems = status["problems"].as_array().into_iter().flatten();
+    problems.map(|one| format!("{} {}", one["kind"], one["subject"]["name"]).replace('"', "")).collect()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn problems_of_workloads_and_hosts_are_listed_until_they_are_resolved() {
+    let site = Site::new();
+    let admin = &site.user;
+    let wait_for = |code, expected: &[&str]| {
+        site.wait_for("tepui status --json", |output| {
+            output.code == code && expected.iter().all(|problem| listed(output).contains(*problem))
+        })
+    };
+    let image = admin.path("busybox");
+    busybox().write(&image);
+    let image = image.display();
+    let mut server = site.host(1);
+    let printed = start_first_server(&mut server, &stoppable("tepui server"));
+    let _agent = site.host_with(2, &format!("{} --hostname=h2 --local_image_dirs={image}", printed.agent));
+    admin.run(&printed.login);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    admin.run("tepui team create shop --members=anna");
+    let member = site.host(3);
+    member.run(&format!("tepui login --join={}", admin.run("tepui token create user --name=anna")));
+
+    let create = "tepui app create --mem=32 --wait=false";
+    member.run(&format!("{create} --id=/shop/crash --cpus=0.1 --image=oci:{image} --command='exit 3'"));
+    admin.run(&format!("{create} --id=big --cpus=500 --command='sleep 1000'"));
+    admin.run(&format!("{create} --id=deaf --cpus=0.1 --expose=deaf.example --command='sleep 1000'"));
+    admin.run("tepui job create --name=dump --schedule='0 0 1 1 *' --retries=0 --command='exit 4'");
+    admin.try_run("tepui job run dump");
+    let request = format!("curl -si -H Host:deaf.example {}", server.network.ip);
+    site.wait_for(&request, |output| output.stdout.starts_with("HTTP/1.1 502"));
+    wait_for(0, &["app_down /shop/crash", "app_down /big", "app_unreachable /deaf", "job_failed dump"]);
+    site.wait_for("tepui status --strict", |output| {
+        output.code == 1 && output.stdout.contains("500 requested")
+    });
+    let metrics = site.api(&server, "/cluster/metrics").send().text;
+    assert!(metrics.contains(r#"mesos_tepui_problems{kind="job_failed",severity="warning"} 1"#), "{metrics}");
+    let page = site.api(&server, "/ui/cluster").send().text;
+    assert!(page.contains("connect to its instance") && page.contains("its last run failed"), "{page}");
+    let own = integration::eventually("the member sees her app", || {
+        Some(listed(&member.try_run("tepui status --json").expect(0))).filter(|own| !own.is_empty())
+    });
+    assert!(own.iter().all(|problem| problem.ends_with(" /shop/crash")), "{own:?}");
+
+    admin.run("tepui agents deactivate h2");
+    wait_for(1, &["no_ready_agent "]);
+    admin.run("tepui agents reactivate h2 && tepui job delete dump");
+    admin.run("for app in big deaf shop/crash; do tepui app delete /$app --force || exit; done");
+    site.wait_for("tepui status --strict", |output| output.code == 0);
+
+    stop(&server);
+    server.run("umask 077; echo 'correct horse battery' >passphrase; touch backups");
+    server.start(
+        "tepui server --cluster_port=6055 --backup_dir=backups --backup_passphrase_file=passphrase \
+         --backup_interval=10secs",
+    );
+    wait_for(1, &["host_cut_off h2", "backup_failed h1"]);
+    assert_eq!(listed(&member.try_run("tepui status --json")), BTreeSet::new());
+}
