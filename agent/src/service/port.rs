@@ -71,6 +71,8 @@ pub(super) fn open_api(
     context: AgentContext,
 ) -> Result<OpenedApi, AgentError> {
     let guard = RequestGuard::load(&config.guard)?;
+    let policy = context.policy.clone();
+    guard.authenticator().follow_record(move || Some(policy.now().grants));
     guard.warn_of_listeners(config.ip, config.tls.as_ref());
     let tls = config.tls.clone().map(ServerTls::load).transpose()?;
     let mut link_options = link_options(config)?;

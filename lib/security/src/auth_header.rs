@@ -87,6 +87,18 @@ impl AuthHeader {
         AuthHeader(HotReload::fixed(header).into())
     }
 
+    /// Like [`AuthHeader::of_server`], with the key in a file that may be replaced.
+    pub fn of_server_key(flag: &'static str, path: PathBuf) -> Result<AuthHeader, BadFile> {
+        let read =
+            move |path: &Path| jwt::Key::read(flag, path).map(|key| AuthHeader::of_server(&key).header());
+        HotReload::of_file("server credentials", path, read).map(Arc::new).map(AuthHeader)
+    }
+
+    /// A fixed token; none if it contains characters that are invalid in a header.
+    pub fn bearer(token: &str) -> Option<AuthHeader> {
+        header(&format!("Bearer {token}")).map(|header| AuthHeader(HotReload::fixed(header).into()))
+    }
+
     /// Reads a file with a token.
     pub fn of_token(flag: &'static str, path: PathBuf) -> Result<AuthHeader, BadFile> {
         let hot_reload = HotReload::of_file("client tokens", path, move |path| {
@@ -100,7 +112,9 @@ impl AuthHeader {
 
     /// The current header.
     pub fn header(&self) -> HeaderValue {
-        self.0.now()
+        let header = self.0.now();
+        // The components of a server verify this header with the same file, so it must not lag behind.
+        if header.as_bytes().starts_with(server_call::SCHEME.as_bytes()) { self.0.latest() } else { header }
     }
 
     /// Reloads the file when it changes; never returns.

@@ -1,15 +1,15 @@
 //! Authenticates HTTP requests by the credentials or token in the header `Authorization`, and builds the response 401.
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
-use crate::access::TokenScope;
+use crate::access::{AccessRecord, TokenScope, includes_role};
 use crate::credentials::{CredentialStore, SecretError, read_list};
 use crate::hot_reload::{HotReload, await_optional};
 use crate::jwt::{BadToken, Key};
@@ -21,6 +21,26 @@ pub struct Principal {
     pub value: Option<String>,
     /// Groups and limits of its token, if it has any.
     pub scope: Option<Arc<TokenScope>>,
+}
+
+impl Principal {
+    /// Whether the limits of its token allow everything that those of `earlier` did.
+    pub fn is_as_wide_as(&self, earlier: &Principal) -> bool {
+        match [self, earlier].map(|principal| principal.scope.as_ref()?.limits.as_deref()) {
+            [None, _] => true,
+            [Some(_), None] => false,
+            [Some(now), Some(earlier)] => earlier.iter().all(|(role, path)| includes_role(now, *role, path)),
+        }
+    }
+}
+
+/// Returns a server's current copy of the access record, if it has one.
+struct RecordSource(Box<dyn Fn() -> Option<Arc<AccessRecord>> + Send + Sync>);
+
+impl std::fmt::Debug for RecordSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RecordSource")
+    }
 }
 
 /// Error: authentication failed; 401.
@@ -37,13 +57,14 @@ pub struct Unauthorized {
 pub struct Authenticator {
     logins: Option<Arc<HotReload<Arc<CredentialStore>>>>,
     key: Option<Arc<HotReload<Key>>>,
+    record: Arc<OnceLock<RecordSource>>,
 }
 
 impl Authenticator {
     /// An authenticator that accepts these credentials, and tokens that are signed with this key.
     pub fn new(logins: Option<CredentialStore>, key: Option<Key>) -> Authenticator {
         let logins = logins.map(|logins| HotReload::fixed(Arc::new(logins)).into());
-        Authenticator { logins, key: key.map(|key| HotReload::fixed(key).into()) }
+        Authenticator { logins, key: key.map(|key| HotReload::fixed(key).into()), record: Arc::default() }
     }
 
     /// An authenticator that accepts the credentials in one file, and tokens that are signed with the key in another
@@ -58,9 +79,26 @@ impl Authenticator {
             })
         });
         let key = key.map(|(flag, path)| {
-            HotReload::of_file("token keys", path, move |path| Key::read(flag, path)).map(Arc::new)
+            let files = vec![Key::accepted_file(&path), path.clone()];
+            HotReload::load("token keys", move || files.clone(), move || Key::read(flag, &path)).map(Arc::new)
         });
-        Ok(Authenticator { logins: logins.transpose()?.map(Arc::new), key: key.transpose()? })
+        Ok(Authenticator {
+            logins: logins.transpose()?.map(Arc::new),
+            key: key.transpose()?,
+            record: Arc::default(),
+        })
+    }
+
+    /// Makes this authenticator and its clones apply the revocations in a record. Only the first call has an effect.
+    pub fn follow_record(&self, record: impl Fn() -> Option<Arc<AccessRecord>> + Send + Sync + 'static) {
+        self.record.get_or_init(|| RecordSource(Box::new(record)));
+    }
+
+    /// The same authenticator with the revocations in this record.
+    pub fn with_record(&self, record: Arc<AccessRecord>) -> Authenticator {
+        let copy = Authenticator { record: Arc::default(), ..self.clone() };
+        copy.follow_record(move || Some(record.clone()));
+        copy
     }
 
     /// The same authenticator, with these credentials in place of its own.
@@ -99,18 +137,33 @@ impl Authenticator {
 
     /// When the token of a request expires, in seconds since the epoch; none if it has no token of this cluster.
     pub fn token_expiry(&self, headers: &HeaderMap) -> Option<f64> {
+        self.token_claims(headers)?.get("exp")?.as_f64()
+    }
+
+    /// The id in the token of a request.
+    pub fn token_id(&self, headers: &HeaderMap) -> Option<String> {
+        self.token_claims(headers)?.get("jti")?.as_str().map(str::to_owned)
+    }
+
+    /// The claims in the token of a request, if this cluster has signed it.
+    pub fn token_claims(&self, headers: &HeaderMap) -> Option<serde_json::Map<String, serde_json::Value>> {
         let (_, token) = scheme(headers.get(AUTHORIZATION)?.to_str().ok()?)?;
-        self.token_key()?.claims(token).ok()?.get("exp")?.as_f64()
+        self.token_key()?.claims(token).ok()
     }
 
     /// The name in a valid token of this cluster.
     pub fn token_name(&self, token: &str) -> Option<String> {
-        self.token_key()?.verify(token, now()).ok()?
+        self.check_token(&self.token_key()?, token).ok()?.value
     }
 
     /// The current key of tokens, if there is one.
     pub fn token_key(&self) -> Option<Key> {
         self.key.as_ref().map(|key| key.now())
+    }
+
+    /// The key that is in its file right now.
+    pub(crate) fn latest_token_key(&self) -> Option<Key> {
+        self.key.as_ref().map(|key| key.latest())
     }
 
     /// Authenticates a request.
@@ -123,6 +176,11 @@ impl Authenticator {
             (None, _) => ("Authentication is required", None),
             (Some(one), None) => match self.check(one.to_str().unwrap_or_default()) {
                 Ok(principal) => return Ok(principal),
+                Err(bad @ Some(BadToken::REVOKED)) => ("This login or token was revoked", bad),
+                Err(bad @ Some(BadToken::SUSPENDED)) => (
+                    "This token is suspended, because its maker has lost access; an admin can run `tepui token adopt`",
+                    bad,
+                ),
                 Err(bad_token) => ("The credentials are not valid", bad_token),
             },
             (Some(_), Some(_)) => ("The credentials are not valid", None),
@@ -156,13 +214,27 @@ impl Authenticator {
         self.check(header).is_ok()
     }
 
+    /// The principal of a header with valid credentials or a valid token.
+    pub fn principal(&self, header: &str) -> Option<Principal> {
+        self.check(header).ok()
+    }
+
+    fn check_token(&self, key: &Key, token: &str) -> Result<Principal, BadToken> {
+        let claims = key.current_claims(token, now())?;
+        let principal = Key::principal_of(&claims)?;
+        match self.record.get().and_then(|source| (source.0)()) {
+            Some(record) => record.admit_token(principal, &claims, unix_time().as_secs()),
+            None => Ok(principal),
+        }
+    }
+
     /// Checks the value of a header. The error has the problem of a token, and is none for all other headers.
     fn check(&self, header: &str) -> Result<Principal, Option<BadToken>> {
         match (scheme(header), &self.key) {
             (Some(("basic", login)), _) => {
                 self.check_login(login).map(|name| Principal { value: Some(name), scope: None }).ok_or(None)
             }
-            (Some((_, token)), Some(key)) => key.now().principal(token, now()).map_err(Some),
+            (Some((_, token)), Some(key)) => self.check_token(&key.now(), token).map_err(Some),
             _ => Err(None),
         }
     }
@@ -188,7 +260,11 @@ pub fn split_login(login: &str) -> Option<(String, String)> {
 }
 
 fn now() -> f64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+    unix_time().as_secs_f64()
+}
+
+pub(crate) fn unix_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -74,6 +74,12 @@ impl<T: Clone + Send + Sync + 'static> HotReload<T> {
         self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// The value after a check of its files, for two sides that must switch at the same moment.
+    pub(crate) fn latest(&self) -> T {
+        self.reload(false);
+        self.now()
+    }
+
     /// How often the value was replaced.
     pub(crate) fn reloads(&self) -> u64 {
         self.reloads.load(Ordering::Acquire)
@@ -81,14 +87,13 @@ impl<T: Clone + Send + Sync + 'static> HotReload<T> {
 
     /// Reloads the files if they have changed, or in any case if `force` is set.
     fn reload(&self, force: bool) {
+        // The lock is held until the value is replaced, so that no other caller returns with the old one.
+        let mut known = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         let versions = versions_of((self.files)());
-        {
-            let mut known = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
-            if *known == versions && !force {
-                return;
-            }
-            *known = versions;
+        if *known == versions && !force {
+            return;
         }
+        *known = versions;
         match (self.read)() {
             Ok(new) => {
                 *self.now.write().unwrap_or_else(PoisonError::into_inner) = new;

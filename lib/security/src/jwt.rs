@@ -1,6 +1,7 @@
 //! JSON Web Tokens (RFC 7515, 7519). HMAC-SHA-256 is the only accepted algorithm.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -22,9 +23,12 @@ const LEEWAY: f64 = 5.0;
 /// Header of the tokens that are created here.
 const HEADER: &str = r#"{"alg":"HS256","typ":"JWT"}"#;
 
-/// Key with which tokens are signed.
+/// Key with which tokens are signed. During a rotation it also accepts those of other keys.
 #[derive(Clone, Debug)]
-pub struct Key(hmac::Key);
+pub struct Key {
+    signing: hmac::Key,
+    others: Arc<[hmac::Key]>,
+}
 
 /// Error: a token is invalid. The text is sent as `error_description` (RFC 6750), so it quotes nothing from the token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -32,6 +36,9 @@ pub struct Key(hmac::Key);
 pub struct BadToken(&'static str);
 
 impl BadToken {
+    pub(crate) const REVOKED: BadToken = BadToken("it was revoked");
+    pub(crate) const SUSPENDED: BadToken = BadToken("it is suspended, because its maker has lost access");
+
     /// The error for a token that was made for another purpose.
     pub(crate) fn foreign() -> BadToken {
         BadToken("it was issued for another purpose")
@@ -42,11 +49,42 @@ impl Key {
     /// Reads a key file. Mesos: every byte counts, also a line end.
     pub fn read(flag: &'static str, path: &Path) -> Result<Key, BadFile> {
         let bytes = read_secret(flag, path, "a file with a key")?;
-        Key::new(&bytes).ok_or_else(|| {
+        let mut key = Key::new(&bytes).ok_or_else(|| {
             let why =
                 format!("a key must have at least {MIN_KEY_LENGTH} bytes, but this one has {}", bytes.len());
             BadFile::content(flag, path, why)
-        })
+        })?;
+        let accepted = Key::accepted_file(path);
+        if accepted.exists() {
+            let lines = read_secret(flag, &accepted, "a file with keys")?;
+            let keys =
+                lines.split(|byte| *byte == b'\n').filter_map(|line| hex::decode(line.trim_ascii()).ok());
+            key.others = keys.filter_map(|bytes| Some(Key::new(&bytes)?.signing)).collect();
+        }
+        Ok(key)
+    }
+
+    /// The file beside a key file that lists other accepted keys, one per line in hexadecimal.
+    pub fn accepted_file(path: &Path) -> PathBuf {
+        path.with_added_extension("accepted")
+    }
+
+    /// A public name of the signing key.
+    pub fn id(&self) -> String {
+        key_id(&self.signing)
+    }
+
+    /// The ids of all accepted keys, starting with that of the signing key.
+    pub fn accepted_ids(&self) -> Vec<String> {
+        self.accepted().map(key_id).collect()
+    }
+
+    fn accepted(&self) -> impl Iterator<Item = &hmac::Key> {
+        std::iter::once(&self.signing).chain(self.others.iter())
+    }
+
+    fn has_signed(&self, text: &str, signature: &[u8]) -> bool {
+        self.accepted().any(|key| hmac::verify(key, text.as_bytes(), signature).is_ok())
     }
 
     /// Writes a random key to a file, unless the file exists.
@@ -56,7 +94,8 @@ impl Key {
 
     /// Creates a key; none if it is too short.
     pub fn new(bytes: &[u8]) -> Option<Key> {
-        (bytes.len() >= MIN_KEY_LENGTH).then(|| Key(hmac::Key::new(hmac::HMAC_SHA256, bytes)))
+        (bytes.len() >= MIN_KEY_LENGTH)
+            .then(|| Key { signing: hmac::Key::new(hmac::HMAC_SHA256, bytes), others: Arc::default() })
     }
 
     /// Verifies a token at a time given in seconds since the epoch, and returns its principal. Mesos: a token may have
@@ -73,13 +112,17 @@ impl Key {
     /// # Errors
     /// The token is invalid.
     pub fn principal(&self, token: &str, now: f64) -> Result<Principal, BadToken> {
-        let claims = self.current_claims(token, now)?;
+        Key::principal_of(&self.current_claims(token, now)?)
+    }
+
+    /// The principal in verified claims.
+    pub(crate) fn principal_of(claims: &Map<String, Value>) -> Result<Principal, BadToken> {
         let value = match claims.get("sub") {
             None => None,
             Some(Value::String(name)) if !name.is_empty() && name != SERVER_PRINCIPAL => Some(name.clone()),
             Some(_) => return Err(BadToken("'sub' is not a valid principal")),
         };
-        let scope = TokenScope::of_claims(&claims)
+        let scope = TokenScope::of_claims(claims)
             .map_err(|_| BadToken("'access' is not a list of roles and paths"))?;
         Ok(Principal { value, scope })
     }
@@ -91,6 +134,7 @@ impl Key {
             _ => unreachable!("a scope is a JSON object"),
         };
         claims.extend([("sub".to_owned(), name.into()), ("exp".to_owned(), end.into())]);
+        claims.insert("iat".to_owned(), crate::authenticator::unix_time().as_secs().into());
         self.sign(&claims)
     }
 
@@ -118,8 +162,9 @@ impl Key {
         check_header(&object(header)?)?;
         let signature =
             URL_SAFE_NO_PAD.decode(signature).map_err(|_| BadToken("a part is not valid base64url"))?;
-        hmac::verify(&self.0, signed.as_bytes(), &signature)
-            .map_err(|_| BadToken("the signature is wrong"))?;
+        if !self.has_signed(signed, &signature) {
+            return Err(BadToken("the signature is wrong"));
+        }
         // The claims are parsed only after the signature was verified.
         object(claims)
     }
@@ -134,13 +179,24 @@ impl Key {
 
     /// The HMAC of a text, in base64url.
     pub(crate) fn mac(&self, text: &str) -> String {
-        URL_SAFE_NO_PAD.encode(hmac::sign(&self.0, text.as_bytes()))
+        URL_SAFE_NO_PAD.encode(hmac::sign(&self.signing, text.as_bytes()))
     }
 
     /// Compares in constant time.
     pub(crate) fn is_mac_of(&self, text: &str, mac: &str) -> bool {
-        URL_SAFE_NO_PAD.decode(mac).is_ok_and(|mac| hmac::verify(&self.0, text.as_bytes(), &mac).is_ok())
+        URL_SAFE_NO_PAD.decode(mac).is_ok_and(|mac| self.has_signed(text, &mac))
     }
+}
+
+fn key_id(key: &hmac::Key) -> String {
+    hex::encode(&hmac::sign(key, b"tepui key id").as_ref()[..4])
+}
+
+/// The claims of a token without any verification, for the client that holds it.
+pub fn unverified_claims(token: &str) -> Option<Map<String, Value>> {
+    let parts: Vec<&str> = token.split('.').collect();
+    let [_, claims, _] = parts[..] else { return None };
+    object(claims).ok()
 }
 
 fn object(part: &str) -> Result<Map<String, Value>, BadToken> {

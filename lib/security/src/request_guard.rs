@@ -241,7 +241,7 @@ impl RequestGuard {
         let realm = realm.filter(|realm| self.realms.contains(realm));
         self.check_site(request, realm.is_some(), same)?;
         let Some(realm) = realm else { return Ok(None) };
-        if server_call::is_valid(request, || self.authenticator.token_key()) {
+        if server_call::is_valid(request, || self.authenticator.latest_token_key()) {
             return Ok(Some(Principal { value: Some(SERVER_PRINCIPAL.to_owned()), scope: None }));
         }
         let principal = self.authenticator.authenticate(realm, request.headers());

@@ -10,7 +10,7 @@ use http::header::AUTHORIZATION;
 use crate::TlsPeer;
 use crate::jwt::Key;
 
-const SCHEME: &str = "Server ";
+pub(crate) const SCHEME: &str = "Server ";
 /// The signed text. It has no dot, unlike the signed part of every JWT.
 const PURPOSE: &str = "tepui server call";
 

@@ -171,6 +171,9 @@ impl HttpServer {
     ) -> Result<HttpServer, ServerError> {
         let tls = settings.tls.clone().map(ServerTls::load).transpose()?;
         let guard = Arc::new(RequestGuard::load(&settings.guard)?);
+        let policy = Arc::new(policy);
+        let current = policy.clone();
+        guard.authenticator().follow_record(move || Some(current().grants));
         guard.warn_of_listeners(settings.ip, settings.tls.as_ref());
         let refused = |source| ServerError::Listen { address: (settings.ip, settings.port).into(), source };
         let listener = server::listen(settings.ip, settings.port).map_err(refused)?;
@@ -186,7 +189,7 @@ impl HttpServer {
             bodies: RequestBodies(Arc::new(BodyReader::new(settings.largest_body))),
             budget: ResponseBudget::default(),
             limits: ClientLimits::new(settings.rate_limits),
-            policy: Box::new(policy),
+            policy,
             audit: AuditLog::open(&settings.audit)?,
         });
         let (end, ended) = oneshot::channel();
@@ -233,7 +236,7 @@ struct App {
     bodies: RequestBodies,
     budget: ResponseBudget,
     limits: ClientLimits,
-    policy: Box<dyn Fn() -> AccessPolicy + Send + Sync>,
+    policy: Arc<dyn Fn() -> AccessPolicy + Send + Sync>,
     audit: AuditLog,
 }
 

@@ -1,15 +1,14 @@
-//! `/access`: lists and changes grants, explains decisions, and makes tokens.
+//! `/access`: lists and changes grants, and explains decisions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use http::{Method, StatusCode};
+use http::Method;
 use security::Caller;
 use security::access::{
-    AccessChange, AccessPolicy, AccessRecord, Action, Decision, Grant, Grants, Object, Path, PathPolicy,
-    Role, Subject, TokenScope, Who, allows,
+    AccessChange, AccessPolicy, AccessRecord, Action, Decision, Grants, Object, Path, PathPolicy, Role,
+    Subject, TokenChange, TokenScope, Who, allows,
 };
-use serde::Deserialize;
 use serde_json::{Value, json};
 use serving::refusals;
 use serving::server::ConnectionHandle;
@@ -24,8 +23,6 @@ use crate::logic::{GrantsRequest, OperatorAction};
 
 /// Time after which a request that waits for a change gets the unchanged grants.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum lifetime of a token: ten years.
-const MAX_VALID_SECS: u64 = 3650 * 24 * 3600;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AccessPage {
@@ -35,16 +32,6 @@ pub enum AccessPage {
     May,
     Teams,
     Tokens,
-}
-
-/// Body of `POST /access/tokens`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TokenRequest {
-    name: Who,
-    role: Role,
-    path: Path,
-    valid_seconds: u64,
 }
 
 pub async fn handle(
@@ -90,24 +77,15 @@ pub async fn handle(
             json!(visible(&api.policy(), &caller))
         }
         AccessPage::May if is_read(&method) => may(&api.policy(), &caller, &query)?,
-        AccessPage::Tokens if method == Method::POST => {
-            let example = r#"{"name": "ci", "role": "edit", "path": "/shop", "valid_seconds": 86400}"#;
-            let own_expiry = api.guard.authenticator().token_expiry(request.headers());
-            make_token(api, api.read_json(request, example).await?, &caller, own_expiry).await?
-        }
+        AccessPage::Tokens => super::tokens::handle(api, request, &caller).await?,
         AccessPage::Grants => return Err(not_allowed(&method, "GET, POST")),
         AccessPage::May => return Err(not_allowed(&method, "GET")),
-        AccessPage::Teams | AccessPage::Tokens => return Err(not_allowed(&method, "POST")),
+        AccessPage::Teams => return Err(not_allowed(&method, "POST")),
     };
     Ok(json_response(&answer))
 }
 
-async fn apply(api: &Api, change: AccessChange, force: bool, caller: &Caller) -> Result<(), ErrorResponse> {
-    let logins = api.guard.authenticator().principals();
-    submit(api, GrantsRequest { change, logins, force, team: None }, caller).await
-}
-
-async fn submit(api: &Api, request: GrantsRequest, caller: &Caller) -> Result<(), ErrorResponse> {
+async fn submit(api: &Api, mut request: GrantsRequest, caller: &Caller) -> Result<(), ErrorResponse> {
     serving::audit::set_target([match &request.change {
         AccessChange::Grant(grant) => format!("grant {grant}"),
         AccessChange::Revoke { who, path } => format!("revoke {who} {path}"),
@@ -115,7 +93,11 @@ async fn submit(api: &Api, request: GrantsRequest, caller: &Caller) -> Result<()
         AccessChange::Policy { path, policy } => format!("policy {path}: {}", json!(policy)),
         AccessChange::Unrestricted { path } => format!("policy {path}: unrestricted"),
         AccessChange::RemoveUser { name } => format!("remove user {name}"),
+        AccessChange::Token { .. } => "change tokens".to_owned(),
     }]);
+    if let AccessChange::RemoveUser { name } = &request.change {
+        request.change = TokenChange::RemoveUser { name: name.clone() }.at(super::tokens::now(api));
+    }
     operator::operate(api, OperatorAction::Grants(request.into()), caller.clone()).await.map(drop)
 }
 
@@ -141,6 +123,9 @@ fn copy(api: &Api, caller: &Caller) -> Result<AccessRecord, ErrorResponse> {
         let mut open = AccessRecord::without_policies(grants);
         open.policies.clone_from(&policy.grants.policies);
         open.team_records.clone_from(&policy.grants.team_records);
+        if !api.guard.protects(READONLY) {
+            open.tokens.clone_from(&policy.grants.tokens);
+        }
         return Ok(open);
     }
     let allowed = policy.require(&caller.subject(), Action::ViewGrants, &Object::cluster());
@@ -152,6 +137,7 @@ fn copy(api: &Api, caller: &Caller) -> Result<AccessRecord, ErrorResponse> {
 fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
     let rights = policy.rights(caller.subject());
     let mut grants = (*policy.grants).clone();
+    grants.tokens = Default::default();
     if !rights.may(Action::ViewGrants, &Object::cluster()) {
         let Grants { rows, teams, .. } = &mut grants.grants;
         rows.retain(|row| rights.may(Action::ViewGrants, &Object::at(row.path.clone())));
@@ -227,62 +213,4 @@ fn parse_action(name: &str) -> Result<Action, String> {
         let name: String = name.escape_debug().take(100).collect();
         format!("'{name}' is neither a role (view, edit, admin) nor an action{}", hint.unwrap_or_default())
     })
-}
-
-/// Grants a role to a name, and returns a token for the name that is limited to this role. `own_expiry` is that of the
-/// caller's token, if it has used one.
-async fn make_token(
-    api: &Api,
-    request: TokenRequest,
-    caller: &Caller,
-    own_expiry: Option<f64>,
-) -> Result<Value, ErrorResponse> {
-    let TokenRequest { name: who, role, path, valid_seconds } = request;
-    serving::audit::set_target([format!("{who} {role} {path}")]);
-    let policy = api.policy();
-    let author = caller.subject();
-    let authenticator = api.guard.authenticator();
-    policy.require(&author, Action::ChangeGrants, &Object::at(path.clone()))?;
-    let Who::Name(name) = &who else {
-        return Err(bad_request("A token must belong to a single name, not to a team or everyone"));
-    };
-    if !(1..=MAX_VALID_SECS).contains(&valid_seconds) {
-        return Err(bad_request("A token is valid for one second to 3650 days"));
-    }
-    let conflict = |why: String| ErrorResponse::new(StatusCode::CONFLICT, &why);
-    let key = authenticator.token_key();
-    let key = key.ok_or_else(|| {
-        conflict("This master has no key for tokens; start it with --jwt_secret_key".into())
-    })?;
-    // The token must not act in the name of another person or framework.
-    let mut holds = policy.grants.rows.iter().filter(|row| row.who == who).map(|row| row.path.clone());
-    // Teams and the ACL file give rights beyond a path, and single sign-on names people by their address.
-    let is_global = policy.grants.teams.values().any(|members| members.contains(name))
-        || policy.acls.as_ref().is_some_and(|acls| acls.has_principal(name))
-        || name.contains('@');
-    let is_foreign = |path| !policy.may(&author, Action::ChangeGrants, &Object::at(path));
-    if authenticator.principals().contains(name)
-        || holds.any(is_foreign)
-        || is_global && is_foreign(Path::root())
-    {
-        return Err(conflict(format!(
-            "The name '{name}' is in use by others; give the token a name of its own"
-        )));
-    }
-    let scope = TokenScope { groups: Vec::new(), limits: Some(vec![(role, path.clone())]) };
-    let now = u64::try_from(api.handle.clock().now().micros() / 1_000_000).unwrap_or_default();
-    let own_left = own_expiry.map(|end| {
-        (Duration::try_from_secs_f64(end).map_or(u64::MAX, |end| end.as_secs())).saturating_sub(now)
-    });
-    if let Some(left) = own_left.filter(|left| valid_seconds > *left) {
-        let why = format!(
-            "A token can't outlive the token that creates it, which expires in {left} seconds. Give a shorter --valid, \
-             or authenticate with --credential"
-        );
-        return Err(ErrorResponse::new(StatusCode::FORBIDDEN, &why));
-    }
-    let token = key.issue(name, &scope, now + valid_seconds);
-    let name = name.clone();
-    apply(api, AccessChange::Grant(Grant { who, role, path }), false, caller).await?;
-    Ok(json!({ "name": name, "token": token, "expires": now + valid_seconds }))
 }

@@ -142,6 +142,7 @@ impl Api {
         route: Route,
         method: &Method,
         uri: &Uri,
+        headers: &http::HeaderMap,
         caller: &Caller,
     ) -> Result<(), ErrorResponse> {
         let check = route.check(method, uri);
@@ -149,13 +150,21 @@ impl Api {
             return Ok(());
         }
         let is_leading = *self.leading.borrow();
+        let mut subject = caller.subject();
         let policy = if !is_leading && matches!(route, Route::Process(_) | Route::Prometheus | Route::Audit) {
-            self.standby_grants.policy(&self.about.config, &self.guard).await
+            let policy = self.standby_grants.policy(&self.about.config, &self.guard).await;
+            if self.guard.optional_principal(headers).is_some() {
+                let current = self.guard.authenticator().with_record(policy.grants.clone());
+                let principal =
+                    current.authenticate(READONLY, headers).map_err(security::AccessError::Unauthorized);
+                subject.scope = principal.map_err(refusals::unauthenticated)?.scope;
+            }
+            policy
         } else {
             self.need_leader(uri)?;
             self.policy()
         };
-        let admitted = policy.admit(&caller.subject(), check, route.endpoint());
+        let admitted = policy.admit(&subject, check, route.endpoint());
         admitted.map_err(|denied| refusals::refusal(&self.guard, &denied, route.realm().unwrap_or(READONLY)))
     }
 

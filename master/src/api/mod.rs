@@ -32,6 +32,7 @@ mod secrets;
 mod state_writer;
 mod stream;
 mod teams;
+mod tokens;
 mod vips;
 mod volumes;
 
@@ -126,6 +127,12 @@ impl Api {
         guard: Arc<RequestGuard>,
     ) -> Result<Api, AuditError> {
         let responses = ResponseBudget::default();
+        let policy = handle.policy().subscribe();
+        let is_leading = leading.clone();
+        // A standby's record is outdated. It checks the few requests that it answers in `check_route`.
+        guard
+            .authenticator()
+            .follow_record(move || (*is_leading.borrow()).then(|| policy.borrow().grants.clone()));
         Ok(Api {
             audit: AuditLog::open(&about.config.audit)?,
             limits: ClientLimits::new(about.config.http_rate_limits),
@@ -206,7 +213,7 @@ impl Api {
             NoRoute::Unknown => ErrorResponse::new(StatusCode::NOT_FOUND, "404 Not Found."),
             none => none.into(),
         })?;
-        self.check_route(route, request.method(), request.uri(), &caller).await?;
+        self.check_route(route, request.method(), request.uri(), request.headers(), &caller).await?;
         if route.adds_records(request.method()) {
             serving::full_disk::require_room()?;
         }

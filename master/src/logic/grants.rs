@@ -142,8 +142,8 @@ fn changed(
         return Err(CallError::Conflict("The team has been deleted".to_owned()));
     }
     let mut draft = AccessRecord::clone(&before.grants);
-    let networks = match &request.change {
-        AccessChange::Grant(grant) if draft.needs_policy(grant) => {
+    let networks = match &request.change.grant() {
+        Some(grant) if draft.needs_policy(grant) => {
             super::teams::restrict::restrict(state, &mut draft, grant)?
         }
         _ => Vec::new(),
@@ -154,8 +154,7 @@ fn changed(
     if let AccessChange::Policy { policy: Some(policy), .. } = &request.change {
         policy.role.iter().try_for_each(|role| check_role(state, role))?;
     }
-    let is_loss =
-        !matches!(request.change, AccessChange::Grant(_)) || before.grants.rows.len() == after.rows.len();
+    let is_loss = request.change.grant().is_none() || before.grants.rows.len() == after.rows.len();
     if is_loss && !request.force {
         check_frameworks(state, &before, &after)?;
     }

@@ -12,8 +12,9 @@ use tokio::sync::Mutex;
 use super::registry_grants;
 use crate::config::{Config, RegistryBackend};
 
-/// Time for which the result of a reading is used.
-const MAX_AGE: Duration = Duration::from_secs(10);
+/// Time for which the result of a reading is used. It delays revocations.
+const MAX_AGE: Duration = Duration::from_secs(3);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the session and the reading together.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -51,7 +52,7 @@ impl StandbyGrants {
 }
 
 async fn read(url: &ZooKeeperUrl) -> Option<AccessRecord> {
-    let session = Session::open(url, MAX_AGE).await.ok()?;
+    let session = Session::open(url, SESSION_TIMEOUT).await.ok()?;
     let read = registry_grants::read(session).await;
     read.inspect_err(|error| tracing::warn!("can't read the grants: {}", model::error_chain(error))).ok()
 }

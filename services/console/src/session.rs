@@ -97,7 +97,12 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
         let headers = parts.headers.clone();
         let uri = parts.uri.clone();
         let logins = match headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok()) {
-            Some(header) => SessionCredentials::for_all_servers(header, ""),
+            Some(header) => {
+                // A gateway has its own sessions, and names their user.
+                let caller = parts.extensions.get::<security::Caller>();
+                let name = caller.and_then(|caller| caller.principal.as_deref());
+                SessionCredentials::for_all_servers(header, name.unwrap_or_default())
+            }
             None => {
                 let login = console.sessions.login(&headers, connection.peer().ip());
                 login.and_then(|login| serde_json::from_slice(&login).ok()).unwrap_or_default()

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::record::MAX_RECORD;
 use super::{
-    AccessChange, AccessPolicy, AccessRecord, Action, Denied, Grant, Object, Path, Role, Subject, Who,
+    AccessChange, AccessPolicy, AccessRecord, Action, Denied, Grant, Object, Path, Role, Subject,
+    TokenChange, Who,
 };
 
 /// Maximum size of the grants and members of a top-level path in bytes: about 300 grants.
@@ -17,6 +18,12 @@ impl AccessPolicy {
     pub fn require_change(&self, author: &Subject, change: &AccessChange) -> Result<(), Denied> {
         match change {
             AccessChange::Team { name, .. } => self.require_team_admin(author, name),
+            // These depend on the client's own token, so the master's API has checked them.
+            AccessChange::Token { change, .. }
+                if matches!(**change, TokenChange::Revoke { .. } | TokenChange::Adopt { .. }) =>
+            {
+                Ok(())
+            }
             _ => self.require(author, Action::ChangeGrants, &Object::at(change.path())),
         }
     }

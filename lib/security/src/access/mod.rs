@@ -20,6 +20,7 @@ mod team_paths;
 mod teams;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod unrestricted;
 mod workload;
 
@@ -34,6 +35,10 @@ pub use rights::Rights;
 pub use subject::{SERVER_PRINCIPAL, Subject, TokenScope};
 pub use team_change::{TeamChange, TeamSettings};
 pub use teams::{TeamId, TeamRecord};
+pub(crate) use tokens::includes_role;
+pub use tokens::{
+    Invitation, IssuedKind, IssuedToken, Lapse, Maker, Origin, Redemption, TokenChange, Tokens,
+};
 pub use workload::{ForeignNetwork, PathPolicy, Restrictions, Rule, Violation, WorkloadPolicy, WrongRole};
 
 /// Header of a response 401 or 403 with its reason, where the body has Mesos' text.

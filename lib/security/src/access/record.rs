@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Grant, Grants, Path, Subject, TeamRecord, Who, WorkloadPolicy};
+use super::{Change, Grant, Grants, Path, Subject, TeamRecord, TokenChange, Tokens, Who, WorkloadPolicy};
 
 /// Maximum size of the record as JSON, in bytes. Each agent gets a copy at each change.
 pub(super) const MAX_RECORD: usize = 512 << 10;
@@ -31,6 +31,9 @@ pub struct AccessRecord {
     /// Outsiders whom the admin of a top-level path has let edit it; see [`AccessRecord::default_paths`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub guests: BTreeSet<(Who, Path)>,
+    /// Logins, CI tokens and revocations.
+    #[serde(default, skip_serializing_if = "Tokens::is_empty")]
+    pub tokens: Tokens,
 }
 
 /// A change of the record; the body of `POST /access`.
@@ -62,9 +65,21 @@ pub enum AccessChange {
     /// Removes a user's grants and memberships, if there are any.
     #[serde(rename = "remove_user")]
     RemoveUser { name: String },
+    /// Changes the tokens at `now`, in seconds since 1970. Clients can't send it.
+    #[serde(skip_deserializing)]
+    Token { change: Box<TokenChange>, now: u64 },
 }
 
 impl AccessChange {
+    /// The grant that the change makes, if any.
+    pub fn grant(&self) -> Option<Grant> {
+        match self {
+            AccessChange::Grant(grant) => Some(grant.clone()),
+            AccessChange::Token { change, .. } => change.grant(),
+            _ => None,
+        }
+    }
+
     /// The path whose admins may always make the change. Those of a team may also change its members.
     pub fn path(&self) -> Path {
         match self {
@@ -73,6 +88,7 @@ impl AccessChange {
             | AccessChange::Policy { .. }
             | AccessChange::Unrestricted { .. }
             | AccessChange::RemoveUser { .. } => Path::root(),
+            AccessChange::Token { change, .. } => change.grant().map_or_else(Path::root, |grant| grant.path),
         }
     }
 }
@@ -178,6 +194,7 @@ impl AccessRecord {
             }
             AccessChange::Unrestricted { path } => self.exempt(path)?,
             AccessChange::RemoveUser { name } => self.remove_user(name),
+            AccessChange::Token { change, now } => self.change_tokens(change, *now)?,
         }
         Ok(())
     }
@@ -192,8 +209,10 @@ impl AccessRecord {
         new.version = self.version + 1;
         let is_delegated = !self.has_admin(author, &[]);
         new.update_guests(self, is_delegated);
-        let bytes = new.to_json().len();
-        if bytes > MAX_RECORD && bytes > self.to_json().len() {
+        new.update_tokens(self);
+        // Tokens have their own limit, so that a full record never prevents a revocation.
+        let bytes = new.to_json().len() - new.tokens.bytes();
+        if bytes > MAX_RECORD && bytes > self.to_json().len() - self.tokens.bytes() {
             let most = MAX_RECORD >> 10;
             return Err(format!(
                 "Grants, teams and policies would exceed {most} KiB; grant roles to teams, or at parent \

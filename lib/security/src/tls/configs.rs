@@ -90,7 +90,14 @@ pub(super) fn client(settings: &TlsSettings) -> Result<Arc<ClientConfig>, TlsErr
             "--ssl_enabled needs --ssl_ca_file or --ssl_ca_dir, to verify the certificates of servers",
         ));
     }
-    let authorities = Arc::new(pem::authorities(settings)?);
+    client_trusting(pem::authorities(settings)?.into(), settings)
+}
+
+/// Creates the configuration of a client with these CAs instead of those in its settings.
+pub(super) fn client_trusting(
+    authorities: Arc<rustls::RootCertStore>,
+    settings: &TlsSettings,
+) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier = WebPkiServerVerifier::builder_with_provider(authorities.clone(), provider()).build();
     let verifier =
         verifier.map_err(|_| TlsError::Missing("--ssl_ca_file contains no usable CA certificate"))?;

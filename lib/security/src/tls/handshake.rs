@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rustls::pki_types::ServerName;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{Acceptor, ResolvesServerCert};
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ServerConfig};
@@ -204,6 +205,18 @@ impl ClientTls {
     /// A client that connects only to hosts that run `tepui server`, under any name or address.
     pub fn for_any_server(settings: TlsSettings) -> Result<ClientTls, TlsError> {
         ClientTls::load(TlsSettings { master_names: vec![SERVER_URI.to_owned()], ..settings })
+    }
+
+    /// Like [`ClientTls::for_any_server`], with CA certificates in PEM instead of a file.
+    pub fn for_any_server_of(ca: &str) -> Result<ClientTls, TlsError> {
+        let mut authorities = rustls::RootCertStore::empty();
+        authorities.add_parsable_certificates(CertificateDer::pem_slice_iter(ca.as_bytes()).flatten());
+        let settings = TlsSettings { master_names: vec![SERVER_URI.to_owned()], ..TlsSettings::default() };
+        let config = configs::client_trusting(authorities.into(), &settings)?;
+        Ok(ClientTls {
+            hot_reload: HotReload::fixed(config).into(),
+            master_names: settings.master_names.into(),
+        })
     }
 
     /// TLS that accepts every certificate. It protects from listeners, but a third server may pretend to be the right one, so

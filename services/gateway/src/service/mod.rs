@@ -88,6 +88,8 @@ impl Gateway {
             None => Masters::detected(&config.master),
         };
         let grants = GrantsCopy::default();
+        let copy = grants.clone();
+        guard.authenticator().follow_record(move || Some(copy.current_access_policy().ok()?.grants));
         let mut relay = None;
         if let Masters::Detected { leader, .. } = &masters {
             relay = Some(ChallengeRelay { client: config.client.clone(), leader: leader.clone() });

@@ -1,0 +1,288 @@
+//! Issues and revokes tracked tokens.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Cutoff, Invitation, IssuedKind, IssuedToken, MICROS, Maker, Tokens, includes_role};
+use crate::access::{AccessChange, AccessRecord, Grant, Path, Role, Subject, Who};
+
+/// Lifetime of a login in seconds. Its row is kept for as long again, since join tokens may refer to it.
+const LOGIN_LIFETIME: u64 = 365 * 86_400;
+/// Maximum size of all tokens as JSON, in bytes: about 2,000.
+const MAX_BYTES: usize = 384 << 10;
+/// The rest is reserved for admins of the cluster.
+const MAX_DELEGATED_BYTES: usize = MAX_BYTES / 4 * 3;
+/// Maximum size of the tokens of one top-level path: about 100.
+const MAX_TEAM_BYTES: usize = 20 << 10;
+/// Number of names per top-level path whose loss of a role is remembered.
+const MAX_DEMOTIONS: usize = 64;
+
+/// An invitation that its holder has presented to a server.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Redemption {
+    /// The id of the login, which is the same for each attempt.
+    pub id: String,
+    pub invitation: Invitation,
+    /// Whether the invitation is spent, so that only its existing login may be returned.
+    pub is_repeated: bool,
+}
+
+/// A change of the tokens. The master's API creates it after it has authorized the client.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TokenChange {
+    Redeem(Redemption),
+    /// Makes a grant, and a CI token that is limited to it.
+    Create {
+        id: String,
+        grant: Grant,
+        until: u64,
+        maker: Option<Maker>,
+        key: String,
+    },
+    Revoke {
+        id: String,
+    },
+    /// Revokes all logins, tokens and invitations of a name, tracked or not.
+    RevokeUser {
+        name: String,
+    },
+    /// The same, and removes its grants and memberships.
+    RemoveUser {
+        name: String,
+    },
+    /// Gives a CI token another maker.
+    Adopt {
+        id: String,
+        maker: Option<Maker>,
+    },
+    /// Revokes all tokens from before a restore, except for this one.
+    RevokeRestored {
+        except: Option<String>,
+    },
+    KeepRestored,
+}
+
+impl TokenChange {
+    /// This change at `now`, in seconds since 1970.
+    pub fn at(self, now: u64) -> AccessChange {
+        AccessChange::Token { change: Box::new(self), now }
+    }
+
+    /// The grant that it makes.
+    pub fn grant(&self) -> Option<Grant> {
+        match self {
+            TokenChange::Redeem(redemption) => redemption.invitation.grant(),
+            TokenChange::Create { grant, .. } => Some(grant.clone()),
+            _ => None,
+        }
+    }
+}
+
+fn json_size(value: &impl Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |json| json.len())
+}
+
+impl Tokens {
+    /// Adopts the revocations in an agent's copy from before a restore. Returns whether anything has changed.
+    pub fn adopt_revocations(&mut self, copy: &Tokens) -> bool {
+        let Some(restored) = self.restored else { return false };
+        let before = self.clone();
+        self.issued.retain(|id, token| {
+            token.serial > restored || !copy.has_seen(token.serial) || copy.issued.contains_key(id)
+        });
+        // Versions start over at a restore, and an agent must not revoke what is issued after it.
+        let adopted = |cutoff: &Cutoff| Cutoff { time: cutoff.time.min(restored / MICROS), version: 0 };
+        if self.bytes() + json_size(&copy.cutoffs) <= MAX_BYTES {
+            for (name, cutoff) in &copy.cutoffs {
+                let own = self.cutoffs.entry(name.clone()).or_insert_with(|| adopted(cutoff));
+                own.time = own.time.max(adopted(cutoff).time);
+            }
+        }
+        *self != before
+    }
+
+    /// Their size in the record.
+    pub(in crate::access) fn bytes(&self) -> usize {
+        if self.is_empty() { 0 } else { json_size(self) }
+    }
+
+    fn drop_expired(&mut self, now: u64) {
+        let used: BTreeSet<String> =
+            self.current(now).filter_map(|(_, token)| token.limiting_maker()?.via.clone()).collect();
+        self.issued.retain(|id, token| match token.kind {
+            IssuedKind::Login => now < token.until.saturating_add(LOGIN_LIFETIME) || used.contains(id),
+            IssuedKind::Ci => now < token.until,
+        });
+    }
+}
+
+impl AccessRecord {
+    pub(in crate::access) fn change_tokens(&mut self, change: &TokenChange, now: u64) -> Result<(), String> {
+        self.tokens.drop_expired(now);
+        match change.clone() {
+            TokenChange::Redeem(redemption) => self.redeem(redemption, now)?,
+            TokenChange::Create { id, grant, until, maker, key } => {
+                let name = grant.who.to_string();
+                let limit = Some((grant.role, grant.path.clone()));
+                let token = IssuedToken {
+                    kind: IssuedKind::Ci,
+                    name,
+                    serial: 0,
+                    until,
+                    limit,
+                    maker,
+                    key: Some(key),
+                };
+                self.issue(&id, token, Some(grant), now)?;
+                self.require_backing(&id, now)?;
+            }
+            TokenChange::Revoke { id } => drop(self.tokens.issued.remove(&id)),
+            TokenChange::RevokeUser { name } => self.revoke_user(name, now)?,
+            TokenChange::RemoveUser { name } => {
+                self.remove_user(&name);
+                self.revoke_user(name, now)?;
+            }
+            TokenChange::Adopt { id, maker } => {
+                let token = self.tokens.issued.get_mut(&id).filter(|token| token.kind == IssuedKind::Ci);
+                token.ok_or("A login doesn't depend on its inviter, so it can't be taken over")?.maker =
+                    maker;
+                self.require_backing(&id, now)?;
+            }
+            TokenChange::RevokeRestored { except } => {
+                let restored =
+                    self.tokens.restored.take().ok_or("No tokens of a restore await a decision")?;
+                self.tokens.issued.retain(|id, token| token.serial > restored || except.as_ref() == Some(id));
+                self.tokens.common_cutoff = Some(Cutoff { time: restored / MICROS, version: self.version });
+            }
+            TokenChange::KeepRestored => self.tokens.restored = None,
+        }
+        Ok(())
+    }
+
+    fn revoke_user(&mut self, name: String, now: u64) -> Result<(), String> {
+        if !matches!(name.parse::<Who>()?, Who::Name(_)) {
+            return Err(format!("{name} is not the name of a user"));
+        }
+        self.tokens.issued.retain(|_, token| token.name != name);
+        let cutoff = Cutoff { time: now, version: self.version };
+        self.tokens.cutoffs.insert(name, cutoff);
+        Ok(())
+    }
+
+    /// Refuses a CI token that would be suspended at once, such as one in a cycle of makers.
+    fn require_backing(&self, id: &str, now: u64) -> Result<(), String> {
+        match self.tokens.get(id).and_then(|token| self.limits_of(token, now)) {
+            Some(limits) if limits.is_empty() => {
+                Err("These credentials can't back this token; use the login of an admin".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn redeem(&mut self, redemption: Redemption, now: u64) -> Result<(), String> {
+        let Redemption { id, invitation, is_repeated } = redemption;
+        if self.tokens.issued.contains_key(&id) {
+            return Ok(());
+        }
+        if is_repeated {
+            return Err("the join token is used up, and its login was revoked".to_owned());
+        }
+        let limit = self
+            .check_invitation(&invitation, now)
+            .map_err(|lapse| format!("the join token is no longer valid: {lapse}; ask for a new one"))?;
+        let grant = invitation.grant();
+        let token = IssuedToken {
+            kind: IssuedKind::Login,
+            name: invitation.name,
+            serial: 0,
+            until: now + LOGIN_LIFETIME,
+            limit,
+            maker: invitation.origin.maker,
+            key: None,
+        };
+        self.issue(&id, token, grant, now)
+    }
+
+    /// Adds a token under the next serial, and makes its grant.
+    fn issue(
+        &mut self,
+        id: &str,
+        mut token: IssuedToken,
+        grant: Option<Grant>,
+        now: u64,
+    ) -> Result<(), String> {
+        if let Some(grant) = grant {
+            // The new grant must not revive the tokens of a name that had lost all its roles.
+            if self.granted_roles(&Subject::named(&token.name)).is_empty() {
+                self.tokens.issued.retain(|_, earlier| earlier.name != token.name);
+            }
+            self.apply(&AccessChange::Grant(grant))?;
+        }
+        self.check_room(&token, now)?;
+        let serials = self.tokens.serials;
+        token.serial = (now * MICROS).max(serials.map_or(0, |(_, last)| last + 1));
+        self.tokens.serials = Some((serials.map_or(token.serial, |(first, _)| first), token.serial));
+        self.tokens.issued.insert(id.to_owned(), token);
+        Ok(())
+    }
+
+    fn check_room(&self, new: &IssuedToken, now: u64) -> Result<(), String> {
+        let is_admin =
+            |maker: &Maker| includes_role(&self.maker_roles(maker, now), Role::Admin, &Path::root());
+        let is_delegated = !new.maker.as_ref().is_none_or(is_admin);
+        let path = new.path().top_level();
+        let of_team = self.tokens.current(now).filter(|(_, token)| path.covers(&token.path()));
+        let remedy = "revoke some with `tepui token revoke`";
+        if is_delegated && of_team.map(|row| json_size(&row)).sum::<usize>() > MAX_TEAM_BYTES {
+            return Err(format!("{path} has reached a team's limit of logins and tokens; {remedy}"));
+        }
+        if self.tokens.bytes() > if is_delegated { MAX_DELEGATED_BYTES } else { MAX_BYTES } {
+            return Err(format!("The cluster has reached its limit of logins and tokens; {remedy}"));
+        }
+        Ok(())
+    }
+
+    /// The roles of each name, by its own grants and those of its teams.
+    pub fn roles_by_name(&self) -> BTreeMap<String, Vec<(Role, Path)>> {
+        let mut all: BTreeMap<String, Vec<(Role, Path)>> = BTreeMap::new();
+        for row in &self.rows {
+            let names: Vec<&String> = match &row.who {
+                Who::Everyone => Vec::new(),
+                Who::Name(name) => vec![name],
+                Who::Team(team) => self.teams.get(team).into_iter().flatten().collect(),
+            };
+            for name in names {
+                all.entry(name.clone()).or_default().push((row.role, row.path.clone()));
+            }
+        }
+        all
+    }
+
+    /// Completes any change: revokes the tokens of deleted teams, and notes who has lost a role, so that an earlier
+    /// invitation doesn't give it back.
+    pub(in crate::access) fn update_tokens(&mut self, before: &AccessRecord) {
+        let current = self.roles_by_name();
+        for (name, roles) in before.roles_by_name() {
+            let kept = current.get(&name).map_or(&[][..], Vec::as_slice);
+            for (_, path) in roles.iter().filter(|(role, path)| !includes_role(kept, *role, path)) {
+                let names = self.tokens.demotions.entry(path.top_level()).or_default();
+                names.insert(name.clone(), before.version);
+                if names.len() > MAX_DEMOTIONS
+                    && let Some(oldest) =
+                        names.iter().min_by_key(|(_, last)| **last).map(|(name, _)| name.clone())
+                {
+                    names.remove(&oldest);
+                }
+            }
+        }
+        for (name, team) in &before.team_records {
+            if !self.has_team(&team.id) {
+                let path = Path::of(name);
+                self.tokens.issued.retain(|_, token| !path.covers(&token.path()));
+                self.tokens.demotions.remove(&path);
+            }
+        }
+    }
+}

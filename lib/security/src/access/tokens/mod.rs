@@ -1,0 +1,231 @@
+//! The logins and CI tokens of a cluster. They are part of the [`AccessRecord`], so a revocation reaches every server and
+//! agent in the same way as a change of the grants, and is atomic with it.
+//!
+//! A *tracked* JWT has an id and a serial, and is valid while the record has its row. Revoking it removes the row, so
+//! nothing accumulates. Other JWTs (from SSO, from older versions, or signed by another program) have only a name. They
+//! are revoked together, by a cutoff time for that name.
+
+mod change;
+mod origin;
+
+use std::collections::BTreeMap;
+
+use model::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::{AccessRecord, Path, Role, Subject, TokenScope};
+use crate::authenticator::Principal;
+use crate::jwt::BadToken;
+
+pub use change::{Redemption, TokenChange};
+pub use origin::{Invitation, Lapse, Maker, Origin};
+
+const MICROS: u64 = 1_000_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum IssuedKind {
+    /// A person's credentials on one machine. They don't depend on the inviter.
+    Login,
+    /// A program's credentials, which never have more rights than their maker.
+    Ci,
+}
+
+/// A tracked JWT. It contains no secret.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct IssuedToken {
+    pub kind: IssuedKind,
+    pub name: String,
+    /// Its creation in microseconds since 1970, raised where necessary to exceed all earlier serials.
+    pub serial: u64,
+    /// Its expiry in seconds since 1970.
+    pub until: u64,
+    /// The most that it allows; none for all rights of its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<(Role, Path)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maker: Option<Maker>,
+    /// The id of the key that has signed a CI token. Logins move to a new key by themselves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+}
+
+impl IssuedToken {
+    /// The path whose admins manage it.
+    pub fn path(&self) -> Path {
+        self.limit.as_ref().map_or_else(Path::root, |(_, path)| path.clone())
+    }
+
+    /// Its creation in seconds since 1970.
+    pub fn created(&self) -> u64 {
+        self.serial / MICROS
+    }
+
+    /// The claims of its JWT.
+    pub fn claims(&self, id: &str) -> Map<String, Value> {
+        let limit = self.limit.as_ref().map(|limit| ("access", json!([limit])));
+        let claims = [
+            ("sub", json!(self.name)),
+            ("exp", json!(self.until)),
+            ("iat", json!(self.created())),
+            ("jti", json!(id)),
+            ("serial", json!(self.serial)),
+        ];
+        claims.into_iter().chain(limit).map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    /// The maker whose rights limit it.
+    fn limiting_maker(&self) -> Option<&Maker> {
+        self.maker.as_ref().filter(|_| self.kind == IssuedKind::Ci)
+    }
+}
+
+/// The moment up to which untracked JWTs are revoked.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+struct Cutoff {
+    /// Seconds since 1970.
+    time: u64,
+    /// The last version of the record before it.
+    version: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Tokens {
+    issued: BTreeMap<String, IssuedToken>,
+    /// The first and last serial that this record has seen. A later JWT is newer than this copy, and an earlier one is
+    /// from before a master without tokens rewrote the record. Both count as untracked.
+    serials: Option<(u64, u64)>,
+    cutoffs: BTreeMap<String, Cutoff>,
+    common_cutoff: Option<Cutoff>,
+    /// By top-level path and name: the last version before that name lost a role there.
+    demotions: BTreeMap<Path, BTreeMap<String, u64>>,
+    /// The serial at a restore, until an admin has kept or revoked the tokens of the backup.
+    restored: Option<u64>,
+}
+
+impl Tokens {
+    pub fn is_empty(&self) -> bool {
+        *self == Tokens::default()
+    }
+
+    pub fn get(&self, id: &str) -> Option<&IssuedToken> {
+        self.issued.get(id)
+    }
+
+    /// The tokens that have not expired at `now`, in seconds since 1970, with their ids.
+    pub fn current(&self, now: u64) -> impl Iterator<Item = (&String, &IssuedToken)> {
+        self.issued.iter().filter(move |(_, token)| now < token.until)
+    }
+
+    /// Records a restore at `now`, in seconds since 1970. JWTs that were issued after the backup become invalid, since
+    /// nobody could list them.
+    pub fn mark_restored(&mut self, now: u64) {
+        let (first, last) = self.serials.unwrap_or_default();
+        let last = last.max((now + 1) * MICROS);
+        self.serials = Some((first, last));
+        self.restored = Some(last);
+    }
+
+    /// Whether the tokens of a restored backup await an admin's decision.
+    pub fn needs_review(&self) -> bool {
+        self.restored.is_some()
+    }
+
+    /// Whether a token awaits that decision: it may have been revoked after the backup.
+    pub fn is_restored(&self, token: &IssuedToken) -> bool {
+        self.restored.is_some_and(|restored| token.serial <= restored)
+    }
+
+    fn has_seen(&self, serial: u64) -> bool {
+        self.serials.is_some_and(|(first, last)| (first..=last).contains(&serial))
+    }
+
+    fn cutoff(&self, name: &str) -> Option<Cutoff> {
+        self.cutoffs.get(name).copied().max(self.common_cutoff)
+    }
+}
+
+/// The roles that are in both lists.
+fn intersect(roles: &[(Role, Path)], limits: &[(Role, Path)]) -> Vec<(Role, Path)> {
+    let mut common = Vec::new();
+    for (role, path) in roles {
+        for (limit, at) in limits {
+            let inner = if at.covers(path) { Some(path) } else { path.covers(at).then_some(at) };
+            common.extend(inner.map(|inner| (*role.min(limit), inner.clone())));
+        }
+    }
+    common.sort();
+    common.dedup();
+    common
+}
+
+pub(crate) fn includes_role(roles: &[(Role, Path)], role: Role, path: &Path) -> bool {
+    roles.iter().any(|(has, at)| *has >= role && at.covers(path))
+}
+
+impl AccessRecord {
+    /// Applies revocations and the maker's rights to a verified JWT. `now` is in seconds since 1970.
+    pub fn admit_token(
+        &self,
+        mut principal: Principal,
+        claims: &Map<String, Value>,
+        now: u64,
+    ) -> Result<Principal, BadToken> {
+        let serial = claims.get("serial").and_then(Value::as_u64);
+        let id = claims.get("jti").and_then(Value::as_str);
+        let limits = match id.filter(|_| serial.is_some_and(|serial| self.tokens.has_seen(serial))) {
+            Some(id) => {
+                let token = self.tokens.get(id).filter(|token| Some(token.serial) == serial);
+                let limits = self.limits_of(token.ok_or(BadToken::REVOKED)?, now);
+                if limits.as_ref().is_some_and(Vec::is_empty) {
+                    return Err(BadToken::SUSPENDED);
+                }
+                limits
+            }
+            None => self.untracked_limits(&principal, claims)?,
+        };
+        if limits.is_some() {
+            let groups = principal.scope.map(|scope| scope.groups.clone()).unwrap_or_default();
+            principal.scope = Some(TokenScope { groups, limits }.into());
+        }
+        Ok(principal)
+    }
+
+    fn untracked_limits(
+        &self,
+        principal: &Principal,
+        claims: &Map<String, Value>,
+    ) -> Result<Option<Vec<(Role, Path)>>, BadToken> {
+        let issued = claims.get("iat").and_then(Value::as_u64).unwrap_or_default();
+        let cutoff = self.tokens.cutoff(principal.value.as_deref().unwrap_or_default());
+        if cutoff.is_some_and(|cutoff| issued <= cutoff.time) {
+            return Err(BadToken::REVOKED);
+        }
+        let mut limits = principal.scope.as_ref().and_then(|scope| scope.limits.clone());
+        if let Some(limits) = &mut limits {
+            limits.retain(|(_, path)| !self.is_of_deleted_team(path, timestamp(issued)));
+        }
+        Ok(limits)
+    }
+
+    /// The roles to which a token is limited now; empty while it is suspended.
+    pub fn limits_of(&self, token: &IssuedToken, now: u64) -> Option<Vec<(Role, Path)>> {
+        let own = vec![token.limit.clone()?];
+        Some(match token.limiting_maker() {
+            Some(maker) => intersect(&own, &self.maker_roles(maker, now)),
+            None => own,
+        })
+    }
+
+    /// The roles that the grants give a subject, whatever the limits of its token.
+    fn granted_roles(&self, subject: &Subject) -> Vec<(Role, Path)> {
+        let own = self.rows.iter().filter(|row| self.includes(&row.who, subject));
+        own.map(|row| (row.role, row.path.clone())).collect()
+    }
+}
+
+fn timestamp(seconds: u64) -> Timestamp {
+    Timestamp::from_micros(i64::try_from(seconds.saturating_mul(MICROS)).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,160 @@
+//! The makers of tokens. Whether a token still has its maker's backing is derived at each use, and never stored.
+
+use serde::{Deserialize, Serialize};
+
+use super::{IssuedKind, includes_role, intersect, timestamp};
+use crate::access::{AccessRecord, Grant, Path, Role, Subject, TeamId, TokenScope, Who};
+
+/// Maximum length of a chain of tokens in which each has created the next.
+const MAX_CHAIN: usize = 8;
+
+/// The user who has created a token, or taken it over.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Maker {
+    pub name: String,
+    /// Teams from SSO.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// The id of the tracked token that the user has used. Whatever a thief creates with a stolen login ends with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub via: Option<String>,
+    /// The version of the record at that time.
+    pub version: u64,
+}
+
+/// The circumstances in which a join token was created. The default stands for a token of an older version.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Origin {
+    /// None for root on a server.
+    pub maker: Option<Maker>,
+    /// The team that owned the path of an invitation.
+    pub team: Option<TeamId>,
+    /// Seconds since 1970.
+    pub created: u64,
+    /// The version of the record. It orders the token against removals without relying on clocks.
+    pub version: u64,
+}
+
+/// A join token for a user.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Invitation {
+    pub name: String,
+    pub role: Option<Role>,
+    pub path: Path,
+    #[serde(default)]
+    pub origin: Origin,
+}
+
+impl Invitation {
+    pub fn grant(&self) -> Option<Grant> {
+        Some(Grant { who: Who::Name(self.name.clone()), role: self.role?, path: self.path.clone() })
+    }
+}
+
+/// Why a join token can't be used.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Lapse {
+    #[error("its maker {0} no longer has the rights or the login with which it was created")]
+    Maker(String),
+    #[error("the team of {0} was deleted")]
+    TeamDeleted(Path),
+    #[error("{0} lost access after it was created")]
+    UserRemoved(String),
+    #[error(
+        "the name '{0}' is in use outside this team, so only a cluster admin can invite it; to add an existing \
+         user, run `tepui team update TEAM --add={0}`"
+    )]
+    ForeignName(String),
+}
+
+impl AccessRecord {
+    /// A client as the maker of a token. `via` is the id in its JWT. None for servers and anonymous clients.
+    pub fn maker(&self, subject: &Subject, via: Option<String>) -> Option<Maker> {
+        let has_grant = |group: &&String| self.rows.iter().any(|row| row.who == Who::Team((*group).clone()));
+        Some(Maker {
+            name: subject.name.clone().filter(|_| !subject.is_server())?,
+            groups: subject.groups().iter().filter(has_grant).cloned().collect(),
+            via: via.filter(|id| self.tokens.get(id).is_some()),
+            version: self.version,
+        })
+    }
+
+    /// The origin of a join token that is created for a path at `now`.
+    pub fn origin(&self, maker: Option<Maker>, path: &Path, now: u64) -> Origin {
+        Origin { maker, team: self.team_id(path).cloned(), created: now, version: self.version }
+    }
+
+    /// The roles that a maker has now, through the credentials that it has used.
+    pub(super) fn maker_roles<'a>(&'a self, mut maker: &'a Maker, now: u64) -> Vec<(Role, Path)> {
+        let mut roles = vec![(Role::Admin, Path::root())];
+        for _ in 0..MAX_CHAIN {
+            let scope = TokenScope { groups: maker.groups.clone(), limits: None };
+            let subject = Subject { scope: Some(scope.into()), ..Subject::named(&maker.name) };
+            roles = intersect(&roles, &self.granted_roles(&subject));
+            let Some(via) = &maker.via else {
+                let is_revoked =
+                    self.tokens.cutoff(&maker.name).is_some_and(|cut| maker.version <= cut.version);
+                return if is_revoked { Vec::new() } else { roles };
+            };
+            // A person outlasts the expiry of a login, but a program doesn't outlast its token.
+            let via = self.tokens.get(via).filter(|via| via.kind == IssuedKind::Login || now < via.until);
+            let Some(via) = via else { break };
+            if via.limit.is_some() {
+                roles = intersect(&roles, via.limit.as_slice());
+            }
+            let Some(next) = via.limiting_maker() else { return roles };
+            maker = next;
+        }
+        Vec::new()
+    }
+
+    /// Requires that the maker of a join token is still an admin of this path.
+    pub fn check_maker(&self, origin: &Origin, path: &Path, now: u64) -> Result<(), Lapse> {
+        match &origin.maker {
+            Some(maker) if !includes_role(&self.maker_roles(maker, now), Role::Admin, path) => {
+                Err(Lapse::Maker(maker.name.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks an invitation, and returns the limit of its login. The admin of a team could keep a login instead of
+    /// passing it on, so such a login never gets rights outside the invitation's path.
+    pub fn check_invitation(&self, invitation: &Invitation, now: u64) -> Result<Option<(Role, Path)>, Lapse> {
+        let Invitation { name, role, path, origin } = invitation;
+        let is_team_gone = match &origin.team {
+            Some(team) => !self.has_team(team),
+            None => self.is_of_deleted_team(path, timestamp(origin.created)),
+        };
+        if is_team_gone {
+            return Err(Lapse::TeamDeleted(path.clone()));
+        }
+        let demotions = self.tokens.demotions.iter().filter(|(at, _)| role.is_some() && at.covers(path));
+        let removal = self.tokens.cutoffs.get(name).map(|cutoff| &cutoff.version);
+        if demotions
+            .filter_map(|(_, names)| names.get(name))
+            .chain(removal)
+            .any(|last| origin.version <= *last)
+        {
+            return Err(Lapse::UserRemoved(name.clone()));
+        }
+        self.check_maker(origin, path, now)?;
+        if self.check_maker(origin, &Path::root(), now).is_ok() {
+            return Ok(None);
+        }
+        // SSO names people by their address.
+        if name.contains('@') || !self.paths_of_name(name, now).iter().all(|at| path.top_level().covers(at)) {
+            return Err(Lapse::ForeignName(name.clone()));
+        }
+        Ok(Some((Role::Admin, path.clone())))
+    }
+
+    /// The paths at which a name has grants of its own or of its teams, or tokens.
+    pub fn paths_of_name(&self, name: &str, now: u64) -> Vec<Path> {
+        let subject = Subject::named(name);
+        let rows =
+            self.rows.iter().filter(|row| row.who != Who::Everyone && self.includes(&row.who, &subject));
+        let tokens = self.tokens.current(now).filter(|(_, token)| token.name == name);
+        rows.map(|row| row.path.clone()).chain(tokens.map(|(_, token)| token.path())).collect()
+    }
+}
