@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use model::problems::{Problem, Subject};
 use security::access::{self, AccessPolicy, AccessRecord, Acls, Grants};
 use tokio::sync::watch;
 
@@ -96,23 +97,28 @@ impl AgentPolicy {
     pub(crate) fn set_grants(&self, json: &[u8]) -> Option<Arc<AccessRecord>> {
         let grants = AccessRecord::from_json(json);
         self.is_unreadable.store(grants.is_err(), Ordering::Relaxed);
-        let grants = grants.unwrap_or_else(|error| {
-            tracing::error!(
-                "can't read the master's grants: {error}; requests are refused. Upgrade this agent"
-            );
-            no_grants()
+        let unusable = |cause: String, remedy: &str| {
+            Problem::critical("grants_unusable", Subject::this_host(), cause, remedy)
+        };
+        let mut problem = grants.as_ref().err().map(|error| {
+            unusable(
+                format!("can't read the master's grants, so requests are refused: {error}"),
+                "upgrade this agent",
+            )
         });
+        let grants = grants.unwrap_or_else(|_| no_grants());
         let copy = self.now().grants;
         let is_ahead = copy.is_ahead_of(&grants);
         if copy.overrides(&grants) {
-            tracing::error!(
-                "the master has lost its grants and workload policies, so this agent keeps its copy in {}. {}",
-                self.file.display(),
-                AccessRecord::LOSS_REMEDY
+            let cause = format!(
+                "the master has lost its grants and workload policies, so this agent keeps its copy in {}",
+                self.file.display()
             );
+            problem.get_or_insert(unusable(cause, AccessRecord::LOSS_REMEDY));
         } else if *copy != grants {
             self.policy.send_modify(|policy| policy.grants = grants.into());
         }
+        serving::problems::set("grants of the agent", problem);
         is_ahead.then_some(copy)
     }
 

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use model::overview::{AuditEntries, AuditEntry, ListQuery};
+use model::problems::{Problem, Subject};
 
 use super::shares::Shares;
 use crate::client_limits::Bucket;
@@ -155,11 +156,10 @@ impl Storage {
                 path.display()
             )
         });
-        match (&*problem, &now) {
-            (None, Some(now)) => tracing::error!("{now}"),
-            (Some(_), None) => tracing::info!("the audit log is writable again"),
-            _ => {}
-        }
+        let remedy = "free space, or make the file writable";
+        let listed =
+            now.as_ref().map(|why| Problem::critical("write_failed", Subject::this_host(), why, remedy));
+        crate::problems::set(&path.to_string_lossy(), listed);
         *problem = now;
         let mut queue = lock(&self.queue);
         queue.is_failing = problem.is_some();

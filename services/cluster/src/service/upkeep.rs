@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordination::HostPort;
 use model::error_chain;
+use model::problems::{Problem, Subject};
 use tokio::task::spawn_blocking;
 
 use super::Handle;
@@ -52,6 +53,14 @@ fn peer_endpoints(handle: &Handle) -> Vec<HostPort> {
     handle.peers().into_iter().map(|peer| host_port(peer, port)).collect()
 }
 
+fn report(step: &str, failure: Option<&str>) {
+    let problem = failure.map(|why| {
+        let remedy = "check that --work_dir is writable; the server keeps trying";
+        Problem::critical("write_failed", Subject::this_host(), format!("failed to {step}: {why}"), remedy)
+    });
+    serving::problems::set(step, problem);
+}
+
 /// Writes the list of revoked keys after each change of the view. All components of this server reload it.
 pub(super) async fn follow_revocations(handle: Handle) -> ClusterError {
     let mut view = handle.view();
@@ -64,8 +73,10 @@ pub(super) async fn follow_revocations(handle: Handle) -> ClusterError {
         let keys = Arc::new(keys);
         handle.0.revoked.send_replace(Some(keys.clone()));
         let dir = handle.layout().tls();
-        if let Ok(Err(error)) = spawn_blocking(move || authority::store_revoked(&dir, &keys)).await {
-            tracing::error!("failed to store the list of removed hosts, will retry: {}", error_chain(&error));
+        let stored = spawn_blocking(move || authority::store_revoked(&dir, &keys)).await;
+        let failure = stored.ok().and_then(Result::err).map(|error| error_chain(&error));
+        report("store the list of removed hosts", failure.as_deref());
+        if failure.is_some() {
             tokio::time::sleep(CERTIFICATE_CHECK_INTERVAL).await;
         } else if view.changed().await.is_err() {
             return ClusterError::Ended;

@@ -14,6 +14,7 @@ use std::net::IpAddr;
 
 use ::ensemble::logic::{Membership, Ports, Server};
 use cluster::EnsembleMember;
+use serving::problems::{self, Problem, Subject};
 
 pub use access::{Access, ROOT, credentials};
 pub use manager::Manager;
@@ -60,16 +61,23 @@ fn membership(members: &[EnsembleMember], ports: cluster::Ports) -> Membership {
     Membership { servers: members.iter().map(server).collect(), version: 0 }
 }
 
-/// Logs the errors of a step that is retried, each only once.
+/// Lists the error of a step as a problem for as long as the step is retried.
 #[derive(Default)]
-struct RetryLog(Option<String>);
+struct RetryLog(&'static str);
 
 impl RetryLog {
-    fn record<T>(&mut self, step: &str, result: &Result<T, EnsembleError>) {
-        let error = result.as_ref().err().map(|error| model::error_chain(error));
-        if let Some(error) = error.as_ref().filter(|error| self.0.as_ref() != Some(error)) {
-            tracing::warn!("failed to {step}, retrying: {error}");
-        }
-        self.0 = error;
+    fn record<T>(&mut self, step: &'static str, result: &Result<T, EnsembleError>) {
+        let problem = result.as_ref().err().map(|error| {
+            let cause = format!("failed to {step}: {}", model::error_chain(error));
+            Problem::warning("zookeeper_setup_failed", Subject::this_host(), cause, "the server keeps trying")
+        });
+        problems::set(step, problem);
+        self.0 = step;
+    }
+}
+
+impl Drop for RetryLog {
+    fn drop(&mut self) {
+        problems::clear(self.0);
     }
 }
