@@ -150,7 +150,7 @@ impl State {
                 self.volumes.known = Default::default();
                 self.on_subscribed(now, framework, out);
             }
-            Event::Volumes(update) => self.on_volumes(*update),
+            Event::Volumes(update) => self.on_volumes(*update, out),
             Event::Connected(master) => {
                 // The first session has the number 2.
                 let (framework, again) = (self.framework.clone(), self.session > 2);

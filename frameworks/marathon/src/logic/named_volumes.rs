@@ -29,21 +29,21 @@ pub(super) struct NamedVolumes {
 /// Where an app's named volumes let it run.
 pub(super) struct VolumePlaces {
     pub placement: Result<Placement, Obstacle>,
-    /// The hosts of each volume, if the master is older.
-    last_hosts: Vec<BTreeSet<String>>,
+    /// The hosts of the volumes without a record, because the master is older or has lost its registry.
+    pub last_hosts: VolumeHosts,
 }
 
 impl VolumePlaces {
     pub fn allows(&self, agent: &Agent) -> bool {
         self.placement.as_ref().is_ok_and(|placement| placement.allows(agent.id.as_str()))
-            && self.last_hosts.iter().all(|hosts| hosts.contains(&agent.host))
+            && self.last_hosts.values().all(|hosts| hosts.contains(&agent.host))
     }
 
     /// Whether at most this many agents can run the app.
     pub fn has_at_most(&self, agents: usize) -> bool {
         let Ok(placement) = &self.placement else { return true };
         let counts = placement.only.iter().map(BTreeMap::len);
-        counts.chain(self.last_hosts.iter().map(BTreeSet::len)).any(|count| count <= agents)
+        counts.chain(self.last_hosts.values().map(BTreeSet::len)).any(|count| count <= agents)
     }
 }
 
@@ -111,11 +111,9 @@ impl NamedVolumes {
 
     pub fn places(&self, settings: &Settings, id: &PathId, goal: &Goal) -> VolumePlaces {
         let demand = self.demand(settings, id, goal);
-        let last = (!self.known.is_tracked).then(|| self.usable_last_hosts(id, &goal.spec, &demand));
-        VolumePlaces {
-            placement: self.known.map.place(&demand),
-            last_hosts: last.unwrap_or_default().into_values().collect(),
-        }
+        let mut last_hosts = self.usable_last_hosts(id, &goal.spec, &demand);
+        last_hosts.retain(|path, _| !self.known.is_tracked || self.known.map.copies(path).is_empty());
+        VolumePlaces { placement: self.known.map.place(&demand), last_hosts }
     }
 }
 
@@ -125,9 +123,19 @@ impl State {
         self.volumes.resolve(&self.settings, id, spec).mounts.into_keys().collect()
     }
 
-    /// An offer that was declined may fit now.
-    pub(super) fn on_volumes(&mut self, update: VolumeUpdate) {
+    pub(super) fn on_volumes(&mut self, update: VolumeUpdate, out: &mut Vec<Effect>) {
+        for (removed, _) in update.paths.iter().filter(|(_, copies)| copies.is_empty()) {
+            for (id, record) in
+                self.volumes.last_hosts.clone().iter().filter(|(_, one)| one.contains_key(removed))
+            {
+                let mut record = VolumeHosts::clone(record);
+                record.remove(removed);
+                out.push(Effect::Store(RecordChange::VolumeHosts(id.clone(), record.clone())));
+                self.volumes.last_hosts.insert(id.clone(), record);
+            }
+        }
         self.volumes.known.apply(update);
+        // An offer that was declined may fit now.
         if self.pending.iter().any(|(id, launch)| !self.volume_paths(id, &launch.goal.spec).is_empty()) {
             self.offer_demand.requests.increase();
         }

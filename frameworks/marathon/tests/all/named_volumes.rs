@@ -101,6 +101,9 @@ fn app_waits_for_its_volume_until_that_is_forgotten() {
 fn app_keeps_its_host_under_an_older_master_and_among_adopted_copies() {
     assert_eq!(agents(&after_first_run().offer(&SMALL_AND_LARGE)), ["a0"]);
     let mut scheduler = after_first_run();
+    // The master has lost its registry, and a0 is not back yet.
+    scheduler.step(Event::Volumes(Box::default()));
+    assert!(scheduler.offer(&["mem:1", SMALL_AND_LARGE[1]]).is_empty());
     send_records(&mut scheduler, Presence::Present, &[("a0", &[]), ("a1", &["/shop/dump"])]);
     assert_eq!(agents(&scheduler.offer(&SMALL_AND_LARGE)), ["a0"]);
 }

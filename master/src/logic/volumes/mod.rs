@@ -50,6 +50,8 @@ pub(super) struct VolumeWork {
     has_census: bool,
     /// Whether it didn't at the election.
     is_adopting: bool,
+    /// The highest number of a record that comes from a backup.
+    last_restored: u64,
     /// Until then agents may return that the registry doesn't know.
     returning_until: Option<Timestamp>,
     unpublished: BTreeSet<String>,
@@ -116,6 +118,7 @@ pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
     work.has_census = stored.unlisted.is_some();
     work.is_adopting = !work.has_census;
     work.last_number = stored.records.keys().next_back().copied().unwrap_or_default();
+    work.last_restored = if work.is_adopting { work.last_number } else { 0 };
     let mut records = Vec::new();
     for (number, mut record) in stored.records {
         work.by_agent.entry(record.agent_id.clone()).or_default().insert(record.path.clone());
@@ -159,7 +162,10 @@ pub(super) fn on_agent_removed(state: &mut State, agent: &AgentId) {
     state.volumes.unlisted.remove(agent);
     for path in state.volume_work.by_agent.get(agent.as_str()).cloned().unwrap_or_default() {
         state.change_volume(&path, |copies| {
-            copies.retain(|copy| copy.agent_id != agent.as_str() || copy.origin != Origin::PerHost);
+            // An only copy may belong to an older scheduler, which states no terms.
+            if copies.len() > 1 {
+                copies.retain(|copy| copy.agent_id != agent.as_str() || copy.origin != Origin::PerHost);
+            }
             for copy in copies.iter_mut().filter(|copy| copy.agent_id == agent.as_str()) {
                 copy.state = Presence::Stranded;
                 copy.containers = 0;

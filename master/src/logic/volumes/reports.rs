@@ -55,7 +55,7 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         state.change_volume(path, |copies| reporter.update(copies, held, found));
     }
     if !report.volumes.is_empty() {
-        adopt_workloads(state, &agent);
+        adopt_workloads(state, &agent, is_first);
     }
     if is_first {
         mark_listed(state, &agent);
@@ -144,7 +144,7 @@ impl Reporter<'_> {
 
 /// Binds workloads to the copies that their running tasks mount. A task that returns from a partition doesn't take its
 /// workload away from the copy on which it has started over.
-fn adopt_workloads(state: &mut State, agent: &AgentId) {
+fn adopt_workloads(state: &mut State, agent: &AgentId, is_first: bool) {
     for demand in demands_on(state, agent) {
         for path in demand.mounts.keys() {
             let copies = state.volumes.map.copies(path);
@@ -153,12 +153,15 @@ fn adopt_workloads(state: &mut State, agent: &AgentId) {
             else {
                 continue;
             };
-            let is_successor = |copy: &&VolumeRecord| {
-                // A restored record may be older than the task.
-                let is_current = copy.containers > 0 || !state.volume_work.is_adopting;
-                demand.has_used(copy) && copy.origin == Origin::Created && is_current
+            // A restored record may be older than the task.
+            let is_outdated = |copy: &VolumeRecord| {
+                is_first && copy.containers == 0 && copy.number <= state.volume_work.last_restored
             };
-            if copies.iter().filter(is_successor).count() < demand.terms.copies.unwrap_or(1) {
+            let own = || copies.iter().filter(|copy| demand.has_used(copy) && !is_outdated(copy));
+            // Containers are counted by path, so they may still mount a copy whose disk was detached.
+            let is_stand_in = own().any(|copy| copy.agent_id == agent.as_str());
+            let successors = own().filter(|copy| copy.origin == Origin::Created).count();
+            if !is_stand_in && successors < demand.terms.copies.unwrap_or(1) {
                 state.change_volume(path, |copies| demand.bind(copies, index));
             }
         }

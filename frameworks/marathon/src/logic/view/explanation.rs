@@ -193,7 +193,15 @@ impl View {
     /// Adds for each agent why it doesn't fit.
     fn add_agents(&self, now: Timestamp, id: &PathId, spec: &Spec, explained: Explanation) -> Explanation {
         let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
-        let explained = match goal.map(|goal| self.volumes.places(&self.settings, id, goal).placement) {
+        let places = goal.map(|goal| self.volumes.places(&self.settings, id, goal));
+        let unrecorded = places.iter().flat_map(|places| &places.last_hosts);
+        let explained = unrecorded.fold(explained, |explained, (path, hosts)| {
+            let hosts = Vec::from_iter(hosts.iter().map(String::as_str)).join(", ");
+            explained.with_remedy(format!(
+                "Its volume {path} was last on {hosts}; `tepui volume create {path} AGENT` starts over elsewhere."
+            ))
+        });
+        let explained = match places.map(|places| places.placement) {
             Some(Err(obstacle)) => {
                 return explained.with_remedy(format!("No agent fits, because {obstacle}."));
             }
