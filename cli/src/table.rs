@@ -90,6 +90,8 @@ pub const GROUPS: &[Group] = &[
             client!("login", login),
             client!("context", contexts),
             client!("token", token),
+            client!("user", user),
+            client!("key", key),
             client!("access", access),
             client!("team", team),
             client!("policy", policy),

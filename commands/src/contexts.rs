@@ -5,9 +5,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
-use authority::{JoinToken, Login, ServerAddress};
+use authority::{CiToken, JoinToken, Login, ServerAddress};
 use clap::{Arg, ArgMatches, Command};
-use client::context::{ClusterContext, ContextError, ContextName, ContextStore, LOCAL, Profile};
+use client::context::{
+    ClusterContext, ContextError, ContextName, ContextStore, LOCAL, Profile, TOKEN_VARIABLE,
+};
 use command_line::context::{ContextFlag, bypassing_address};
 use command_line::flags::{FlagSet, Flags, JsonFlag};
 use command_line::group::{self, Member};
@@ -154,14 +156,14 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 fn print_token(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let missing =
         || failed(anyhow!("no context is in use; run `tepui login --join=TOKEN`, or give --context"));
-    let path = flags.context.as_ref().ok_or_else(missing)?.token_file();
-    let jwt = std::fs::read_to_string(&path).with_context(|| format!("failed to read {}", path.display()));
-    print::line(jwt.map_err(failed)?.trim()).map_err(failed)?;
+    let jwt = flags.context.as_ref().ok_or_else(missing)?.jwt().map_err(failed)?;
+    print::line(&jwt).map_err(failed)?;
     Ok(ExitCode::SUCCESS)
 }
 
 fn warn_of_bypass(flags: &Flags) {
-    if let Some(source) = bypassing_address(flags) {
+    let token = std::env::var_os(TOKEN_VARIABLE).map(|_| TOKEN_VARIABLE.to_owned());
+    if let Some(source) = bypassing_address(flags).or(token) {
         print::note(format_args!("warning: commands don't use the context while {source} is set"));
     }
 }
@@ -169,7 +171,11 @@ fn warn_of_bypass(flags: &Flags) {
 /// Redeems a user token, stores the credentials as a context and selects it. `servers` replace the token's addresses.
 pub fn log_in(flags: &Flags, token: &str, servers: Option<Vec<ServerAddress>>) -> CommandResult {
     let wanted = flags.typed::<ContextFlag>().context.parse(str::parse)?;
-    let mut token = JoinToken::read(token).map_err(failed)?;
+    let text = authority::token::read_text(token).map_err(failed)?;
+    if let Ok(token) = text.parse::<CiToken>() {
+        return log_in_program(flags, &CiToken { servers: servers.unwrap_or(token.servers), ..token });
+    }
+    let mut token: JoinToken = text.parse().map_err(failed)?;
     if let Some(servers) = servers {
         token.set_servers(servers);
     }
@@ -180,6 +186,23 @@ pub fn log_in(flags: &Flags, token: &str, servers: Option<Vec<ServerAddress>>) -
         gateways: token.endpoints(),
     };
     add(flags, new, async |ca_file| Ok(authority::login(&token, ca_file).await?))
+}
+
+/// Stores a program's token as a context, and selects it.
+pub fn log_in_program(flags: &Flags, token: &CiToken) -> CommandResult {
+    let wanted = flags.typed::<ContextFlag>().context.parse(str::parse)?;
+    let new = NewContext {
+        wanted,
+        fingerprint: token.fingerprint.clone(),
+        token_id: None,
+        gateways: token.endpoints(),
+    };
+    add(flags, new, async |ca_file| {
+        let session = token.connect().await?;
+        atomic_file::write(ca_file, session.ca)
+            .with_context(|| format!("failed to write {}", ca_file.display()))?;
+        Ok(session.login)
+    })
 }
 
 /// What is known about a context before the login.
@@ -236,7 +259,8 @@ fn create(
     let NewContext { wanted, fingerprint, token_id, gateways } = new;
     let is_other_cluster = |context: &ClusterContext| {
         let ca = std::fs::read_to_string(context.ca_file()).unwrap_or_default();
-        authority::fingerprint(&ca).is_some_and(|known| known != fingerprint)
+        let known = authority::fingerprints(&ca);
+        !known.is_empty() && !known.contains(&fingerprint)
     };
     if let Some(ClusterContext { name, .. }) =
         known.iter().find(|context| Some(&context.name) == wanted.as_ref() && is_other_cluster(context))

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use authority::{GATEWAY_PORT, Login, ServerAddress};
+use authority::{CiToken, GATEWAY_PORT, Login, ServerAddress};
 use clap::{ArgMatches, Command};
 use client::MASTER_PREFIX;
 use client::context::ContextName;
@@ -17,7 +17,7 @@ use client::sso::messages::SignedIn;
 use client::sso::{DevicePoll, SignInClient};
 use command_line::connection::{self, Connection};
 use command_line::flags::{FlagSet, Flags};
-use command_line::invocation::{CommandResult, Invocation, block_on, failed, usage};
+use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, usage};
 use command_line::logging::Level;
 use command_line::print;
 use coordination::HostPort;
@@ -39,7 +39,8 @@ model::flags! {
         /// With --join or --server: the name of the new context. Default: default, or the server's address if that is taken.
         context: Option<String>,
         master: connection::MasterFlag,
-        /// With --master: file for the token from SSO. Default: ~/.config/tepui/token.
+        /// With --master: file for the token from SSO. Default: ~/.config/tepui/token. With --server: log in
+        /// with the JWT in this file instead of SSO.
         token_file: Option<PathBuf>,
         tls: security::tls::flags::TlsFlags,
     }
@@ -71,12 +72,18 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
                 )
             };
             let ca_file = own.tls.ssl_ca_file.path().ok_or_else(missing)?;
+            if let Some(file) = own.token_file.path() {
+                let jwt = authority::files::read(&file).map_err(failed)?;
+                let jwt = jwt.trim_start_matches('\u{feff}').trim().to_owned();
+                let token = CiToken { servers, fingerprint: first_fingerprint(&ca_file)?, jwt };
+                return contexts::log_in_program(&flags, &token);
+            }
             let gateways = ServerAddress::endpoints(&servers, GATEWAY_PORT);
             return log_in_with_sso(&flags, &gateways, &ca_file, own.context.parse(str::parse)?);
         }
         (None, None) => {}
     }
-    if let Some(context) = command_line::context::select(&flags)? {
+    if let Some(context) = command_line::context::select_stored(&flags)? {
         // The context may hold another user's credentials, which must not be replaced.
         return log_in_with_sso(&flags, &context.profile.gateways(), &context.ca_file(), None);
     }
@@ -105,6 +112,14 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// A cluster has two CAs during a rotation. More would be a system's bundle, whose CAs must not be trusted as its own.
+fn first_fingerprint(ca_file: &Path) -> Result<String, CommandError> {
+    match &authority::fingerprints(&authority::files::read(ca_file).map_err(failed)?)[..] {
+        [first] | [first, _] => Ok(first.clone()),
+        _ => Err(usage(format!("{} must contain only the cluster's CA certificate", ca_file.display()))),
+    }
+}
+
 /// Signs in through these gateways, of which there is at least one, and stores a context.
 fn log_in_with_sso(
     flags: &Flags,
@@ -115,8 +130,7 @@ fn log_in_with_sso(
     let settings = TlsSettings { ca_file: Some(ca_file.to_owned()), ..TlsSettings::default() };
     let tls = ClientTls::for_any_server(settings).map_err(failed)?;
     let ca = authority::files::read(ca_file).map_err(failed)?;
-    let ambiguous = || usage(format!("{} must contain only the cluster's CA certificate", ca_file.display()));
-    let fingerprint = authority::fingerprint(&ca).ok_or_else(ambiguous)?;
+    let fingerprint = first_fingerprint(ca_file)?;
     let http = HttpClient::secured(Some(tls), None).via_gateways(gateways.to_vec());
     let client = SignInClient::new(&http.with_prefix(MASTER_PREFIX), gateways[0].clone());
     let new = NewContext { wanted, fingerprint, token_id: None, gateways: gateways.to_vec() };

@@ -32,11 +32,11 @@ pub(super) fn describe(command: Command) -> Command {
         .value_name("NAME")
         .help("Name of the token; must differ from all user names");
     command
-        .about("Grant a role to a new name, and print a token for it")
+        .about("Grant a role to a new name, and print a plain JWT for it; see also `tepui token create ci`")
         .args([name, role_argument(), path_argument()])
         .after_help(
             "The master needs --jwt_secret_key. Commands take the token by --token_file, other clients in the header \
-             'Authorization: Bearer TOKEN'. `tepui access revoke NAME PATH` revokes its permissions.\n\n\
+             'Authorization: Bearer TOKEN'. `tepui token revoke` revokes it.\n\n\
              Example: tepui access token ci edit /shop --valid=30days >ci.token",
         )
 }

@@ -218,11 +218,15 @@ fn describe(params: &mut CertificateParams, name: &str, period: Validity) -> Res
     Ok(())
 }
 
-/// The CA's name is derived from its key, so that it differs between clusters.
-pub(crate) fn authority_params(key: &KeyPair, now: u64) -> Result<CertificateParams, CaError> {
+/// The CA's name is derived from its first key, so that it differs between clusters.
+pub(crate) fn authority_name(key: &KeyPair) -> String {
+    format!("tepui ca {}", &hash(key.der_bytes())[..12])
+}
+
+pub(crate) fn authority_params(name: &str, now: u64) -> Result<CertificateParams, CaError> {
     let mut params = CertificateParams::default();
     let period = Validity { from: now.saturating_sub(MAX_BACKDATING), until: now + AUTHORITY_LIFETIME };
-    describe(&mut params, &format!("tepui ca {}", &hash(key.der_bytes())[..12]), period)?;
+    describe(&mut params, name, period)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
@@ -230,7 +234,7 @@ pub(crate) fn authority_params(key: &KeyPair, now: u64) -> Result<CertificatePar
 
 /// Creates the authority's own certificate, in PEM.
 pub(crate) fn self_signed(key: &KeyPair, now: u64) -> Result<String, CaError> {
-    Ok(authority_params(key, now)?.self_signed(key)?.pem())
+    Ok(authority_params(&authority_name(key), now)?.self_signed(key)?.pem())
 }
 
 /// The content of a certificate for TLS servers. `lifetime` is in seconds.

@@ -12,8 +12,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
-use crate::messages::{Admission, CA_PATH, STANDALONE_CA_PATH, TIME_HEADER};
-use crate::{ClusterError, Membership, RENEW_PATH, Reason, Refusal, RenewRequest, now};
+use crate::messages::{Admission, CA_PATH, STANDALONE_CA_PATH, TIME_HEADER, USER_VIEW_PATH};
+use crate::{ClusterError, ClusterView, Membership, RENEW_PATH, Reason, Refusal, RenewRequest, now};
 
 /// Largest accepted difference between the clocks of a host and a server, in seconds.
 const MAX_CLOCK_SKEW: u64 = 300;
@@ -93,10 +93,15 @@ impl Servers {
     /// The server that has answered is preferred from then on.
     pub async fn fetch_ca(&mut self, fingerprint: &str) -> Result<String, ClusterError> {
         let client = HttpClient::secured(Some(ClientTls::unverified()?), None);
-        let path = if self.is_standalone { STANDALONE_CA_PATH } else { CA_PATH };
+        let path = match self.is_standalone {
+            true => STANDALONE_CA_PATH.to_owned(),
+            // During a rotation the cluster has two.
+            false => format!("{CA_PATH}?fingerprint={}", wire::query::encode(fingerprint)),
+        };
         let fetch = |to: HostPort| {
             let client = client.clone();
             let fingerprint = fingerprint.to_owned();
+            let path = path.clone();
             async move {
                 let request =
                     HttpRequest { limit: MAX_CA_SIZE, timeout: CONTACT_TIMEOUT, ..HttpRequest::get(path) };
@@ -118,6 +123,19 @@ impl Servers {
         let (server, pem) = self.race(fetch).await?;
         self.addresses.sort_by_key(|address| *address != server);
         Ok(pem)
+    }
+
+    /// Returns the first gateway that accepts a user's client, and its view.
+    pub(crate) async fn fetch_view(
+        &self,
+        client: &HttpClient,
+    ) -> Result<(HostPort, ClusterView), ClusterError> {
+        let fetch = |to: HostPort| {
+            let client = client.clone();
+            let request = HttpRequest { timeout: CONTACT_TIMEOUT, ..HttpRequest::get(USER_VIEW_PATH) };
+            async move { exchange(&client, &to, &request).await.map(|view| (to, view)) }
+        };
+        self.race(fetch).await
     }
 
     /// Posts a request that may be repeated. It is sent only to holders of a server certificate of the CA in `ca_file`.
@@ -192,13 +210,21 @@ fn check_clock(server: &str, own: u64, theirs: Option<u64>) -> Result<(), Cluste
 pub async fn check_in(member: &Membership, addresses: Vec<HostPort>) -> Result<Admission, ClusterError> {
     let dir = member.layout.tls();
     let mut servers = Servers::of_cluster(addresses);
-    servers.fetch_ca(&member.fingerprint()?).await?;
+    // A host that has missed a rotation of the CA still verifies the servers, by their cross-certificate.
+    let wrong_ca = match servers.fetch_ca(&member.fingerprint()?).await {
+        Ok(_) => None,
+        Err(error @ ClusterError::WrongCa(_)) => Some(error),
+        Err(error) => return Err(error),
+    };
     let mut request = RenewRequest::signed(&dir, &member.address.to_string())?;
     // A server that the cluster doesn't know must not be adopted as an agent.
     if member.is_server() {
         request.certificate = None;
     }
-    servers.post(&dir.join(CA_FILE), RENEW_PATH, &request).await
+    servers.post(&dir.join(CA_FILE), RENEW_PATH, &request).await.map_err(|error| match error {
+        ClusterError::Unreachable { .. } => wrong_ca.unwrap_or(error),
+        other => other,
+    })
 }
 
 #[cfg(test)]

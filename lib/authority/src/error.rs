@@ -17,6 +17,15 @@ pub enum ClusterError {
         "the join token is invalid or incomplete; copy the whole line that `tepui server` or `tepui token create` printed"
     )]
     InvalidToken,
+    #[error(
+        "the CI token is invalid or incomplete; copy the whole line that `tepui token create ci` printed"
+    )]
+    InvalidCiToken,
+    #[error(
+        "the cluster refuses this token: it has expired or was revoked, its maker has lost access, or the token key \
+         was rotated; ask an admin to check `tepui token list`"
+    )]
+    CiTokenRefused,
     #[error("failed to read the join token from {}", .path.display())]
     TokenFile { path: PathBuf, source: std::io::Error },
     #[error("this is a token for `{}`; create one for `{}` with `{}`", .given.redeemer(), .wanted.redeemer(), .wanted.creator())]
@@ -29,7 +38,7 @@ pub enum ClusterError {
     NeedsAddress { error: Box<ClusterError>, remedy: String },
     #[error(
         "the server at {0} has a different CA, so it belongs to another cluster and was sent no credentials; create a \
-         token in the right cluster with `tepui token create`"
+         token in the right cluster with `tepui token create`. A rotation of the CA also outdates tokens"
     )]
     WrongCa(HostPort),
     #[error(
@@ -38,7 +47,7 @@ pub enum ClusterError {
     )]
     Clock { server: String, own: u64, theirs: u64 },
     #[error(
-        "the cluster doesn't accept these credentials, which may have expired; run `tepui login --join=TOKEN` with a new \
+        "the cluster doesn't accept these credentials, which may have expired or been revoked; run `tepui login --join=TOKEN` with a new \
          token from `tepui token create user`, or `tepui login` for single sign-on"
     )]
     Unauthenticated,

@@ -8,7 +8,13 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::rotation::Phase;
 use crate::{ClusterError, Signer, files};
+
+/// The file with the cluster's first CA key, once the CA was rotated. It keeps certifying the members of ZooKeeper.
+const ENSEMBLE_KEY: &str = "zookeeper.key";
+/// The files that rotations add.
+const OPTIONAL_FILES: [&str; 2] = [ENSEMBLE_KEY, "jwt.key.accepted"];
 
 /// Paths below the work directory of a server. An agent has only [`Layout::tls`] and `cluster.json`.
 #[derive(Clone, Debug)]
@@ -63,7 +69,7 @@ impl Layout {
     }
 }
 
-/// A file in `keys/`. Those of the CA are in PEM, the others have 64 hexadecimal digits.
+/// A file in `keys/`. Those of the CA are in PEM, the others are 256 random bits as text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyFile {
     CaKey,
@@ -138,7 +144,44 @@ impl Keys {
     }
 
     pub fn read(layout: &Layout) -> Result<Keys, ClusterError> {
-        Keys::collect(|file| Ok(files::read(&layout.key(file))?))
+        let mut keys = Keys::collect(|file| Ok(files::read(&layout.key(file))?))?;
+        for name in OPTIONAL_FILES {
+            keys.0
+                .extend(files::read_optional(&layout.keys().join(name))?.map(|text| (name.to_owned(), text)));
+        }
+        Ok(keys)
+    }
+
+    /// The key of the CA for ZooKeeper, in PEM.
+    pub fn ensemble_key(&self) -> &str {
+        self.0.get(ENSEMBLE_KEY).map_or(self.get(KeyFile::CaKey), String::as_str)
+    }
+
+    pub fn replace_ca_key(layout: &Layout, key: &str) -> Result<(), ClusterError> {
+        files::replace(
+            &layout.keys().join(ENSEMBLE_KEY),
+            Keys::read(layout)?.ensemble_key(),
+            files::PRIVATE,
+        )?;
+        Ok(files::replace(&layout.key(KeyFile::CaKey), key, files::PRIVATE)?)
+    }
+
+    /// Writes a phase of the rotation to the token key `new`. It can be repeated after a crash.
+    pub fn rotate_token_key(layout: &Layout, new: &str, phase: Phase) -> Result<(), ClusterError> {
+        let path = layout.key(KeyFile::Jwt);
+        let accepted = security::jwt::Key::accepted_file(&path);
+        let current = files::read(&path)?;
+        if current != new {
+            let both = format!("{}\n{}\n", hex::encode(&current), hex::encode(new));
+            files::replace(&accepted, &both, files::PRIVATE)?;
+            if phase != Phase::Distributing {
+                files::replace(&path, new, files::PRIVATE)?;
+            }
+        }
+        if phase == Phase::Retiring && accepted.exists() {
+            files::remove(&accepted)?;
+        }
+        Ok(())
     }
 
     /// The caller holds the lock of the work directory.
@@ -146,6 +189,9 @@ impl Keys {
         let dir = layout.keys();
         files::create_dir(&dir)?;
         fs::set_permissions(&dir, Permissions::from_mode(0o700)).map_err(files::failed("protect", &dir))?;
+        for (name, text) in OPTIONAL_FILES.iter().filter_map(|name| self.0.get_key_value(*name)) {
+            files::replace(&dir.join(name), text, files::PRIVATE)?;
+        }
         for file in KeyFile::ALL {
             files::replace(&layout.key(file), self.get(file), files::PRIVATE)?;
         }

@@ -16,6 +16,7 @@
 pub mod acme;
 mod address;
 mod certificates;
+mod ci_token;
 pub mod client;
 mod error;
 pub mod files;
@@ -26,6 +27,7 @@ mod membership;
 pub mod messages;
 mod requests;
 mod revocations;
+pub mod rotation;
 mod settings;
 mod signer;
 #[cfg(test)]
@@ -45,6 +47,7 @@ pub use certificates::{
     InvalidName, Names, PublicKey, canonical_name, fingerprint, fingerprints, hash, random, random_secret,
     validity,
 };
+pub use ci_token::{CiSession, CiToken};
 pub use error::{ClusterError, Reason, Refusal};
 pub use layout::{KeyFile, Keys, Layout};
 pub use login::{Login, find_gateway, login};

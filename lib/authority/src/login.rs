@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use coordination::HostPort;
-use http_client::{HttpClient, HttpRequest};
+use http_client::HttpClient;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{CONTACT_TIMEOUT, Servers, exchange};
-use crate::messages::{LOGIN_PATH, LoginRequest, USER_VIEW_PATH};
+use crate::client::Servers;
+use crate::messages::{LOGIN_PATH, LoginRequest};
 use crate::{ClusterError, ClusterView, GATEWAY_PORT, JoinToken, TokenKind, files, random_secret};
 
 /// Time for finding out why no gateway has answered.
@@ -52,15 +52,10 @@ pub async fn find_gateway(
     ca_file: &Path,
 ) -> Result<(HostPort, ClusterView), ClusterError> {
     let mut servers = Servers::of_cluster(addresses);
-    let fetch = |to: HostPort| {
-        let client = client.clone();
-        let request = HttpRequest { timeout: CONTACT_TIMEOUT, ..HttpRequest::get(USER_VIEW_PATH) };
-        async move { exchange(&client, &to, &request).await.map(|view| (to, view)) }
-    };
-    let found = servers.race(fetch).await;
+    let found = servers.fetch_view(client).await;
     // A failed handshake doesn't say whether the CA or a clock is wrong.
     if matches!(found, Err(ClusterError::Unreachable { .. }))
-        && let Some(fingerprint) = crate::fingerprint(&files::read(ca_file)?)
+        && let Some(fingerprint) = crate::fingerprints(&files::read(ca_file)?).into_iter().next()
         && let Ok(Err(cause)) = tokio::time::timeout(DIAGNOSIS_TIMEOUT, servers.fetch_ca(&fingerprint)).await
     {
         return Err(cause);

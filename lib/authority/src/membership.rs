@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use coordination::HostPort;
 use http_client::HttpClient;
 use security::tls::{CA_FILE, CERT_FILE, KEY_FILE};
-use security::{AuthHeader, ClientTls, TlsSettings, jwt};
+use security::{AuthHeader, ClientTls, TlsSettings};
 use serde::{Deserialize, Serialize};
 
 use crate::{ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Layout, Names, ServerAddress, files};
@@ -60,14 +60,32 @@ impl Membership {
     /// Parses the `--join` of a host that has joined. The token is no longer needed, so its file may be gone.
     pub fn spare_token(&self, join: Option<&str>) -> Result<Option<JoinToken>, ClusterError> {
         match join.and_then(|text| JoinToken::read(text).ok()) {
-            Some(token) if token.fingerprint != self.fingerprint()? => {
+            Some(token) if !self.has_ca(&token.fingerprint)? => {
                 Err(ClusterError::OtherCluster(self.layout.root().to_owned()))
             }
             token => Ok(token),
         }
     }
 
+    /// Whether this is the fingerprint of a current or retired CA of the cluster.
+    pub fn has_ca(&self, fingerprint: &str) -> Result<bool, ClusterError> {
+        let trusted = crate::fingerprints(&files::read(&self.layout.tls().join(CA_FILE))?);
+        Ok(trusted.iter().chain(&self.view.keys.retired).any(|known| known == fingerprint))
+    }
+
+    /// Makes this host trust the CAs in its view.
+    pub fn write_authorities(&self) -> Result<(), ClusterError> {
+        let Some(bundle) = self.view.keys.bundle() else { return Ok(()) };
+        let path = self.layout.tls().join(CA_FILE);
+        let _lock = files::lock(&self.layout.tls())?;
+        if files::read_optional(&path)?.as_ref() != Some(&bundle) {
+            files::replace(&path, &bundle, files::PUBLIC)?;
+        }
+        Ok(())
+    }
+
     pub fn write(&self) -> Result<(), ClusterError> {
+        self.write_authorities()?;
         if !self.is_server() {
             crate::member::set_servers(&self.layout.tls(), &Names::from(self.address), &self.endpoints())?;
         }
@@ -90,10 +108,11 @@ impl Membership {
         self.kind == HostKind::Server
     }
 
+    /// The fingerprint of the CA that signs.
     pub fn fingerprint(&self) -> Result<String, ClusterError> {
         let path = self.layout.tls().join(CA_FILE);
-        let fingerprint = crate::fingerprint(&files::read(&path)?);
-        Ok(fingerprint.ok_or_else(|| files::invalid(&path, "expected exactly one certificate"))?)
+        let fingerprint = crate::fingerprints(&files::read(&path)?).into_iter().next();
+        Ok(fingerprint.ok_or_else(|| files::invalid(&path, "expected a certificate"))?)
     }
 
     /// A client that presents this host's certificate and accepts only servers. On a server its requests have the
@@ -106,8 +125,9 @@ impl Membership {
             ca_file: file(CA_FILE),
             ..TlsSettings::default()
         };
-        let key = self.is_server().then(|| jwt::Key::read("jwt_secret_key", &self.layout.key(KeyFile::Jwt)));
-        let header = key.transpose()?.as_ref().map(AuthHeader::of_server);
+        let key = self.layout.key(KeyFile::Jwt);
+        let header =
+            self.is_server().then(|| AuthHeader::of_server_key("jwt_secret_key", key)).transpose()?;
         Ok(HttpClient::secured(Some(ClientTls::for_any_server(settings)?), header))
     }
 }

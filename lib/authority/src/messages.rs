@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use http::HeaderName;
-use security::access::{Path, Role};
+use security::access::{Invitation, Origin, Path, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::{ClusterView, DAY, Issued, Keys, PublicKey, TokenKind};
@@ -60,7 +60,21 @@ pub struct User {
     pub path: Path,
 }
 
+impl std::fmt::Display for User {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.role {
+            Some(role) => write!(f, "{} {role} {}", self.name, self.path),
+            None => f.write_str(&self.name),
+        }
+    }
+}
+
 impl User {
+    pub fn invitation(&self, origin: Origin) -> Invitation {
+        let path = if self.role.is_some() { self.path.clone() } else { Path::root() };
+        Invitation { name: self.name.clone(), role: self.role, path, origin }
+    }
+
     pub fn first_admin() -> User {
         User { name: "admin".to_owned(), role: Some(Role::Admin), path: Path::root() }
     }
@@ -82,6 +96,8 @@ pub struct TokenInfo {
     pub uses: Option<u32>,
     pub used: u32,
     pub user: Option<User>,
+    #[serde(default)]
+    pub origin: Origin,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -80,10 +80,12 @@ pub struct RenewRequest {
 impl RenewRequest {
     /// The request of the host with this `--ssl_dir`.
     pub fn signed(dir: &Path, name: &str) -> Result<RenewRequest, CaError> {
+        let chain = files::read(&dir.join(CERT_FILE)).unwrap_or_default();
+        let own = chain.split_inclusive("-----END CERTIFICATE-----\n").next();
         Ok(RenewRequest {
             name: name.to_owned(),
             signature: HostKey::read(dir)?.sign(&renew_message(name))?,
-            certificate: files::read(&dir.join(CERT_FILE)).ok().filter(|pem| pem.len() <= MAX_CERTIFICATE),
+            certificate: own.filter(|pem| pem.len() <= MAX_CERTIFICATE).map(str::to_owned),
         })
     }
 }

@@ -41,8 +41,20 @@ pub struct HostIdentity {
     pub first_address: IpAddr,
 }
 
+/// Starts the line with the CA's name in the key file of a rotated CA.
+const NAME_PREFIX: &str = "Subject: ";
+const CERTIFICATE_START: &str = "-----BEGIN CERTIFICATE-----";
+/// Number of rotations that a host or context can miss.
+const MAX_CROSS_CERTIFICATES: usize = 3;
+
 /// The key of a CA.
-pub struct Signer(KeyPair);
+pub struct Signer {
+    key: KeyPair,
+    name: String,
+    /// In PEM: this key, certified by the previous one, and so on. They follow each issued certificate, so that clients
+    /// which know only an earlier CA accept it. They give the earlier keys no trust.
+    cross_certificates: Vec<String>,
+}
 
 impl fmt::Debug for Signer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -58,7 +70,8 @@ impl Signer {
     }
 
     pub fn read(path: &Path) -> Result<Signer, CaError> {
-        certificates::read_key(path).map(Signer)
+        let key = certificates::read_key(path)?;
+        Ok(Signer { name: certificates::authority_name(&key), key, cross_certificates: Vec::new() })
     }
 
     /// Returns a new CA certificate for the key in this file, which is created if it is missing.
@@ -66,8 +79,35 @@ impl Signer {
         certificates::self_signed(&certificates::read_or_create_key(path)?, now)
     }
 
-    pub fn from_pem(key: &str) -> Result<Signer, CaError> {
-        Ok(Signer(KeyPair::from_pem(key)?))
+    pub fn from_pem(text: &str) -> Result<Signer, CaError> {
+        let key = KeyPair::from_pem(text)?;
+        let name = text.lines().find_map(|line| line.strip_prefix(NAME_PREFIX));
+        let name = name.map_or_else(|| certificates::authority_name(&key), str::to_owned);
+        let chain = text.split(CERTIFICATE_START).skip(1).map(|rest| format!("{CERTIFICATE_START}{rest}"));
+        Ok(Signer { key, name, cross_certificates: chain.collect() })
+    }
+
+    /// Creates the CA that replaces this one. It keeps the name, since self-issued certificates don't count against the
+    /// first CA's path length of zero (RFC 5280).
+    pub fn successor(&self, now: u64) -> Result<KeyAndCertificate, CaError> {
+        let key = certificates::new_key()?;
+        let params = || {
+            let mut params = certificates::authority_params(&self.name, now)?;
+            params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            params.use_authority_key_identifier_extension = true;
+            Ok::<_, CaError>(params)
+        };
+        let cross = params()?.signed_by(&key, &self.issuer(now)?)?.pem();
+        let earlier: String =
+            self.cross_certificates.iter().take(MAX_CROSS_CERTIFICATES - 1).cloned().collect();
+        Ok(KeyAndCertificate {
+            certificate: params()?.self_signed(&key)?.pem(),
+            key: format!("{NAME_PREFIX}{}\n{}{cross}{earlier}", self.name, key.serialize_pem()),
+        })
+    }
+
+    fn issuer(&self, now: u64) -> Result<rcgen::Issuer<'_, &KeyPair>, CaError> {
+        Ok(rcgen::Issuer::new(certificates::authority_params(&self.name, now)?, &self.key))
     }
 
     /// Issues a host's certificate for TLS servers and clients, in PEM. `lifetime` is in seconds.
@@ -110,8 +150,7 @@ impl Signer {
     }
 
     fn sign(&self, params: &CertificateParams, key: &PublicKey, now: u64) -> Result<String, CaError> {
-        let issuer = rcgen::Issuer::new(certificates::authority_params(&self.0, now)?, &self.0);
-        Ok(params.signed_by(&key.raw(), &issuer)?.pem())
+        Ok(params.signed_by(&key.raw(), &self.issuer(now)?)?.pem() + &self.cross_certificates.concat())
     }
 }
 

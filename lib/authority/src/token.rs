@@ -15,7 +15,7 @@ use crate::{CLUSTER_PORT, ClusterError, ClusterView, GATEWAY_PORT, ServerAddress
 /// Maximum length of a token in bytes.
 const MAX_LENGTH: u64 = 4096;
 /// Length of the fingerprint and of the secret: 32 bytes in Base64.
-const PART_LENGTH: usize = 43;
+pub(crate) const PART_LENGTH: usize = 43;
 /// Number of hexadecimal digits of a token's id.
 const ID_LENGTH: usize = 10;
 
@@ -103,13 +103,7 @@ pub struct JoinToken {
 impl JoinToken {
     /// Parses the value of `--join`: a token, or `file:///PATH`.
     pub fn read(text: &str) -> Result<JoinToken, ClusterError> {
-        let Some(path) = text.strip_prefix("file://") else { return text.parse() };
-        let mut bytes = Vec::new();
-        let read = File::open(path).and_then(|file| file.take(MAX_LENGTH).read_to_end(&mut bytes));
-        read.map_err(|source| ClusterError::TokenFile { path: path.into(), source })?;
-        // Tokens are ASCII, so this also decodes UTF-16, which Windows PowerShell writes.
-        bytes.retain(|byte| byte.is_ascii() && *byte != 0);
-        String::from_utf8_lossy(&bytes).parse()
+        read_text(text)?.parse()
     }
 
     /// Where the token is redeemed.
@@ -142,6 +136,23 @@ impl JoinToken {
     }
 }
 
+/// The text of a token that is given directly, or as `file:///PATH`.
+pub fn read_text(text: &str) -> Result<String, ClusterError> {
+    let Some(path) = text.strip_prefix("file://") else { return Ok(text.to_owned()) };
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(MAX_LENGTH).read_to_end(&mut bytes));
+    read.map_err(|source| ClusterError::TokenFile { path: path.into(), source })?;
+    // Tokens are ASCII, so this also decodes UTF-16, which Windows PowerShell writes.
+    bytes.retain(|byte| byte.is_ascii() && *byte != 0);
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Removes copy-and-paste artifacts: whitespace, quotes and a byte order mark.
+pub(crate) fn without_noise(text: &str) -> String {
+    let is_noise = |c: &char| c.is_whitespace() || "\"'\u{feff}".contains(*c);
+    text.chars().take(MAX_LENGTH as usize).filter(|c| !is_noise(c)).collect()
+}
+
 /// The hash of a token's secret, which is all that the cluster stores.
 pub fn hash(secret: &str) -> String {
     hex::encode(digest(&SHA256, secret.as_bytes()))
@@ -161,10 +172,8 @@ impl fmt::Debug for JoinToken {
 impl FromStr for JoinToken {
     type Err = ClusterError;
 
-    /// Ignores copy-and-paste artifacts: whitespace, quotes and a byte order mark.
     fn from_str(text: &str) -> Result<JoinToken, ClusterError> {
-        let is_noise = |c: &char| c.is_whitespace() || "\"'\u{feff}".contains(*c);
-        let text: String = text.chars().take(MAX_LENGTH as usize).filter(|c| !is_noise(c)).collect();
+        let text = without_noise(text);
         let parse = || {
             let (kind, rest) = match text.split_once('@') {
                 Some((prefix, rest)) => (prefix.strip_prefix("tepui-")?.parse().ok()?, rest),

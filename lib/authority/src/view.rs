@@ -5,6 +5,7 @@ use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::Settings;
+use crate::rotation::KeyState;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterView {
@@ -23,6 +24,8 @@ pub struct ClusterView {
     /// The servers before a restore that have not joined again. They may still have the old state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_servers: Vec<IpAddr>,
+    #[serde(default, skip_serializing_if = "KeyState::is_empty")]
+    pub keys: KeyState,
 }
 
 impl ClusterView {

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, bail};
-use authority::{HostKind, Layout, Membership};
-use coordination::HostPort;
+use authority::{ClusterView, HostKind, Layout, Membership};
+use client::{MASTER_PREFIX, Masters};
+use coordination::{HostPort, MasterLocator};
 use http::Method;
 use http_client::{HttpClient, HttpRequest, HttpResponse};
 use serde::Serialize;
@@ -30,6 +31,10 @@ model::flags! {
 pub struct ClusterApi {
     http: HttpClient,
     address: HostPort,
+    /// On a server: a master. Otherwise `address` is a gateway, which leads to the masters too.
+    master: Option<HostPort>,
+    view: Box<ClusterView>,
+    fingerprint: String,
 }
 
 impl ClusterApi {
@@ -37,7 +42,13 @@ impl ClusterApi {
         let ClusterApiFlags { work_dir, .. } = flags.typed();
         if let Some(context) = &flags.context {
             let http = context.client(Connection::new(flags).given_credentials()?).map_err(failed)?;
-            return Ok(ClusterApi { http, address: context.gateway() });
+            return Ok(ClusterApi {
+                http,
+                address: context.gateway(),
+                master: None,
+                view: context.profile.view.clone().into(),
+                fingerprint: context.fingerprint().map_err(failed)?,
+            });
         }
         if let Some(source) = remote_address_source(flags).filter(|_| !work_dir.is_given()) {
             print::note(format_args!(
@@ -59,7 +70,36 @@ impl ClusterApi {
     /// A client for the server on this host, which authenticates as that server.
     pub fn of_server(member: &Membership) -> Result<ClusterApi, CommandError> {
         let address = HostPort { host: member.address.to_string(), port: member.view.settings.ports.cluster };
-        Ok(ClusterApi { http: member.client().map_err(failed)?, address })
+        // With ZooKeeper each server has a master, which redirects to the leader.
+        let master = member.view.storage.embedded_server().unwrap_or(member.address);
+        Ok(ClusterApi {
+            http: member.client().map_err(failed)?,
+            address,
+            master: Some(authority::host_port(master, member.view.settings.ports.master)),
+            view: member.view.clone().into(),
+            fingerprint: member.fingerprint().map_err(failed)?,
+        })
+    }
+
+    /// The masters of this cluster, with the same credentials.
+    pub fn masters(&self) -> Masters {
+        match &self.master {
+            Some(master) => Masters { http: self.http.clone(), locator: MasterLocator::At(master.clone()) },
+            None => Masters {
+                http: self.http.with_prefix(MASTER_PREFIX),
+                locator: MasterLocator::At(self.address.clone()),
+            },
+        }
+    }
+
+    /// The view at the start of the command.
+    pub fn view(&self) -> &ClusterView {
+        &self.view
+    }
+
+    /// The fingerprint of the cluster's CA.
+    pub fn fingerprint(&self) -> &str {
+        &self.fingerprint
     }
 
     /// Sends a request. If the cluster refuses it, the error is the cluster's message.

@@ -2,25 +2,43 @@
 
 use std::net::{IpAddr, UdpSocket};
 
-use client::context::{ClusterContext, ContextStore, LOCAL};
+use client::context::{ClusterContext, ContextStore, LOCAL, TOKEN_VARIABLE};
 use coordination::HostPort;
 
 use crate::flags::Flags;
-use crate::invocation::{CommandError, failed, usage};
+use crate::invocation::{CommandError, block_on, failed, usage};
 
 /// Flags that name the servers of a cluster. A command that is given one doesn't use the current context.
 const ADDRESS_FLAGS: [&str; 3] = ["master", "marathon", "chronos"];
 
 model::flags! {
     pub struct ContextFlag {
-        /// Cluster to use, from `tepui context list`; local for none. Default: the current context, unless a server's
-        /// address is given.
+        /// Cluster to use, from `tepui context list`; local for none. Default: that of TEPUI_TOKEN, else the current
+        /// context, unless a server's address is given.
         context: Option<String>,
     }
 }
 
-/// The context that a command uses, if any.
+/// The context that a command uses, if any. That of a CI token is fetched from its cluster.
 pub fn select(flags: &Flags) -> Result<Option<ClusterContext>, CommandError> {
+    let is_named =
+        flags.typed::<ContextFlag>().context.trimmed().is_some() || bypassing_address(flags).is_some();
+    let Some(text) = std::env::var_os(TOKEN_VARIABLE).filter(|_| !is_named) else {
+        return select_stored(flags);
+    };
+    // A pipeline without access to its secret must not fall back to another cluster.
+    if text.is_empty() {
+        return Err(usage(format!(
+            "{TOKEN_VARIABLE} is empty; check that this job can read the secret, or unset it"
+        )));
+    }
+    let text = text.to_string_lossy();
+    let invalid = |error| failed(anyhow::Error::new(error).context(TOKEN_VARIABLE));
+    block_on(async { ClusterContext::of_token(&text).await.map(Some).map_err(invalid) })
+}
+
+/// Like [`select`], but ignores a CI token.
+pub fn select_stored(flags: &Flags) -> Result<Option<ClusterContext>, CommandError> {
     let ContextFlag { context } = flags.typed();
     let name = match (context.trimmed(), bypassing_address(flags)) {
         (Some(LOCAL), _) | (None, Some(_)) => return Ok(None),

@@ -29,6 +29,8 @@ const LISTED: &[&str] = &[
     "roles",
     "tasks",
     "teams",
+    "tokens",
+    "users",
     "volumes",
 ];
 const HELP: [&str; 4] = ["-h", "--help", "-V", "--version"];
@@ -47,6 +49,9 @@ pub fn command(name: &'static str) -> Command {
         "claim" => "claims",
         "role" => "roles",
         "team" => "teams",
+        "token" => "tokens",
+        "user" => "users",
+        "key" => "keys",
         "policy" => "policies",
         "frameworks" => "framework",
         "list" => "ls",

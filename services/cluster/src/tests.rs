@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use authority::login;
 use coordination::{FencedStore as _, FileStore};
 use http::StatusCode;
 use sdk::http::HttpRequest;
@@ -156,12 +155,6 @@ async fn an_agent_certificate_gives_no_access_to_the_admin_api() {
             StatusCode::OK
         );
     }
-    let user = NewToken::user(User { role: None, ..User::first_admin() });
-    let mut token = server.handle().create_token(user).await.unwrap();
-    token.set_servers(vec![to.into()]);
-    let ca_file = hosts.dir.path().join("ca.pem");
-    assert_eq!(login(&token, &ca_file).await.unwrap().name, "admin");
-    assert_fails(login(&token, &ca_file).await, "is used up");
 }
 
 #[tokio::test]

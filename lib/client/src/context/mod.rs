@@ -5,8 +5,11 @@ mod store;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use authority::{ClusterView, ServerAddress};
+use authority::client::{exchange, json_request};
+use authority::rotation::{KEY_CLAIM, Phase, RENEW_LOGIN_PATH, RotatedKey};
+use authority::{CiSession, CiToken, ClusterError, ClusterView, ServerAddress};
 use coordination::HostPort;
 use http_client::HttpClient;
 use security::{AuthHeader, ClientTls, TlsSettings};
@@ -16,6 +19,8 @@ pub use store::{ContextError, ContextName, ContextStore};
 
 /// The name that selects no context, and thus the default addresses on this host.
 pub const LOCAL: &str = "local";
+/// The variable with a CI token, which replaces a stored context.
+pub const TOKEN_VARIABLE: &str = "TEPUI_TOKEN";
 
 /// The content of `context.json`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -60,9 +65,57 @@ pub struct ClusterContext {
     pub name: ContextName,
     pub profile: Profile,
     dir: PathBuf,
+    /// The credentials of a context that has no directory.
+    session: Option<Arc<CiSession>>,
 }
 
 impl ClusterContext {
+    /// The context of a CI token, or of `file:///PATH` with one. Nothing is written to disk.
+    pub async fn of_token(text: &str) -> Result<ClusterContext, ClusterError> {
+        let token: CiToken = authority::token::read_text(text)?.parse()?;
+        let session = token.connect().await?;
+        let view = session.login.view.clone();
+        let mut profile = Profile {
+            user: session.login.name.clone(),
+            until: session.login.until,
+            token_id: String::new(),
+            preferred: None,
+            external: view.external_addresses(&token.endpoints(), view.settings.ports.gateway),
+            view,
+        };
+        profile.prefer(session.gateway.clone());
+        let name = TOKEN_VARIABLE.parse().expect("the variable's name is valid for a context");
+        Ok(ClusterContext { name, profile, dir: PathBuf::new(), session: Some(session.into()) })
+    }
+
+    /// The fingerprint of the CA that signs the cluster's certificates.
+    pub fn fingerprint(&self) -> Result<String, ContextError> {
+        let ca = self.profile.view.keys.bundle().map_or_else(|| self.ca(), Ok)?;
+        authority::fingerprints(&ca)
+            .into_iter()
+            .next()
+            .ok_or_else(|| ContextError::Damaged(self.name.clone()))
+    }
+
+    /// Stores the CAs in the view, and has the login signed with a new token key.
+    async fn follow_rotations(&self, client: Option<&HttpClient>) -> Result<(), ContextError> {
+        let keys = &self.profile.view.keys;
+        if let Some(bundle) = keys.bundle()
+            && bundle.trim() != self.ca()?
+        {
+            store::write(&self.ca_file(), &bundle)?;
+        }
+        let rotation =
+            keys.rotation(RotatedKey::Token).filter(|rotation| rotation.phase != Phase::Distributing);
+        let Some((rotation, client)) = rotation.zip(client) else { return Ok(()) };
+        let claims = security::jwt::unverified_claims(&self.jwt()?).unwrap_or_default();
+        if claims.get(KEY_CLAIM).is_none_or(|key| *key != rotation.id) {
+            let jwt: String = exchange(client, &self.gateway(), &json_request(RENEW_LOGIN_PATH, &())).await?;
+            store::write(&self.token_file(), &jwt)?;
+        }
+        Ok(())
+    }
+
     /// The address that stands for all gateways in the requests of [`ClusterContext::client`].
     pub fn gateway(&self) -> HostPort {
         self.profile.gateways().swap_remove(0)
@@ -75,6 +128,13 @@ impl ClusterContext {
 
     fn direct_client(&self, credentials: Option<AuthHeader>) -> Result<HttpClient, ContextError> {
         let damaged = |source| ContextError::Credentials { name: self.name.clone(), source };
+        if let Some(session) = &self.session {
+            let tls = ClientTls::for_any_server_of(&session.ca).map_err(ClusterError::from)?;
+            return Ok(HttpClient::secured(
+                Some(tls),
+                credentials.or_else(|| AuthHeader::bearer(&session.login.jwt)),
+            ));
+        }
         let stored =
             || AuthHeader::of_token("token_file", self.token_file()).map_err(|why| damaged(why.into()));
         let credentials = credentials.map_or_else(stored, Ok)?;
@@ -96,6 +156,9 @@ impl ClusterContext {
     /// Finds a gateway that answers, and stores the cluster's current servers. Every command does this first, so that
     /// the context outlives the servers that it was created with.
     pub async fn refresh(&mut self, credentials: Option<AuthHeader>) -> Result<(), ContextError> {
+        if self.session.is_some() {
+            return Ok(());
+        }
         let has_other_credentials = credentials.is_some();
         let client = self.direct_client(credentials)?;
         let found = authority::find_gateway(self.profile.gateways(), &client, &self.ca_file()).await;
@@ -117,6 +180,13 @@ impl ClusterContext {
             if let Err(error) = self.write_profile() {
                 tracing::debug!("failed to update the context: {}", model::error_chain(&error));
             }
+        }
+        if let Err(error) = Box::pin(self.follow_rotations((!has_other_credentials).then_some(&client))).await
+        {
+            tracing::warn!(
+                "failed to move this context to the cluster's new key: {}",
+                model::error_chain(&error)
+            );
         }
         Ok(())
     }

@@ -56,7 +56,7 @@ fn read_optional(path: &Path) -> Result<Option<String>, ContextError> {
 }
 
 /// Replaces a file atomically, since running commands read it.
-fn write(path: &Path, text: &str) -> Result<(), ContextError> {
+pub(super) fn write(path: &Path, text: &str) -> Result<(), ContextError> {
     atomic_file::write(path, format!("{}\n", text.trim_end())).map_err(failed("write", path))
 }
 
@@ -101,6 +101,21 @@ impl ClusterContext {
 
     pub fn token_file(&self) -> PathBuf {
         self.dir.join("token")
+    }
+
+    pub fn jwt(&self) -> Result<String, ContextError> {
+        self.session
+            .as_ref()
+            .map_or_else(|| self.read(&self.token_file()), |session| Ok(session.login.jwt.clone()))
+    }
+
+    /// The trusted CA certificates in PEM.
+    pub(super) fn ca(&self) -> Result<String, ContextError> {
+        self.session.as_ref().map_or_else(|| self.read(&self.ca_file()), |session| Ok(session.ca.clone()))
+    }
+
+    fn read(&self, path: &Path) -> Result<String, ContextError> {
+        read_optional(path)?.ok_or_else(|| ContextError::Damaged(self.name.clone()))
     }
 
     pub(super) fn write_profile(&self) -> Result<(), ContextError> {
@@ -164,7 +179,7 @@ impl ContextStore {
             read_optional(&dir.join(PROFILE_FILE))?.and_then(|json| serde_json::from_str(&json).ok());
         let profile = profile.filter(|profile: &Profile| !profile.view.servers.is_empty());
         let profile = profile.ok_or_else(|| ContextError::Damaged(name.clone()))?;
-        Ok(ClusterContext { name: name.clone(), profile, dir })
+        Ok(ClusterContext { name: name.clone(), profile, dir, session: None })
     }
 
     /// A path for the CA certificate of a login in progress. Creating its directory shows that the store is writable,
@@ -182,7 +197,7 @@ impl ContextStore {
         jwt: &str,
         ca_file: &Path,
     ) -> Result<ClusterContext, ContextError> {
-        let context = ClusterContext { dir: self.contexts().join(&name.0), name, profile };
+        let context = ClusterContext { dir: self.contexts().join(&name.0), name, profile, session: None };
         create_dir(&context.dir)?;
         write(&context.token_file(), jwt)?;
         fs::rename(ca_file, context.ca_file()).map_err(failed("write", &context.ca_file()))?;
@@ -223,6 +238,7 @@ mod tests {
             storage: Storage::Embedded { server: server(1).address },
             last_backup: None,
             former_servers: Vec::new(),
+            keys: Default::default(),
             settings: authority::Settings::default(),
         };
         let preferred = Some(server(2).address);

@@ -54,6 +54,7 @@ fn healthy(count: u8) -> Facts {
         },
         last_backup: None,
         former_servers: Vec::new(),
+        keys: Default::default(),
         settings: cluster::Settings::default(),
     };
     let mut probes = Vec::new();

@@ -58,6 +58,7 @@ impl Follower {
             files.await;
             std::future::pending().await
         });
+        follower.tasks.spawn(super::new_authority::follow(member.clone(), poller.view.subscribe()));
         follower.tasks.spawn(poller.run());
         Ok(follower)
     }

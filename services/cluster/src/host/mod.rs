@@ -3,6 +3,7 @@
 mod agent;
 mod cached_view;
 mod follower;
+mod new_authority;
 mod rejoin;
 mod server;
 mod server_dir;

@@ -6,10 +6,12 @@
 //! | `host/ADDRESS` | an agent or server |
 //! | `token/HASH` | a token, by the hash of its secret |
 //! | `acme/ISSUER/NAME` | an encrypted ACME account or certificate |
+//! | `key/NAME` | the encrypted new key of a running rotation |
 //! | `removed/HASH` | a removed host, by the hash of its key |
 
 mod acme;
 mod hosts;
+mod keys;
 mod ledger;
 mod moves;
 pub(crate) mod named;
@@ -22,7 +24,9 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use authority::PublicKey;
+use authority::rotation::RotatedKey;
 use coordination::RecordChange;
+use security::access::{Maker, Origin};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -30,8 +34,10 @@ use crate::messages::Applicant;
 use crate::{
     Backup, ClusterError, ClusterView, Defaults, HostKind, NewToken, Reason, Refusal, Settings, Storage,
 };
+pub(crate) use keys::KeyCall;
 pub(crate) use ledger::Ledger;
-use table::put;
+use table::{Table, put};
+pub(crate) use tokens::CheckedLogin;
 
 const VIEW_KEY: &str = "cluster";
 
@@ -67,6 +73,12 @@ pub(crate) enum Call {
     CreateToken {
         hash: String,
         token: NewToken,
+        #[serde(default)]
+        origin: Origin,
+    },
+    AdoptToken {
+        id: String,
+        maker: Option<Maker>,
     },
     Tokens,
     RevokeToken {
@@ -88,6 +100,7 @@ pub(crate) enum Call {
     Acme(authority::acme::AcmeCall),
     RecordBackup(Backup),
     SetDefaults(Defaults),
+    Rotate(RotatedKey, KeyCall),
 }
 
 /// The result of a join or a renewal.
@@ -109,6 +122,7 @@ pub(crate) struct State {
     view: ClusterView,
     is_view_changed: bool,
     ledger: Ledger,
+    new_keys: Table<String>,
     acme: acme::Acme,
 }
 
@@ -124,6 +138,7 @@ impl State {
             storage,
             last_backup: None,
             former_servers: Vec::new(),
+            keys: Default::default(),
             settings: Settings { defaults: Defaults::Production, ..Settings::default() },
         };
         let mut state = State::empty(view);
@@ -132,13 +147,20 @@ impl State {
     }
 
     fn empty(view: ClusterView) -> State {
-        State { view, is_view_changed: false, ledger: Ledger::new(), acme: acme::Acme::new() }
+        State {
+            view,
+            is_view_changed: false,
+            ledger: Ledger::new(),
+            new_keys: Table::new("key/"),
+            acme: acme::Acme::new(),
+        }
     }
 
     pub(crate) fn load(records: &BTreeMap<String, Vec<u8>>) -> Result<State, ClusterError> {
         let view = stored_view(records);
         let mut state = State::empty(view.ok_or_else(|| ClusterError::Damaged(VIEW_KEY.to_owned()))?);
         state.ledger.load(records)?;
+        state.new_keys.load(records)?;
         state.acme.files.load(records)?;
         Ok(state)
     }
@@ -184,7 +206,12 @@ impl State {
     /// The changes since the last call. They must be stored before any result or view is sent.
     pub(crate) fn take_changes(&mut self) -> Vec<RecordChange> {
         let view = std::mem::take(&mut self.is_view_changed).then(|| put(VIEW_KEY.to_owned(), &self.view));
-        self.ledger.take_changes().chain(self.acme.files.take_changes()).chain(view).collect()
+        self.ledger
+            .take_changes()
+            .chain(self.acme.files.take_changes())
+            .chain(self.new_keys.take_changes())
+            .chain(view)
+            .collect()
     }
 
     pub(crate) fn apply(&mut self, call: Call, now: u64) -> Result<Value, Refusal> {
@@ -200,9 +227,13 @@ impl State {
             Call::Hosts => json!(self.host_infos()),
             Call::RemoveHost { address, kind } => json!(self.remove_host(address, kind, now)?),
             Call::RevokedKeys => json!(self.ledger.revoked_keys(now)),
-            Call::CreateToken { hash, token } => {
-                self.ledger.create_token(hash, token, self.view.version, now)?;
+            Call::CreateToken { hash, token, origin } => {
+                self.ledger.create_token(hash, token, origin, self.view.version, now)?;
                 json!(self.view)
+            }
+            Call::Rotate(key, call) => self.rotate(key, call, now)?,
+            Call::AdoptToken { id, maker } => {
+                json!(self.ledger.change_token(&id, |token| token.info.origin.maker = maker)?)
             }
             Call::Tokens => json!(self.ledger.token_infos(now)),
             Call::RevokeToken { id } => json!(self.ledger.revoke_token(&id)?),

@@ -72,6 +72,7 @@ impl OpenToken {
             uses: Some(1),
             used,
             user: None,
+            origin: Default::default(),
         };
         let mut token = Token::new(info, 0);
         token.names = Some(self.names);

@@ -62,7 +62,7 @@ impl Cluster {
     }
 
     fn token(&mut self, hash: &str, token: NewToken) -> Result<Value, Refusal> {
-        self.call(Call::CreateToken { hash: hash.to_owned(), token })
+        self.call(Call::CreateToken { hash: hash.to_owned(), token, origin: Origin::default() })
     }
 
     fn join(&mut self, token: &str, last: u8, kind: HostKind, key: &HostKey) -> Result<Value, Refusal> {

@@ -1,18 +1,29 @@
 //! Creates, checks and revokes tokens.
 
 use authority::Names;
-use security::access::{SERVER_PRINCIPAL, Who};
+use security::access::{Invitation, Origin, SERVER_PRINCIPAL, Who};
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{Ledger, MAX_HOSTS};
 use crate::token::id_of;
-use crate::{DAY, NewToken, Reason, Refusal, TokenInfo, TokenKind, User};
+use crate::{DAY, NewToken, Reason, Refusal, TokenInfo, TokenKind};
 
 /// Longest validity of a token in seconds.
 pub(super) const MAX_VALIDITY: u64 = 365 * DAY;
 /// How long an expired token is kept, in seconds, so that using it gets a precise error.
 const EXPIRED_TOKEN_AGE: u64 = 7 * DAY;
 const MAX_TOKENS: usize = 1000;
+/// How long a client whose response was lost can repeat its login, in seconds.
+const REPEAT_TIME: u64 = 60;
+
+/// The invitation behind a user token. Older servers read it as a [`User`](crate::User).
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CheckedLogin {
+    #[serde(flatten)]
+    pub(crate) invitation: Invitation,
+    #[serde(default)]
+    pub(crate) is_repeated: bool,
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Token {
@@ -22,6 +33,9 @@ pub(super) struct Token {
     is_revoked: bool,
     /// The login or key that has spent a single-use token.
     pub(super) attempt: Option<String>,
+    /// When a login has spent it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spent: Option<u64>,
     /// The names that its host gets, with `tepui ca`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) names: Option<Names>,
@@ -53,7 +67,7 @@ impl Problem {
 
 impl Token {
     pub(super) fn new(info: TokenInfo, version: u64) -> Token {
-        Token { info, version, is_revoked: false, attempt: None, names: None }
+        Token { info, version, is_revoked: false, attempt: None, spent: None, names: None }
     }
 
     fn problem(&self, now: u64) -> Option<Problem> {
@@ -93,13 +107,21 @@ impl Ledger {
         &mut self,
         hash: String,
         new: NewToken,
+        origin: Origin,
         version: u64,
         now: u64,
     ) -> Result<(), Refusal> {
         validate(&new).map_err(|why| Reason::Invalid.because(why))?;
         let NewToken { kind, valid_seconds, uses, user } = new;
-        let info =
-            TokenInfo { id: id_of(&hash).to_owned(), kind, until: now + valid_seconds, uses, used: 0, user };
+        let info = TokenInfo {
+            id: id_of(&hash).to_owned(),
+            kind,
+            until: now + valid_seconds,
+            uses,
+            used: 0,
+            user,
+            origin,
+        };
         self.add_token(hash, Token::new(info, version), now)
     }
 
@@ -130,12 +152,21 @@ impl Ledger {
     }
 
     pub(super) fn revoke_token(&mut self, id: &str) -> Result<TokenInfo, Refusal> {
+        self.change_token(id, |token| token.is_revoked = true)
+    }
+
+    /// Changes the token with this id, and returns it as it was.
+    pub(super) fn change_token(
+        &mut self,
+        id: &str,
+        change: impl FnOnce(&mut Token),
+    ) -> Result<TokenInfo, Refusal> {
         let Some((hash, token)) = self.tokens.rows().iter().find(|(_, token)| token.info.id == id) else {
             return Err(Reason::NotFound.because("no token has this id; `tepui token list` shows the ids"));
         };
         let hash = hash.clone();
         let info = token.info.clone();
-        self.tokens.update(&hash, |token| token.is_revoked = true);
+        self.tokens.update(&hash, change);
         Ok(info)
     }
 
@@ -171,14 +202,24 @@ impl Ledger {
         });
     }
 
-    pub(super) fn check_login(&self, hash: &str, attempt: &str, now: u64) -> Result<User, Refusal> {
-        let token = self.valid_token(hash, TokenKind::User, self.is_spent_on(hash, attempt), now)?;
-        token.info.user.clone().ok_or_else(|| Reason::Invalid.because("the join token has no user"))
+    pub(super) fn check_login(&self, hash: &str, attempt: &str, now: u64) -> Result<CheckedLogin, Refusal> {
+        let spent = self.tokens.rows().get(hash).and_then(|token| token.spent);
+        let is_repeated =
+            self.is_spent_on(hash, attempt) && spent.is_some_and(|spent| now < spent + REPEAT_TIME);
+        let TokenInfo { user, origin, .. } = &self.valid_token(hash, TokenKind::User, is_repeated, now)?.info;
+        let user = user.as_ref().ok_or_else(|| Reason::Invalid.because("the join token has no user"))?;
+        Ok(CheckedLogin { invitation: user.invitation(origin.clone()), is_repeated })
     }
 
-    pub(super) fn login(&mut self, hash: &str, attempt: String, now: u64) -> Result<User, Refusal> {
-        let user = self.check_login(hash, &attempt, now)?;
-        self.spend(hash, attempt);
-        Ok(user)
+    pub(super) fn login(&mut self, hash: &str, attempt: String, now: u64) -> Result<CheckedLogin, Refusal> {
+        let checked = self.check_login(hash, &attempt, now)?;
+        if !checked.is_repeated {
+            self.tokens.update(hash, |token| {
+                token.info.used = 1;
+                token.attempt = Some(attempt);
+                token.spent = Some(now);
+            });
+        }
+        Ok(checked)
     }
 }

@@ -1,4 +1,4 @@
-//! `/cluster/…`: the view, servers, hosts and tokens, for authenticated users. The gateway forwards these paths
+//! `/cluster/…`: the view, servers and hosts, for authenticated users. The gateway forwards these paths
 //! unchanged. A refusal is a JSON object with a `message`.
 
 use std::net::IpAddr;
@@ -9,14 +9,13 @@ use axum::{Extension, Router};
 use http::Uri;
 use security::Caller;
 use security::access::Action;
+use serving::Json;
 use serving::responses::bad_request;
-use serving::{Json, audit};
 use wire::query::Query;
 
 use super::Handle;
-use crate::logic::Call;
 use crate::messages::USER_VIEW_PATH;
-use crate::{ApiError, ClusterView, CreatedToken, HostInfo, HostKind, NewToken, ServerInfo, TokenInfo};
+use crate::{ApiError, ClusterView, HostInfo, HostKind, ServerInfo};
 
 type Response<T> = Result<Json<T>, ApiError>;
 
@@ -27,8 +26,6 @@ pub(super) fn routes() -> Router<Handle> {
         .route("/cluster/servers", get(servers))
         .route("/cluster/hosts", get(hosts))
         .route("/cluster/hosts/{address}", delete(remove_host))
-        .route("/cluster/tokens", get(tokens).post(create_token))
-        .route("/cluster/tokens/{id}", delete(revoke_token))
 }
 
 /// Needs no grant, and so no master: every command of every user starts with it.
@@ -68,37 +65,4 @@ async fn remove_host(
     let host = handle.remove_host_of_kind(address.to_canonical(), kind).await?;
     tracing::info!(%address, by = caller.name, "removed a host");
     Ok(Json(host))
-}
-
-async fn tokens(
-    State(handle): State<Handle>,
-    Extension(caller): Extension<Caller>,
-) -> Response<Vec<TokenInfo>> {
-    handle.require(&caller, Action::ManageServers).await?;
-    Ok(Json(handle.call(Call::Tokens).await?))
-}
-
-/// Even a user token needs the admin role for the whole cluster, since it can name any user.
-async fn create_token(
-    State(handle): State<Handle>,
-    Extension(caller): Extension<Caller>,
-    Json(new): Json<NewToken>,
-) -> Response<CreatedToken> {
-    handle.require(&caller, Action::ManageServers).await?;
-    let user = new.user.as_ref().map(|user| format!(" for {}", user.name)).unwrap_or_default();
-    let token = handle.create_token(new).await?;
-    audit::set_target([format!("{} token {}{user}", token.kind, token.id())]);
-    tracing::info!(id = token.id(), kind = %token.kind, by = caller.name, "created a join token");
-    Ok(Json(CreatedToken { id: token.id(), token: token.reveal() }))
-}
-
-async fn revoke_token(
-    State(handle): State<Handle>,
-    Extension(caller): Extension<Caller>,
-    Path(id): Path<String>,
-) -> Response<TokenInfo> {
-    handle.require(&caller, Action::ManageServers).await?;
-    let token: TokenInfo = handle.call(Call::RevokeToken { id }).await?;
-    tracing::info!(id = token.id, by = caller.name, "revoked a join token");
-    Ok(Json(token))
 }

@@ -10,7 +10,7 @@ use http::StatusCode;
 use sdk::grants::GrantsCopy;
 use sdk::http::{HttpClient, HttpRequest};
 use security::Caller;
-use security::access::{Action, Object, SERVER_PRINCIPAL};
+use security::access::{AccessPolicy, Action, Maker, Object, Origin, Path, SERVER_PRINCIPAL};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serving::ErrorResponse;
@@ -126,11 +126,9 @@ impl Handle {
         if caller.principal.as_deref() == Some(SERVER_PRINCIPAL) {
             return Ok(());
         }
-        // This service starts before its master, so its first request for the grants usually fails.
-        let _ = tokio::time::timeout(PROBE_TIMEOUT, self.0.grants.record_changed_from(None)).await;
-        let policy = self.0.grants.current_access_policy();
+        let policy = self.policy().await;
         let policy =
-            policy.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()))?;
+            policy.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why.message))?;
         let allowed = policy.require(&caller.subject(), action, &Object::cluster());
         allowed.map_err(|denied| ErrorResponse::new(StatusCode::FORBIDDEN, &denied.to_string()))
     }
@@ -141,11 +139,33 @@ impl Handle {
         Some(self.0.grants.current_access_policy().ok()?.rights(caller.subject()))
     }
 
+    pub(super) async fn policy(&self) -> Result<AccessPolicy, Refusal> {
+        // This service starts before its master, so its first request for the grants usually fails.
+        let _ = tokio::time::timeout(PROBE_TIMEOUT, self.0.grants.record_changed_from(None)).await;
+        self.0.grants.current_access_policy().map_err(|why| Reason::Unavailable.because(why.to_string()))
+    }
+
+    /// Creates a token that depends on no user.
     pub async fn create_token(&self, new: NewToken) -> Result<JoinToken, ClusterError> {
+        self.create_token_of(None, new).await
+    }
+
+    pub(super) async fn create_token_of(
+        &self,
+        maker: Option<Maker>,
+        new: NewToken,
+    ) -> Result<JoinToken, ClusterError> {
+        let created = authority::now();
+        let path = new.user.as_ref().map_or_else(Path::root, |user| user.path.clone());
+        let origin = match self.0.grants.current_access_policy() {
+            Ok(policy) => policy.grants.origin(maker, &path, created),
+            // Without a master the version is unknown. No earlier removal may void root's way back in.
+            Err(_) => Origin { maker, team: None, created, version: u64::MAX },
+        };
         let kind = new.kind;
         let secret = authority::random_secret()?;
         let view: ClusterView =
-            self.call(Call::CreateToken { hash: token::hash(&secret), token: new }).await?;
+            self.call(Call::CreateToken { hash: token::hash(&secret), token: new, origin }).await?;
         Ok(JoinToken {
             kind,
             servers: kind.addresses(&view),

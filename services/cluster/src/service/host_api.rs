@@ -2,8 +2,8 @@
 //! except for the calls between servers, which the HTTP server authenticates.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
+use authority::rotation::RotatedKey;
 use authority::{
     Claim, HostIdentity, Issued, JoinRequest, Names, RENEW_PATH, REVOKED_PATH, RenewRequest, Subject, files,
     now,
@@ -14,38 +14,28 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use coordination::LeaderDetector as _;
 use http::{StatusCode, Uri};
-use model::error_chain;
-use security::access::{SERVER_PRINCIPAL, TokenScope};
-use security::{Caller, TlsPeer, jwt};
-use serde_json::{Value, json};
+use security::access::SERVER_PRINCIPAL;
+use security::{Caller, TlsPeer};
+use serde_json::Value;
 use serving::server::ConnectionHandle;
 use serving::{ErrorResponse, Json, audit};
 use wire::query::Query;
 
 use super::Handle;
-use crate::host::json_request;
 use crate::logic::{Accepted, Call};
 use crate::messages::{
-    Admission, Announcement, CA_PATH, CALL_PATH, FENCE_PATH, JOIN_PATH, LOGIN_PATH, LONG_POLL, LoginRequest,
-    TIME_HEADER, VIEW_PATH,
+    Admission, Announcement, CA_PATH, CALL_PATH, FENCE_PATH, JOIN_PATH, LOGIN_PATH, LONG_POLL, TIME_HEADER,
+    VIEW_PATH,
 };
-use crate::{
-    ApiError, CERTIFICATE_LIFETIME, ClusterError, DAY, HostKind, KeyFile, Keys, Login, Reason, Refusal, User,
-    host_port, token,
-};
+use crate::{ApiError, CERTIFICATE_LIFETIME, ClusterError, HostKind, KeyFile, Keys, Reason, Refusal, token};
 
 pub(super) const PATHS: &[&str] =
     &[CA_PATH, LOGIN_PATH, JOIN_PATH, RENEW_PATH, REVOKED_PATH, VIEW_PATH, FENCE_PATH];
-/// Lifetime of a user's JWT in seconds. Revoking the user's grants ends the rights earlier.
-const LOGIN_LIFETIME: u64 = 365 * DAY;
-/// How long a login waits for a master, which may be starting.
-const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) fn routes() -> Router<Handle> {
     Router::new()
         .route(CA_PATH, get(ca_certificate))
-        .route(LOGIN_PATH, post(login))
+        .route(LOGIN_PATH, post(super::login::login))
         .route(JOIN_PATH, post(join))
         .route(RENEW_PATH, post(renew))
         .route(REVOKED_PATH, get(revoked))
@@ -54,8 +44,19 @@ pub(super) fn routes() -> Router<Handle> {
         .route(CALL_PATH, post(call))
 }
 
-async fn ca_certificate(State(handle): State<Handle>) -> Result<impl IntoResponse, ApiError> {
-    let pem = files::read(&handle.layout().key(KeyFile::CaCertificate)).map_err(ClusterError::from)?;
+/// During a rotation `fingerprint` selects the CA. Older clients send none, and know only the old one.
+async fn ca_certificate(State(handle): State<Handle>, uri: Uri) -> Result<impl IntoResponse, ApiError> {
+    let query = Query::parse(uri.query().unwrap_or_default());
+    let keys = handle.0.view.current().keys;
+    let new = keys.rotation(RotatedKey::Ca).map(|rotation| rotation.id.as_str());
+    let best = keys.authorities.iter().max_by_key(|pem| {
+        let fingerprint = authority::fingerprint(pem);
+        (fingerprint.as_deref() == query.get("fingerprint"), fingerprint.as_deref() != new)
+    });
+    let pem = match best {
+        Some(pem) => pem.clone(),
+        None => files::read(&handle.layout().key(KeyFile::CaCertificate)).map_err(ClusterError::from)?,
+    };
     Ok(([(TIME_HEADER, now().to_string())], pem))
 }
 
@@ -83,6 +84,7 @@ async fn join(
     let id = token::id_of(&hash).to_owned();
     audit::set_target([format!("{address} with token {id}")]);
     verified?;
+    super::token_api::require_maker(&handle, &id).await?;
     let mut dead_server = handle.0.view.current().server(address).map(|server| server.number);
     if dead_server.is_some() && (kind != HostKind::Server || handle.is_reachable(address).await) {
         dead_server = None;
@@ -129,59 +131,6 @@ async fn admit(
     let certificate =
         keys.signer()?.issue_with_identity(&subject, Some(&identity), now(), CERTIFICATE_LIFETIME)?;
     Ok(Admission { issued: Issued { names, certificate }, view, keys: None })
-}
-
-/// The token is used up last, so that a failure of the master leaves it valid.
-async fn login(
-    State(handle): State<Handle>,
-    Json(request): Json<LoginRequest>,
-) -> Result<Json<Login>, ApiError> {
-    let token = token::hash(&request.secret);
-    let attempt = token::hash(&request.attempt);
-    audit::set_sign_in(None, false);
-    let user: User = handle.call(Call::CheckLogin { token: token.clone(), attempt: attempt.clone() }).await?;
-    let key =
-        jwt::Key::read("jwt_secret_key", &handle.layout().key(KeyFile::Jwt)).map_err(ClusterError::from)?;
-    if user.role.is_some() {
-        grant(&handle, &user).await?;
-    }
-    let User { name, .. } = handle.call(Call::Login { token, attempt }).await?;
-    audit::set_sign_in(Some(&name), true);
-    tracing::info!(user = name, "a user has logged in with a join token");
-    let until = now() + LOGIN_LIFETIME;
-    let jwt = key.issue(&name, &TokenScope::default(), until);
-    Ok(Json(Login { name, jwt, until, view: handle.0.view.current() }))
-}
-
-async fn grant(handle: &Handle, user: &User) -> Result<(), Refusal> {
-    let request = json_request(
-        "/access",
-        &json!({ "grant": { "who": user.name, "role": user.role, "path": user.path } }),
-    );
-    let mut cause = "there is no leading master".to_owned();
-    let attempts = async {
-        loop {
-            if let Some(master) = handle.0.master.get() {
-                match handle.client().send_request(&host_port(master, handle.ports().master), &request).await
-                {
-                    Ok(response) if !response.status.is_server_error() => return response,
-                    Ok(response) => cause = response.message(),
-                    Err(error) => cause = error_chain(&error),
-                }
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-    };
-    match tokio::time::timeout(GRANT_TIMEOUT, attempts).await {
-        Ok(response) if response.status.is_success() => Ok(()),
-        Ok(response) => {
-            Err(Reason::Conflict.because(format!("failed to grant the role: {}", response.message())))
-        }
-        Err(_) => {
-            Err(Reason::Unavailable
-                .because(format!("failed to grant the role: {cause}; try the token again")))
-        }
-    }
 }
 
 /// `after` waits for a change. `key` lets an agent learn of its removal on a connection that was opened before it.

@@ -13,6 +13,9 @@ mod backend;
 mod former_servers;
 mod handle;
 mod host_api;
+mod keys;
+mod login;
+mod token_api;
 mod upkeep;
 
 use std::sync::Arc;
@@ -60,7 +63,11 @@ impl Service {
     pub fn start(config: ServiceConfig) -> Result<Service, ClusterError> {
         let settings = http_settings(&config)?;
         let handle = Handle(Arc::new(handle::Shared::new(config.membership)?));
-        let router = host_api::routes().merge(admin_api::routes()).with_state(handle.clone());
+        let router = host_api::routes()
+            .merge(admin_api::routes())
+            .merge(token_api::routes())
+            .merge(keys::routes())
+            .with_state(handle.clone());
         let router = router.merge(config.routes).layer(Extension(handle.clone()));
         let grants = handle.0.grants.clone();
         let policy = move || grants.current_access_policy().unwrap_or_default();
@@ -70,6 +77,7 @@ impl Service {
         upkeep.spawn(upkeep::follow_peers(handle.clone()));
         upkeep.spawn(former_servers::watch(handle.clone()));
         upkeep.spawn(upkeep::follow_revocations(handle.clone()));
+        upkeep.spawn(keys::follow_rotations(handle.clone(), config.names.clone()));
         upkeep.spawn(upkeep::keep_certificate(handle.clone(), config.names));
         let files = handle.client().follow_files();
         let grants = handle.0.grants.clone().follow(handle.client().clone(), handle.0.master.leader());

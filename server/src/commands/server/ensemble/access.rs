@@ -43,7 +43,7 @@ impl Access {
     pub(super) fn connect(&self, handle: Handle, options: Options) -> Result<Arc<Shared>, EnsembleError> {
         let keys = Keys::read(handle.layout())?;
         let directory = handle.layout().ensemble().join("tls");
-        let tls = EnsembleTls::issue(&directory, keys.get(KeyFile::CaKey), handle.address())?;
+        let tls = EnsembleTls::issue(&directory, keys.ensemble_key(), handle.address())?;
         let open = |position: usize| {
             let view = handle.view();
             let port = handle.ports().zookeeper;

@@ -96,6 +96,7 @@ mod tests {
             storage,
             last_backup: None,
             former_servers: Vec::new(),
+            keys: Default::default(),
             settings: cluster::Settings::default(),
         }
     }

@@ -2,8 +2,9 @@
 //! The keys never leave this process.
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
 
 use authority::{CaError, Names, Signer};
 use rustls::pki_types::pem::PemObject as _;
@@ -24,12 +25,15 @@ const MAX_CACHED: usize = 4096;
 #[derive(Debug)]
 struct Issued {
     time: u64,
+    /// The modification time of the key file that signed it.
+    ca_version: Option<SystemTime>,
     key: Arc<CertifiedKey>,
 }
 
 #[derive(Debug)]
 pub(in crate::ingress) struct Issuer {
-    signer: Signer,
+    /// Read for each new certificate, since the CA may be rotated.
+    ca_key: PathBuf,
     routes: watch::Receiver<Arc<RoutingTable>>,
     cache: Mutex<HashMap<String, Issued>>,
 }
@@ -39,8 +43,8 @@ impl Issuer {
         ca_key: &Path,
         routes: watch::Receiver<Arc<RoutingTable>>,
     ) -> Result<Issuer, CaError> {
-        let signer = Signer::from_pem(&authority::files::read(ca_key)?)?;
-        Ok(Issuer { signer, routes, cache: Mutex::default() })
+        Signer::from_pem(&authority::files::read(ca_key)?)?;
+        Ok(Issuer { ca_key: ca_key.to_owned(), routes, cache: Mutex::default() })
     }
 
     /// The certificate for a lower-case host name; none if the name has no route.
@@ -48,8 +52,11 @@ impl Issuer {
         if !self.routes.borrow().has_host(name) {
             return None;
         }
+        let ca_version = std::fs::metadata(&self.ca_key).and_then(|file| file.modified()).ok();
         // A certificate from the future is the result of a clock jump.
-        let is_fresh = |issued: &&Issued| (issued.time..issued.time + REISSUE_INTERVAL).contains(&now);
+        let is_fresh = |issued: &&Issued| {
+            (issued.time..issued.time + REISSUE_INTERVAL).contains(&now) && issued.ca_version == ca_version
+        };
         if let Some(issued) = lock(&self.cache).get(name).filter(is_fresh) {
             return Some(issued.key.clone());
         }
@@ -58,15 +65,16 @@ impl Issuer {
         if cache.len() >= MAX_CACHED {
             cache.clear();
         }
-        cache.insert(name.to_owned(), Issued { time: now, key: key.clone() });
+        cache.insert(name.to_owned(), Issued { time: now, ca_version, key: key.clone() });
         Some(key)
     }
 
     fn issue(&self, name: &str, now: u64) -> Option<CertifiedKey> {
         let names = Names::try_from(vec![name.to_owned()]).ok()?;
-        let pem = self.signer.issue_for_ingress(&names, now, LIFETIME).ok()?;
-        let certificate = CertificateDer::from_pem_slice(pem.certificate.as_bytes()).ok()?;
+        let signer = Signer::from_pem(&authority::files::read(&self.ca_key).ok()?).ok()?;
+        let pem = signer.issue_for_ingress(&names, now, LIFETIME).ok()?;
+        let chain = CertificateDer::pem_slice_iter(pem.certificate.as_bytes()).flatten().collect();
         let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes()).ok()?;
-        CertifiedKey::from_der(vec![certificate], key, &rustls::crypto::ring::default_provider()).ok()
+        CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).ok()
     }
 }

@@ -1,0 +1,235 @@
+//! One client for all tokens. The cluster service has the join tokens, and the master has logins and CI tokens.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use authority::User;
+use client::{Masters, json_request};
+use command_line::cluster_api::{ClusterApi, Forbidden};
+use command_line::connection::{Connection, MasterClientFlags};
+use command_line::flags::Flags;
+use command_line::invocation::CommandError;
+use command_line::print::{self, TextTable, utc, visible};
+use http::{Method, StatusCode};
+use sdk::http::HttpRequest;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+pub const JOIN_TOKENS: &str = "/cluster/tokens";
+pub const ISSUED_TOKENS: &str = "/access/tokens";
+/// Time in which a change of the master reaches the cluster service.
+const PROPAGATION_TIME: Duration = Duration::from_millis(300);
+
+model::flags! {
+    pub struct TokenApiFlags {
+        /// On a server: its work directory, whose certificate then authenticates the command. Default without a
+        /// context: that of the installed server, or /var/lib/tepui/server.
+        work_dir: Option<PathBuf>,
+        client: MasterClientFlags,
+    }
+}
+
+/// A token of any kind, without its secret.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Token {
+    pub id: String,
+    pub kind: String,
+    pub until: u64,
+    pub uses: Option<u32>,
+    #[serde(default)]
+    pub used: u32,
+    pub user: Option<User>,
+    pub maker: Option<String>,
+    pub state: Option<String>,
+    #[serde(default)]
+    pub is_current: bool,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+impl Token {
+    pub fn is_join_token(&self) -> bool {
+        !["login", "ci"].contains(&self.kind.as_str())
+    }
+
+    pub fn is_of(&self, name: &str) -> bool {
+        self.user.as_ref().is_some_and(|user| user.name == name)
+    }
+
+    pub fn is_suspended(&self) -> bool {
+        self.state.as_deref() == Some("suspended")
+    }
+
+    fn holder(&self) -> String {
+        match &self.user {
+            None => "-".to_owned(),
+            Some(user) if self.kind == "login" && user.role.is_some() => {
+                format!("{} within {}", user.name, user.path)
+            }
+            Some(user) => user.to_string(),
+        }
+    }
+
+    /// One line that says what has happened to it.
+    pub fn line(&self, event: &str) -> String {
+        let kind = if self.kind == "login" { self.kind.clone() } else { format!("{} token", self.kind) };
+        let holder = self.user.as_ref().map(|_| format!(" of {}", self.holder())).unwrap_or_default();
+        visible(&format!("{}: {event} ({kind}{holder})", self.id))
+    }
+}
+
+pub fn table(tokens: &[Token]) -> TextTable {
+    let mut table = TextTable::new(&["ID", "KIND", "EXPIRES", "USED", "USER", "MAKER", "STATE"]);
+    for token in tokens {
+        let used = match token.uses {
+            Some(uses) => format!("{}/{uses}", token.used),
+            None if token.is_join_token() => token.used.to_string(),
+            None => "-".to_owned(),
+        };
+        let maker = token.maker.clone().unwrap_or_else(|| "-".to_owned());
+        let state = if token.is_current { "current" } else { token.state.as_deref().unwrap_or("valid") };
+        let id = token.id.clone();
+        table.row([id, token.kind.clone(), utc(token.until), used, token.holder(), maker, state.to_owned()]);
+    }
+    table.with_whole_last_column()
+}
+
+/// The tokens that a change has ended.
+#[derive(Default, Serialize)]
+pub struct Ended {
+    pub revoked: Vec<Token>,
+    /// Those whose maker has lost access.
+    pub suspended: Vec<Token>,
+}
+
+impl Ended {
+    pub fn lines(&self) -> Vec<String> {
+        let revoked = self.revoked.iter().map(|token| token.line("revoked"));
+        let mut lines: Vec<_> =
+            revoked.chain(self.suspended.iter().map(|token| token.line("suspended"))).collect();
+        if !self.suspended.is_empty() {
+            let ids: Vec<_> = self.suspended.iter().map(|token| token.id.as_str()).collect();
+            lines.push(format!(
+                "to keep the suspended tokens, take them over: tepui token adopt {}",
+                ids.join(" ")
+            ));
+        }
+        lines
+    }
+}
+
+pub struct TokenApi {
+    /// None for separate daemons.
+    pub cluster: Option<ClusterApi>,
+    masters: Masters,
+}
+
+impl TokenApi {
+    pub fn connect(flags: &Flags) -> Result<TokenApi, CommandError> {
+        let own: TokenApiFlags = flags.typed();
+        if own.client.master.master.is_given() && !own.work_dir.is_given() && flags.context.is_none() {
+            return Ok(TokenApi { cluster: None, masters: Connection::new(flags).masters()? });
+        }
+        let cluster = ClusterApi::connect(flags)?;
+        Ok(TokenApi { masters: cluster.masters(), cluster: Some(cluster) })
+    }
+
+    /// Sends a request to the master.
+    pub async fn send<T: DeserializeOwned>(&self, request: &HttpRequest) -> anyhow::Result<T> {
+        let response = self.masters.leader().await?.request(request).await?;
+        let message = visible(&response.message());
+        match response.status {
+            StatusCode::OK => {
+                serde_json::from_slice(&response.body).context("invalid response from the master")
+            }
+            StatusCode::METHOD_NOT_ALLOWED => {
+                bail!("the leading master doesn't track tokens; upgrade all servers")
+            }
+            StatusCode::UNAUTHORIZED if self.cluster.is_none() => {
+                bail!("{message}; give --credential or --token_file")
+            }
+            status if status.is_client_error() => bail!("{message}"),
+            status => bail!("{} at {}: {status} {message}", request.path, response.from),
+        }
+    }
+
+    pub async fn update(&self, update: Value) -> anyhow::Result<()> {
+        let request = HttpRequest { method: Method::PATCH, ..json_request(ISSUED_TOKENS, &update) };
+        self.send::<Value>(&request).await.map(drop)
+    }
+
+    /// The logins and CI tokens that the user manages.
+    pub async fn issued(&self) -> anyhow::Result<Vec<Token>> {
+        #[derive(Deserialize)]
+        struct Issued {
+            tokens: Vec<Token>,
+        }
+        Ok(self.send::<Issued>(&HttpRequest::get(ISSUED_TOKENS)).await?.tokens)
+    }
+
+    /// None if the user manages no join tokens.
+    async fn join_tokens(&self) -> anyhow::Result<Option<Vec<Token>>> {
+        let Some(cluster) = &self.cluster else { return Ok(None) };
+        match cluster.get(JOIN_TOKENS).await {
+            Err(error) if error.is::<Forbidden>() => Ok(None),
+            tokens => tokens.map(Some),
+        }
+    }
+
+    /// All tokens that the user manages. Join tokens are also available without a master.
+    pub async fn list(&self) -> anyhow::Result<Vec<Token>> {
+        match (self.join_tokens().await?, self.issued().await) {
+            (Some(join_tokens), Err(error)) => {
+                print::note(format_args!("warning: failed to list logins and CI tokens: {error:#}"));
+                Ok(join_tokens)
+            }
+            (join_tokens, issued) => Ok([join_tokens.unwrap_or_default(), issued?].concat()),
+        }
+    }
+
+    /// Compares an earlier list with the current one. Empty if the user has just lost access.
+    pub async fn ended_since(&self, before: &[Token]) -> Ended {
+        tokio::time::sleep(PROPAGATION_TIME).await;
+        let mut ended = Ended::default();
+        let (Ok(join_tokens), Ok(issued)) = (self.join_tokens().await, self.issued().await) else {
+            return ended;
+        };
+        for token in before {
+            match join_tokens.iter().flatten().chain(&issued).find(|now| now.id == token.id) {
+                None => ended.revoked.push(Token { state: Some("revoked".to_owned()), ..token.clone() }),
+                Some(now) if now.is_suspended() && !token.is_suspended() => ended.suspended.push(now.clone()),
+                Some(_) => {}
+            }
+        }
+        ended
+    }
+
+    pub async fn revoke_join_token(&self, id: &str) -> anyhow::Result<Token> {
+        let unknown = "no token that you manage has this id; `tepui token list` shows the ids";
+        match self.cluster.as_ref().context(unknown)?.delete(&format!("{JOIN_TOKENS}/{id}")).await {
+            Err(error) if error.is::<Forbidden>() => bail!(unknown),
+            token => token,
+        }
+    }
+
+    /// Revokes a user's invitations. The master's cutoff misses those that were created while there was no master.
+    pub async fn revoke_invitations(&self, name: &str) -> anyhow::Result<()> {
+        for token in self.join_tokens().await.ok().flatten().unwrap_or_default() {
+            if token.is_of(name) {
+                self.revoke_join_token(&token.id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn adopt(&self, token: &Token) -> anyhow::Result<()> {
+        match self.cluster.as_ref().filter(|_| token.is_join_token()) {
+            Some(cluster) => {
+                cluster.post::<Value>(&format!("{JOIN_TOKENS}/{}", token.id), &json!({})).await.map(drop)
+            }
+            None => self.update(json!({ "adopt": { "id": token.id } })).await,
+        }
+    }
+}

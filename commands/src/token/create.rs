@@ -1,0 +1,153 @@
+//! `tepui token create`: prints a new join token, invitation or CI token.
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use authority::{CiToken, CreatedToken, DAY, JoinToken, NewToken, ServerAddress, TokenKind, User};
+use clap::{Arg, ArgMatches, Command};
+use client::json_request;
+use command_line::cluster_api::ClusterApi;
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandError, CommandResult, run_async, usage};
+use command_line::print::{self, visible};
+use model::time::format_duration;
+use security::access::{Path, Role};
+use serde_json::{Value, json};
+
+use super::api::{ISSUED_TOKENS, JOIN_TOKENS, TokenApi, TokenApiFlags};
+
+/// Default lifetime of a CI token in seconds.
+const CI_LIFETIME: u64 = 90 * DAY;
+
+model::flags! {
+    pub struct CreateFlags {
+        /// Time after which the token expires, at most 365days. Default: 24hrs, and 90days for a CI token.
+        valid: Option<Duration>,
+        /// Number of hosts that can join with the token. Default: any number of agents, or one server.
+        uses: Option<u32>,
+        /// For a user or CI token: the name of the user or program. Required.
+        name: Option<String>,
+        /// For a user or CI token: the role that it grants: view, edit or admin. A user who has grants needs none.
+        role: Option<String>,
+        /// For a user or CI token: the path of that role. Default: /, the whole cluster.
+        path: Option<String>,
+        /// HOST[:PORT] at which the token's holder reaches the cluster, such as a DNS name or a public address;
+        /// comma-separated for several. Default: the servers' own addresses.
+        server: Option<String>,
+        api: TokenApiFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<CreateFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Print a new join token for agents or a server, an invitation for a user, or a CI token")
+        .arg(Arg::new("kind").required(true).value_name("KIND").help("agent, server, user or ci"))
+        .after_help(
+            "Commands read a CI token from the variable TEPUI_TOKEN.\n\nExamples:\n  \
+             tepui token create agent --valid=1hrs\n  \
+             tepui token create user --name=anna --role=edit --path=/shop\n  \
+             tepui token create ci --name=shop-ci --role=edit --path=/shop",
+        )
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let kind = matches.get_one::<String>("kind").map_or("", |kind| kind.trim());
+    let own: CreateFlags = flags.typed();
+    let servers = own.server.parse(ServerAddress::parse_list)?;
+    // An unset variable of a script must not stand for the whole cluster.
+    if own.path.text().is_some_and(|path| path.trim().is_empty()) {
+        return Err(usage("--path is empty; the whole cluster is /"));
+    }
+    if kind.eq_ignore_ascii_case("ci") {
+        return create_for_ci(flags, &own, servers);
+    }
+    let kind: TokenKind =
+        kind.parse().map_err(|_| usage("invalid kind of token: expected agent, server, user or ci"))?;
+    let new = new_token(&own, kind)?;
+    let as_json = flags.json()?;
+    let api = ClusterApi::connect(flags)?;
+    run_async(async {
+        let response: Value = api.post(JOIN_TOKENS, &new).await?;
+        if let Some(warning) = response["warning"].as_str() {
+            print::note(format_args!("warning: {}", visible(warning)));
+        }
+        let mut created: CreatedToken = serde_json::from_value(response)?;
+        if let Some(servers) = servers {
+            let mut token: JoinToken = created.token.parse()?;
+            token.set_servers(servers);
+            created.token = token.reveal();
+        }
+        if io::stdout().is_terminal() && !as_json {
+            let valid = format_duration(Duration::from_secs(new.valid_seconds));
+            print::note(format_args!(
+                "Within {valid}, run `{} --join=TOKEN` with this token:",
+                kind.command()
+            ));
+        }
+        Ok(print::result(as_json, &json!(created), &created.token)?)
+    })
+}
+
+/// Separate daemons have no common address, so their token is the plain JWT.
+fn create_for_ci(flags: &Flags, own: &CreateFlags, servers: Option<Vec<ServerAddress>>) -> CommandResult {
+    own.uses.refuse("is only for agent and server tokens")?;
+    own.role.required()?;
+    let request = json!({
+        "name": own.name.required()?,
+        "role": own.role.parse(str::parse::<Role>)?,
+        "path": own.path.parse(Path::parse)?.unwrap_or_else(Path::root),
+        "valid_seconds": own.valid.get()?.map_or(CI_LIFETIME, |valid| valid.as_secs()),
+    });
+    let as_json = flags.json()?;
+    let api = TokenApi::connect(flags)?;
+    run_async(async {
+        let mut created: Value = api.send(&json_request(ISSUED_TOKENS, &request)).await?;
+        let jwt = created["token"].as_str().unwrap_or_default().to_owned();
+        created["jwt"] = jwt.clone().into();
+        if let Some(cluster) = &api.cluster {
+            let gateways = TokenKind::User.addresses(cluster.view());
+            let port = gateways.first().and_then(|gateway| gateway.port);
+            let mut servers = servers.unwrap_or(gateways);
+            servers.iter_mut().for_each(|server| server.port = server.port.or(port));
+            created["token"] =
+                CiToken { servers, fingerprint: cluster.fingerprint().to_owned(), jwt }.reveal().into();
+            if io::stdout().is_terminal() && !as_json {
+                print::note("Store this token in your CI as the secret variable TEPUI_TOKEN:");
+            }
+        }
+        Ok(print::result(as_json, &created, created["token"].as_str().unwrap_or_default())?)
+    })
+}
+
+fn new_token(flags: &CreateFlags, kind: TokenKind) -> Result<NewToken, CommandError> {
+    let defaults = match kind {
+        TokenKind::Agent => NewToken::agent(),
+        TokenKind::Server => NewToken::server(1),
+        TokenKind::Certificate => return Err(usage("use `tepui ca token`")),
+        TokenKind::User => {
+            flags.uses.refuse("a user token can be used only once")?;
+            let role = flags.role.parse(str::parse)?;
+            if role.is_none() {
+                flags.path.refuse("needs --role, too")?;
+            }
+            let name = flags.name.required()?.to_owned();
+            NewToken::user(User {
+                name,
+                role,
+                path: flags.path.parse(Path::parse)?.unwrap_or_else(Path::root),
+            })
+        }
+    };
+    if kind != TokenKind::User {
+        [&flags.name, &flags.role, &flags.path]
+            .iter()
+            .try_for_each(|flag| flag.refuse("is only for user and CI tokens"))?;
+    }
+    Ok(NewToken {
+        valid_seconds: flags.valid.get()?.map_or(defaults.valid_seconds, |valid| valid.as_secs()),
+        uses: flags.uses.get()?.or(defaults.uses),
+        ..defaults
+    })
+}

@@ -1,0 +1,167 @@
+//! `tepui user …`: shows and removes everything that gives a person or program access.
+
+use std::collections::BTreeSet;
+
+use clap::{Arg, ArgMatches, Command};
+use client::json_request;
+use command_line::flags::{FlagSet, Flags};
+use command_line::group::{self, Member};
+use command_line::invocation::{CommandResult, Invocation, run_async};
+use command_line::print::{self, TextTable, visible};
+use sdk::http::HttpRequest;
+use security::access::{AccessChange, AccessRecord, Path, Role};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::token::api::{Token, TokenApi, TokenApiFlags};
+
+model::flags! {
+    pub struct RemoveFlags {
+        /// Take over the CI tokens that the user has created, so that they keep working.
+        adopt_tokens: bool,
+        /// Also remove a name that has no grants or listed tokens, such as a user from SSO, or one whose frameworks are
+        /// subscribed.
+        force: bool,
+        api: TokenApiFlags,
+    }
+}
+
+const COMMANDS: &[Member] = &[
+    Member {
+        name: "list",
+        flags: FlagSet::of::<TokenApiFlags>(),
+        describe: |command| {
+            command.about("List users and programs with their teams, roles, logins and tokens")
+        },
+        run: list,
+    },
+    Member {
+        name: "remove",
+        flags: FlagSet::of::<RemoveFlags>(),
+        describe: |command| {
+            command
+                .about("Remove a user's grants and memberships, and revoke their logins and invitations")
+                .alias("delete")
+                .arg(Arg::new("name").required(true).value_name("NAME").help("A name in `tepui user list`"))
+                .after_help(
+                    "The tokens that the user has created are suspended until an admin takes them over. Hosts and \
+                     people that have already joined, and running workloads, are not affected.",
+                )
+        },
+        run: remove,
+    },
+];
+
+pub fn describe(command: Command) -> Command {
+    group::describe(command, "List users, and remove them from the whole cluster", COMMANDS)
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+#[derive(Serialize)]
+struct User {
+    name: String,
+    teams: Vec<String>,
+    /// Including those of the teams.
+    roles: BTreeSet<(Role, Path)>,
+    logins: usize,
+    invitations: usize,
+    ci_tokens: usize,
+}
+
+async fn users(api: &TokenApi, tokens: &[Token]) -> anyhow::Result<Vec<User>> {
+    let record: AccessRecord = api.send(&HttpRequest::get("/access")).await?;
+    let mut roles = record.roles_by_name();
+    let holders = tokens.iter().filter_map(|token| Some(&token.user.as_ref()?.name));
+    for name in record.teams.values().flatten().chain(holders) {
+        roles.entry(name.clone()).or_default();
+    }
+    let users = roles.into_iter().map(|(name, roles)| {
+        let count =
+            |kind: &str| tokens.iter().filter(|token| token.kind == kind && token.is_of(&name)).count();
+        let teams = record.teams.iter().filter(|(_, members)| members.contains(&name));
+        User {
+            teams: teams.map(|(team, _)| team.clone()).collect(),
+            roles: roles.into_iter().collect(),
+            logins: count("login"),
+            invitations: count("user"),
+            ci_tokens: count("ci"),
+            name: name.clone(),
+        }
+    });
+    Ok(users.collect())
+}
+
+fn describe_unknown(name: &str, users: &[User]) -> Option<String> {
+    let names = || users.iter().map(|user| user.name.as_str());
+    let hint = model::text::nearest(name, names()).map(|near| format!(" (did you mean {near}?)"));
+    let text = format!("'{name}' has no grants or listed tokens{}", hint.unwrap_or_default());
+    names().all(|known| known != name).then(|| visible(&text))
+}
+
+/// A mistyped name must not look like a successful revocation.
+pub(crate) async fn warn_if_unknown(api: &TokenApi, name: &str, tokens: &[Token]) -> anyhow::Result<()> {
+    if let Some(text) = describe_unknown(name, &users(api, tokens).await?) {
+        print::note(format_args!("warning: {text}"));
+    }
+    Ok(())
+}
+
+fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let as_json = flags.json()?;
+    let api = TokenApi::connect(flags)?;
+    run_async(async {
+        let users = users(&api, &api.list().await?).await?;
+        if as_json {
+            return Ok(print::json(&json!(users))?);
+        }
+        let cell = |words: Vec<String>| if words.is_empty() { "-".to_owned() } else { words.join(", ") };
+        let mut table = TextTable::new(&["NAME", "LOGINS", "INVITATIONS", "TOKENS", "TEAMS", "ROLES"]);
+        for user in users {
+            let [logins, invitations, tokens] =
+                [user.logins, user.invitations, user.ci_tokens].map(|n| n.to_string());
+            let roles = user.roles.iter().map(|(role, path)| format!("{role} {path}")).collect();
+            table.row([user.name, logins, invitations, tokens, cell(user.teams), cell(roles)]);
+        }
+        Ok(table.with_whole_last_column().print()?)
+    })
+}
+
+fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let name = matches.get_one::<String>("name").map_or("", |name| name.trim());
+    let own: RemoveFlags = flags.typed();
+    let force = own.force.get()?;
+    let adopts = own.adopt_tokens.get()?;
+    let as_json = flags.json()?;
+    let api = TokenApi::connect(flags)?;
+    run_async(Box::pin(async {
+        let before = api.list().await?;
+        if let Some(text) = describe_unknown(name, &users(&api, &before).await?).filter(|_| !force) {
+            anyhow::bail!("{text}; to revoke its logins from SSO or older versions, give --force");
+        }
+        // Taking them over first keeps running pipelines from being interrupted. Suspended ones may be a thief's.
+        let is_adopted = |token: &&Token| {
+            let is_theirs = token.kind == "ci" && token.maker.as_deref() == Some(name);
+            adopts && is_theirs && !token.is_of(name) && !token.is_suspended()
+        };
+        let adopted: Vec<&Token> = before.iter().filter(is_adopted).collect();
+        for token in &adopted {
+            api.adopt(token).await?;
+        }
+        let change = json!(AccessChange::RemoveUser { name: name.to_owned() });
+        api.send::<Value>(&json_request(&format!("/access?force={force}"), &change)).await?;
+        api.revoke_invitations(name).await?;
+        let ended = api.ended_since(&before).await;
+        let mut lines = vec![visible(&format!("{name}: removed"))];
+        lines.extend(adopted.iter().map(|token| token.line("taken over")).chain(ended.lines()));
+        if name.contains('@') {
+            print::note(
+                "with SSO, also remove the user at your provider: a new sign-in has the rights of its groups",
+            );
+        }
+        let result = json!({ "name": name, "revoked": ended.revoked, "suspended": ended.suspended, "adopted": adopted });
+        Ok(print::result(as_json, &result, &lines.join("\n"))?)
+    }))
+}

@@ -1,0 +1,100 @@
+//! `POST /cluster/login`: redeems an invitation. The master checks it, makes its grant and records the login in one write.
+
+use std::time::Duration;
+
+use authority::now;
+use axum::extract::State;
+use http::{Method, StatusCode};
+use model::error_chain;
+use sdk::http::{HttpRequest, HttpResponse};
+use security::access::{Redemption, TokenScope};
+use serde::Deserialize;
+use serde_json::json;
+use serving::{Json, audit};
+
+use super::Handle;
+use crate::host::json_request;
+use crate::logic::{Call, CheckedLogin};
+use crate::messages::LoginRequest;
+use crate::{ApiError, DAY, Login, Reason, Refusal, User, host_port, token};
+
+/// Lifetime in seconds of a login that an older master can't track.
+const UNTRACKED_LIFETIME: u64 = 365 * DAY;
+/// How long a login waits for a master, which may be starting.
+const MASTER_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+#[derive(Deserialize)]
+struct Signed {
+    token: String,
+    expires: u64,
+}
+
+/// The token is used up last, so that a failure of the master leaves it valid.
+pub(super) async fn login(
+    State(handle): State<Handle>,
+    Json(request): Json<LoginRequest>,
+) -> Result<Json<Login>, ApiError> {
+    let token = token::hash(&request.secret);
+    let attempt = token::hash(&request.attempt);
+    audit::set_sign_in(None, false);
+    let CheckedLogin { invitation, is_repeated } =
+        handle.call(Call::CheckLogin { token: token.clone(), attempt: attempt.clone() }).await?;
+    let id = token::id_of(&token::hash(&token)).to_owned();
+    let signed = redeem(&handle, &Redemption { id, invitation, is_repeated }).await?;
+    let User { name, .. } = handle.call(Call::Login { token, attempt }).await?;
+    audit::set_sign_in(Some(&name), true);
+    tracing::info!(user = name, "a user has logged in with a join token");
+    Ok(Json(Login { name, jwt: signed.token, until: signed.expires, view: handle.0.view.current() }))
+}
+
+async fn redeem(handle: &Handle, redemption: &Redemption) -> Result<Signed, ApiError> {
+    let request = json_request("/access/tokens", &json!({ "redeem": redemption }));
+    let response = ask_master(handle, &HttpRequest { method: Method::PATCH, ..request }).await?;
+    if response.status == StatusCode::METHOD_NOT_ALLOWED {
+        return redeem_untracked(handle, redemption).await;
+    }
+    require_success(&response)?;
+    let invalid = |_| Reason::Unavailable.because("the master's response is invalid");
+    Ok(serde_json::from_slice(&response.body).map_err(invalid)?)
+}
+
+/// During an upgrade, the leading master may not track logins yet.
+async fn redeem_untracked(handle: &Handle, redemption: &Redemption) -> Result<Signed, ApiError> {
+    let Redemption { invitation, is_repeated, .. } = redemption;
+    let limit = handle.policy().await?.grants.check_invitation(invitation, now());
+    let limit = limit.map_err(|lapse| super::token_api::lapsed(&lapse))?;
+    if let Some(grant) = invitation.grant().filter(|_| !is_repeated) {
+        require_success(&ask_master(handle, &json_request("/access", &json!({ "grant": grant }))).await?)?;
+    }
+    let scope = TokenScope { groups: Vec::new(), limits: limit.map(|limit| vec![limit]) };
+    let expires = now() + UNTRACKED_LIFETIME;
+    Ok(Signed { token: super::keys::token_key(handle)?.issue(&invitation.name, &scope, expires), expires })
+}
+
+fn require_success(response: &HttpResponse) -> Result<(), Refusal> {
+    match response.status {
+        status if status.is_success() => Ok(()),
+        StatusCode::BAD_REQUEST => Err(Reason::Denied.because(response.message())),
+        _ => Err(Reason::Conflict.because(format!("failed to grant the role: {}", response.message()))),
+    }
+}
+
+async fn ask_master(handle: &Handle, request: &HttpRequest) -> Result<HttpResponse, Refusal> {
+    let mut cause = "there is no leading master".to_owned();
+    let attempts = async {
+        loop {
+            if let Some(master) = handle.0.master.get() {
+                match handle.client().send_request(&host_port(master, handle.ports().master), request).await {
+                    Ok(response) if !response.status.is_server_error() => return response,
+                    Ok(response) => cause = response.message(),
+                    Err(error) => cause = error_chain(&error),
+                }
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    };
+    let response = tokio::time::timeout(MASTER_TIMEOUT, attempts).await;
+    response
+        .map_err(|_| Reason::Unavailable.because(format!("failed to log in: {cause}; try the token again")))
+}

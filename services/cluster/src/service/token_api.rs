@@ -1,0 +1,194 @@
+//! `/cluster/tokens`: join tokens. Those for hosts need an admin of the cluster, and invitations an admin of their path.
+
+use std::sync::Arc;
+
+use authority::now;
+use axum::extract::{Path as UrlPath, State};
+use axum::routing::{delete, get};
+use axum::{Extension, Router};
+use http::HeaderMap;
+use security::access::{AccessRecord, Action, Lapse, Maker, Object, Path, Role};
+use security::{Caller, RequestGuard};
+use serde_json::{Value, json};
+use serving::{ErrorResponse, Json, audit};
+
+use super::Handle;
+use crate::logic::Call;
+use crate::{ApiError, NewToken, Reason, Refusal, TokenInfo, User};
+
+/// Maximum number of open invitations that the admins of a team can create.
+const MAX_TEAM_INVITATIONS: usize = 50;
+/// Further tokens are reserved for admins of the cluster.
+const MAX_DELEGATED_TOKENS: usize = 750;
+
+type Response<T> = Result<Json<T>, ApiError>;
+
+pub(super) fn routes() -> Router<Handle> {
+    Router::new()
+        .route("/cluster/tokens", get(list).post(create))
+        .route("/cluster/tokens/{id}", delete(revoke).post(adopt))
+}
+
+pub(super) fn lapsed(lapse: &Lapse) -> Refusal {
+    Reason::Denied.because(format!("the join token is no longer valid: {lapse}; ask for a new one"))
+}
+
+/// The path whose admins manage a token. An invitation without a role stands for all rights of its name.
+fn path_of(user: Option<&User>) -> Path {
+    user.filter(|user| user.role.is_some()).map_or_else(Path::root, |user| user.path.clone())
+}
+
+fn check(record: &AccessRecord, token: &TokenInfo) -> Result<(), Lapse> {
+    match &token.user {
+        Some(user) => record.check_invitation(&user.invitation(token.origin.clone()), now()).map(drop),
+        None => record.check_maker(&token.origin, &Path::root(), now()),
+    }
+}
+
+/// Refuses a host's token whose maker is no longer an admin.
+pub(super) async fn require_maker(handle: &Handle, id: &str) -> Result<(), ApiError> {
+    let tokens: Vec<TokenInfo> = handle.call(Call::Tokens).await?;
+    if let Some(token) = tokens.iter().find(|token| token.id == id && token.origin.maker.is_some()) {
+        check(&handle.policy().await?.grants, token).map_err(|lapse| lapsed(&lapse))?;
+    }
+    Ok(())
+}
+
+async fn require_admin(handle: &Handle, caller: &Caller, path: Path) -> Result<(), ApiError> {
+    if path.is_root() || caller.subject().is_server() {
+        return Ok(handle.require(caller, Action::ManageServers).await?);
+    }
+    let allowed = handle.policy().await?.require(&caller.subject(), Action::ChangeGrants, &Object::at(path));
+    Ok(allowed.map_err(ErrorResponse::from)?)
+}
+
+/// The unused tokens that a client manages.
+async fn managed(handle: &Handle, caller: &Caller) -> Result<Vec<TokenInfo>, ApiError> {
+    let mut paths = vec![Path::root()];
+    if let Err(refusal) = handle.require(caller, Action::ManageServers).await {
+        let roles = handle.policy().await?.rights(caller.subject()).roles();
+        paths = roles.into_iter().filter(|(role, _)| *role == Role::Admin).map(|(_, path)| path).collect();
+        if paths.is_empty() {
+            return Err(refusal.into());
+        }
+    }
+    let mut tokens: Vec<TokenInfo> = handle.call(Call::Tokens).await?;
+    tokens.retain(|token| paths.iter().any(|path| path.covers(&path_of(token.user.as_ref()))));
+    Ok(tokens)
+}
+
+async fn require_managed(handle: &Handle, caller: &Caller, id: &str) -> Result<(), ApiError> {
+    let is_admin = handle.require(caller, Action::ManageServers).await.is_ok();
+    if is_admin || managed(handle, caller).await?.iter().any(|token| token.id == id) {
+        return Ok(());
+    }
+    Err(Reason::NotFound
+        .because("no token that you manage has this id; `tepui token list` shows the ids")
+        .into())
+}
+
+async fn maker(
+    handle: &Handle,
+    caller: &Caller,
+    guard: &RequestGuard,
+    headers: &HeaderMap,
+) -> Result<Option<Maker>, Refusal> {
+    if caller.subject().is_server() {
+        return Ok(None);
+    }
+    Ok(handle.policy().await?.grants.maker(&caller.subject(), guard.authenticator().token_id(headers)))
+}
+
+async fn list(State(handle): State<Handle>, Extension(caller): Extension<Caller>) -> Response<Vec<Value>> {
+    let tokens = managed(&handle, &caller).await?;
+    let policy = handle.0.grants.current_access_policy().ok();
+    let row = |token: TokenInfo| {
+        let state = match policy.as_ref().map(|policy| check(&policy.grants, &token)) {
+            None | Some(Ok(())) => "valid",
+            Some(Err(Lapse::Maker(_) | Lapse::ForeignName(_))) => "suspended",
+            Some(Err(Lapse::TeamDeleted(_) | Lapse::UserRemoved(_))) => return None,
+        };
+        let mut row = json!(token);
+        row["maker"] = json!(token.origin.maker.map(|maker| maker.name));
+        row["state"] = state.into();
+        Some(row)
+    };
+    Ok(Json(tokens.into_iter().filter_map(row).collect()))
+}
+
+async fn create(
+    State(handle): State<Handle>,
+    Extension(caller): Extension<Caller>,
+    Extension(guard): Extension<Arc<RequestGuard>>,
+    headers: HeaderMap,
+    Json(new): Json<NewToken>,
+) -> Response<Value> {
+    let path = path_of(new.user.as_ref());
+    let user = new.user.as_ref().map(|user| format!(" for {user}")).unwrap_or_default();
+    audit::set_summary(format!("create {} token{user}", new.kind));
+    require_admin(&handle, &caller, path.clone()).await?;
+    let maker = maker(&handle, &caller, &guard, &headers).await?;
+    let mut warning = None;
+    // Root on a server can also create invitations while there is no master.
+    if let Some(user) = &new.user
+        && let Ok(policy) = handle.policy().await
+    {
+        let invitation = user.invitation(policy.grants.origin(maker.clone(), &path, now()));
+        let limit = policy.grants.check_invitation(&invitation, now());
+        if limit.map_err(|why| Reason::Conflict.because(why.to_string()))?.is_some() {
+            check_room(&handle, &policy.grants, &path.top_level()).await?;
+        }
+        warning = invitation.grant().filter(|grant| policy.grants.needs_policy(grant)).map(|_| {
+            format!("{path} belongs to no team, so the login will restrict it; see `tepui team list`")
+        });
+    }
+    let token = handle.create_token_of(maker, new).await?;
+    audit::set_target([format!("{} token {}{user}", token.kind, token.id())]);
+    tracing::info!(id = token.id(), kind = %token.kind, by = caller.name, "created a join token");
+    Ok(Json(json!({ "id": token.id(), "token": token.reveal(), "warning": warning })))
+}
+
+/// Keeps the admins of a team from using up the cluster's tokens.
+async fn check_room(handle: &Handle, record: &AccessRecord, team: &Path) -> Result<(), ApiError> {
+    let all: Vec<TokenInfo> = handle.call(Call::Tokens).await?;
+    let mut open = 0;
+    for token in &all {
+        // Void invitations aren't listed, so nobody else would revoke them.
+        if matches!(check(record, token), Err(Lapse::TeamDeleted(_) | Lapse::UserRemoved(_))) {
+            handle.call::<TokenInfo>(Call::RevokeToken { id: token.id.clone() }).await?;
+        } else if team.covers(&path_of(token.user.as_ref())) {
+            open += 1;
+        }
+    }
+    if open >= MAX_TEAM_INVITATIONS || all.len() >= MAX_DELEGATED_TOKENS {
+        let why =
+            format!("{team} has too many open invitations; revoke some, or ask an admin of the cluster");
+        return Err(Reason::Conflict.because(why).into());
+    }
+    Ok(())
+}
+
+async fn revoke(
+    State(handle): State<Handle>,
+    Extension(caller): Extension<Caller>,
+    UrlPath(id): UrlPath<String>,
+) -> Response<TokenInfo> {
+    audit::set_summary(format!("revoke token {id}"));
+    require_managed(&handle, &caller, &id).await?;
+    let token: TokenInfo = handle.call(Call::RevokeToken { id }).await?;
+    tracing::info!(id = token.id, by = caller.name, "revoked a join token");
+    Ok(Json(token))
+}
+
+async fn adopt(
+    State(handle): State<Handle>,
+    Extension(caller): Extension<Caller>,
+    Extension(guard): Extension<Arc<RequestGuard>>,
+    UrlPath(id): UrlPath<String>,
+    headers: HeaderMap,
+) -> Response<TokenInfo> {
+    audit::set_summary(format!("take over token {id}"));
+    require_managed(&handle, &caller, &id).await?;
+    let maker = maker(&handle, &caller, &guard, &headers).await?;
+    Ok(Json(handle.call(Call::AdoptToken { id, maker }).await?))
+}
