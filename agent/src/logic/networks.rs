@@ -3,6 +3,7 @@
 use wire::link;
 use wire::link::from_agent::Body;
 
+use super::effect::Effect;
 use super::state::State;
 
 impl State {
@@ -10,6 +11,19 @@ impl State {
     pub(super) fn networks_needed(&mut self, needs: link::NetworkNeeds) {
         self.network_needs = Some(needs);
         self.send_network_needs();
+    }
+
+    /// Passes assignments on, and keeps them for the next master, whose registry may be from a backup.
+    pub(super) fn networks_assigned(&mut self, message: link::NetworkAssignments) {
+        if let Some(needs) = self.network_needs.as_mut().filter(|needs| needs.sequence == message.sequence) {
+            for assigned in message.networks.iter().filter(|assigned| !assigned.subnet.is_empty()) {
+                needs.held.retain(|held| held.network != assigned.network);
+                if !assigned.blocks.is_empty() || !assigned.chosen.is_empty() {
+                    needs.held.push(link::NetworkAssignment { peers: Vec::new(), ..assigned.clone() });
+                }
+            }
+        }
+        self.effects.push(Effect::AssignNetworks(Box::new(message)));
     }
 
     /// Sends the latest needs if the agent is registered. A master knows them only after each registration.

@@ -104,7 +104,7 @@ impl State {
             Body::AcknowledgeOperation(message) => self.acknowledge_operation(&message),
             Body::TellHistory(_) => self.send_history(),
             Body::Drain(drain) => self.drain = drain.config.map(|config| (config, self.now)),
-            Body::NetworkAssignments(message) => self.effects.push(Effect::AssignNetworks(Box::new(message))),
+            Body::NetworkAssignments(message) => self.networks_assigned(message),
             // The link handles these itself.
             Body::Grants(_)
             | Body::FromTracker(_)

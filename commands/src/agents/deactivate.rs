@@ -19,7 +19,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (name, as_json) = (agent_of(matches)?, flags.json()?);
     with_master(flags, async |master| {
-        let agent = find(&master, name).await?;
+        let agent = find(flags, &master, name).await?;
         check(&call(&master, "DEACTIVATE_AGENT", "", &agent, json!({})).await?)?;
         print_state(as_json, &agent, agent.maintenance.as_deref().unwrap_or("deactivated"), "")
     })?;

@@ -56,7 +56,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     }
     let (masters, marathon) = (Connection::new(flags).masters()?, Connection::new(flags).marathon()?);
     with_master(flags, async |master| {
-        let agent = find(&master, name).await?;
+        let agent = find(flags, &master, name).await?;
         let query = if is_forced { "" } else { "?move_tasks=true" };
         check(&call(&master, "DRAIN_AGENT", query, &agent, fields).await?)?;
         let mut progress = Progress::new(master, masters, marathon, &agent, marks_gone);

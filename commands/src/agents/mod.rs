@@ -8,8 +8,11 @@ mod reactivate;
 mod remove;
 
 use anyhow::bail;
+use authority::HostInfo;
 use clap::{Arg, ArgMatches, Command};
 use client::{Master, escape, json_request, needs_credentials};
+use command_line::cluster_api::ClusterApi;
+use command_line::flags::Flags;
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
 use command_line::print::{self, visible};
@@ -45,8 +48,27 @@ async fn fetch(master: &Master, query: &str) -> anyhow::Result<Vec<Agent>> {
     Ok(master.get::<Agents>(&format!("/overview/agents?{query}")).await?.agents)
 }
 
-pub(super) async fn find(master: &Master, name: &str) -> anyhow::Result<Agent> {
-    choose(search(master, name).await?, name)
+/// Finds an agent. The master knows a joined host without a DNS name only by its address, so the list of hosts is
+/// searched as well.
+pub(super) async fn find(flags: &Flags, master: &Master, name: &str) -> anyhow::Result<Agent> {
+    let found = choose(search(master, name).await?, name);
+    if found.is_err()
+        && let Some(address) = Box::pin(address_of_host(flags, name)).await
+    {
+        return choose(search(master, &address).await?, &address);
+    }
+    found
+}
+
+/// The address of the only joined host with this name.
+async fn address_of_host(flags: &Flags, name: &str) -> Option<String> {
+    if flags.context.is_none() && flags.local_server.is_none() {
+        return None;
+    }
+    let mut hosts: Vec<HostInfo> = ClusterApi::connect(flags).ok()?.get("/cluster/hosts").await.ok()?;
+    hosts.retain(|host| host.name.eq_ignore_ascii_case(name));
+    let [host] = &hosts[..] else { return None };
+    Some(host.address.to_string())
 }
 
 /// Fetches all agents that match a search text.

@@ -26,7 +26,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (name, as_json) = (agent_of(matches)?, flags.json()?);
     with_master(flags, async |master| {
-        let agent = find(&master, name).await?;
+        let agent = find(flags, &master, name).await?;
         if agent.maintenance.as_deref() == Some("draining") {
             bail!(
                 "the tasks of {} are being killed; try again when `tepui agents list` shows it as drained",

@@ -40,7 +40,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = agents::agent_of(matches)?;
     let as_json = flags.json()?;
     let (path, agent) = with_master(flags, async |master| {
-        let agent = agents::find(&master, name).await?;
+        let agent = agents::find(flags, &master, name).await?;
         let paths = paths_for(&master, volume_of(matches)).await;
         let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
         for copy in Records::fetch(&master).await?.all().filter(|copy| copy.path == *path) {

@@ -80,6 +80,6 @@ pub use permissions::{Permissions, filtered, subject_of, task_labels};
 pub use port_variables::{check_port_variables, has_port_variables};
 pub use process::SchedulerProcess;
 pub use resource_limits::{Limit, ResourceLimits};
-pub use restore::RestorePoint;
+pub use restore::{RestorePoint, TaskFacts};
 pub use term::{Term, TermParts};
 pub use warning::with_warnings;

@@ -10,6 +10,8 @@ use wire::v1;
 use wire::v1::task_status::Reason;
 use wire::v1::value::Type;
 
+use crate::TaskFacts;
+
 /// An agent, as described in its offers.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Agent {
@@ -77,6 +79,8 @@ pub struct Status {
     pub networks: Vec<NetworkAddresses>,
     /// The agent repeats this status until it is acknowledged with this id; empty if that isn't needed.
     pub acknowledge: Vec<u8>,
+    /// Only for a scheduler that was restored from a backup.
+    pub facts: Option<Arc<TaskFacts>>,
 }
 
 /// The addresses of a container in one network.
@@ -87,21 +91,29 @@ pub struct NetworkAddresses {
     pub addresses: Vec<String>,
 }
 
-/// Converts an offer. Fails if one of its resources is invalid.
-pub fn read_offer(offer: &v1::Offer) -> Result<Offer, BadResource> {
-    let zone = offer.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref());
-    let agent = Agent {
-        id: AgentId::from(&offer.agent_id),
-        host: offer.hostname.clone(),
+pub(crate) fn read_agent(
+    id: &v1::AgentId,
+    host: &str,
+    domain: Option<&v1::DomainInfo>,
+    listed: &[v1::Attribute],
+) -> Arc<Agent> {
+    let zone = domain.and_then(|domain| domain.fault_domain.as_ref());
+    Arc::new(Agent {
+        id: AgentId::from(id),
+        host: host.to_owned(),
         region: zone.map(|domain| domain.region.name.clone()),
         zone: zone.map(|domain| domain.zone.name.clone()),
-        attributes: attributes(&offer.attributes),
-    };
+        attributes: attributes(listed),
+    })
+}
+
+/// Converts an offer. Fails if one of its resources is invalid.
+pub fn read_offer(offer: &v1::Offer) -> Result<Offer, BadResource> {
     let role = offer.allocation_info.as_ref().and_then(|allocation| allocation.role.clone());
     let start = offer.unavailability.as_ref().map(|planned| planned.start.nanoseconds / 1000);
     Ok(Offer {
         id: (&offer.id).into(),
-        agent: Arc::new(agent),
+        agent: read_agent(&offer.agent_id, &offer.hostname, offer.domain.as_ref(), &offer.attributes),
         role: role.unwrap_or_else(|| "*".to_owned()),
         resources: Resources::from_wire(&offer.resources)?,
         maintenance: start.map(Timestamp::from_micros),
@@ -153,6 +165,7 @@ pub fn read_status(status: &v1::TaskStatus) -> Status {
         healthy: status.healthy,
         message: status.message.clone().unwrap_or_default(),
         networks: networks.collect(),
+        facts: TaskFacts::read(status),
         // Mesos: a status that the master created itself has no id, and needs no acknowledgement.
         acknowledge: status.uuid.as_ref().map(|uuid| uuid.to_vec()).unwrap_or_default(),
     }

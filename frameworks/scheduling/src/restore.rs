@@ -1,7 +1,18 @@
 //! The record that marks a scheduler's store as restored from a backup. Such a store lacks the tasks that were
 //! launched after the backup, so a missing record is no reason to kill a task of an earlier epoch.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{Resources, TaskId, Timestamp};
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
+use wire::{link, v1};
+
+use crate::offer::{Agent, read_agent};
+
+/// Time for agents to find the restored master. They try every few seconds.
+const RETURN_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RestorePoint {
@@ -14,4 +25,44 @@ pub struct RestorePoint {
 impl RestorePoint {
     /// Key of the record.
     pub const KEY: &str = "restore";
+
+    /// How long the leader with this epoch waits before it launches what the backup asks for: it may run already, on
+    /// an agent that isn't back yet.
+    pub fn launch_delay(self, epoch: u64) -> Duration {
+        if epoch == self.epoch + 1 { RETURN_TIME } else { Duration::ZERO }
+    }
+
+    /// Makes the master send [`TaskFacts`] to this framework.
+    pub fn request_facts(info: &mut v1::FrameworkInfo) {
+        let label = v1::Label { key: link::ADOPTS_TASKS_LABEL.to_owned(), value: Some("true".to_owned()) };
+        info.labels.get_or_insert_default().labels.push(label);
+    }
+}
+
+/// What the master knows about a running task, from which a lost record is rebuilt; see [`link::TaskFacts`].
+#[derive(Clone, Debug)]
+pub struct TaskFacts {
+    pub agent: Arc<Agent>,
+    pub group: Vec<TaskId>,
+    pub resources: Resources,
+    pub ports: Vec<v1::Port>,
+    pub volumes: Vec<String>,
+    pub since: Option<Timestamp>,
+}
+
+impl TaskFacts {
+    pub(crate) fn read(status: &v1::TaskStatus) -> Option<Arc<TaskFacts>> {
+        // The data of a status with an id is an executor's.
+        let data = status.data.as_deref().filter(|_| status.uuid.is_none())?;
+        let facts = link::TaskFacts::decode(data).ok()?;
+        let info = facts.agent?;
+        Some(Arc::new(TaskFacts {
+            agent: read_agent(info.id.as_ref()?, &info.hostname, info.domain.as_ref(), &info.attributes),
+            group: facts.group.iter().map(|id| TaskId::from(id.as_str())).collect(),
+            resources: Resources::from_wire(&facts.resources).ok()?,
+            ports: facts.ports,
+            volumes: facts.volumes,
+            since: facts.since.map(Timestamp::from_secs_f64),
+        }))
+    }
 }

@@ -47,6 +47,7 @@ mod recovery;
 mod registry;
 mod report;
 mod reregistration;
+mod restore;
 mod restored_tokens;
 mod roles;
 mod secrets;

@@ -1,6 +1,6 @@
 //! RECONCILE: sends the current state of tasks to their framework.
 
-use model::{AgentId, FrameworkId, TaskId, TaskState, Timestamp};
+use model::{AgentId, FrameworkId, TaskId, TaskState};
 use wire::v1;
 use wire::v1::task_status::Reason;
 
@@ -14,7 +14,7 @@ const LATEST: &str = "Reconciliation: Latest task state";
 pub(super) fn implicit(state: &mut State, framework: &FrameworkId) {
     let Some(row) = state.frameworks.get(framework) else { return };
     let statuses: Vec<_> =
-        tasks_of(&state.tasks, framework).map(|task| known_status(state.now, row, task)).collect();
+        tasks_of(&state.tasks, framework).map(|task| known_status(state, row, task)).collect();
     statuses.into_iter().for_each(|status| state.send_status(framework, status));
 }
 
@@ -24,6 +24,17 @@ pub(super) fn explicit(state: &mut State, framework: &FrameworkId, tasks: &[(Tas
         if let Some(status) = current_status(state, framework, task, agent.as_ref()) {
             state.send_status(framework, status);
         }
+    }
+}
+
+/// Sends the tasks of a returning agent to the frameworks that adopt tasks. They must know them before its first offer.
+pub(super) fn announce_for_adoption(state: &mut State, agent: &AgentId) {
+    let statuses = state.tasks.on(agent).filter_map(|task| {
+        let framework = state.frameworks.get(&task.framework).filter(|row| row.adopts_tasks())?;
+        Some((task.framework.clone(), known_status(state, framework, task)))
+    });
+    for (framework, status) in statuses.collect::<Vec<_>>() {
+        state.send_status(&framework, status);
     }
 }
 
@@ -37,7 +48,7 @@ fn current_status(
     let framework = state.frameworks.get(framework)?;
     let key = TaskKey::new(&framework.id, task.clone());
     if let Some(task) = state.tasks.get(&key) {
-        return Some(known_status(state.now, framework, task));
+        return Some(known_status(state, framework, task));
     }
     let lost = state.tasks.unreachable().get(&key);
     // The request may name the wrong agent; the row of the task has the right one.
@@ -79,9 +90,10 @@ fn declared_end(framework: &Framework, task: &TaskId, agent: &AgentId) -> Option
 }
 
 /// Builds a status with the last sent state, and the last known health, check results and container.
-fn known_status(now: Timestamp, framework: &Framework, task: &Task) -> v1::TaskStatus {
+fn known_status(state: &State, framework: &Framework, task: &Task) -> v1::TaskStatus {
     let update = StatusUpdate::new(task.sent_state, Reason::Reconciliation, LATEST);
-    let mut status = task_status(now, framework, task, update);
+    let mut status = task_status(state.now, framework, task, update);
+    super::restore::add_facts(state, framework, task, &mut status);
     // A task that has returned with its agent still has the master's status about its absence, which has none of these.
     let is_absence = |status: &v1::TaskStatus| {
         status.uuid.is_none()

@@ -106,6 +106,7 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
         state.executors.resume_shutdowns(agent);
         executors::repeat_shutdowns(state, agent);
     }
+    super::reconcile::announce_for_adoption(state, agent);
     history::merge_history(state, agent, report.completed, met);
     history::request_history(state, agent);
 }

@@ -100,6 +100,14 @@ pub async fn import(
     Ok(agents(&state))
 }
 
+/// Adapts a registry that was just written from a backup: agents have run on since then.
+pub async fn prepare_restore(store: coordination::FileStore) -> Result<(), RegistryError> {
+    let mut store = RegistryStore::new(store);
+    let mut contents = store.read().await?.unwrap_or_default();
+    contents.prepare_restore(Timestamp::ZERO + std::time::UNIX_EPOCH.elapsed().unwrap_or_default());
+    store.replace(&contents).await
+}
+
 /// Restores the grant `everyone admin /`, and keeps the other grants. No master may be running there.
 pub async fn reset_access(at: &RegistryLocation) -> Result<(), RegistryTransferError> {
     let location = existing_location(at)?;

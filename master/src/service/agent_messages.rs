@@ -92,7 +92,7 @@ fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
     if names.clone().collect::<BTreeSet<_>>().len() < needs.networks.len() {
         return Err("a network is listed twice".to_owned());
     }
-    if needs.networks.len() > MAX_NETWORKS || needs.cni_networks.len() > MAX_NETWORKS {
+    if needs.networks.len().max(needs.cni_networks.len()).max(needs.held.len()) > MAX_NETWORKS {
         return Err(format!("more than {MAX_NETWORKS} networks"));
     }
     if names.chain(&needs.cni_networks).any(|name| name.is_empty() || name.len() > MAX_NAME) {

@@ -24,7 +24,7 @@ async fn needs(
         networks,
         endpoint: "10.9.0.1:4789".to_owned(),
         cni_networks: vec!["calico".to_owned()],
-        isolation: None,
+        ..Default::default()
     };
     agent.send(Body::NetworkNeeds(needs)).await;
     let assignments = |body| match body {

@@ -3,6 +3,8 @@
 //! The agent records the path of each container with a network of its own, since a policy may be set later. It asks the
 //! master for the addresses of the cluster while it has isolated containers, and records them as well. So a restarted
 //! agent writes the same rules without a master.
+//!
+//! Only an operator lifts isolation. If a policy is lost with a restore, its containers stay isolated until they exit.
 
 mod cluster;
 mod rules;
@@ -15,6 +17,7 @@ use std::time::Duration;
 
 use model::ContainerId;
 use model::networks::MAX_HOST_ADDRESSES;
+use model::problems::{Problem, Subject};
 use prost::Message as _;
 use security::access::{AccessPolicy, AccessRecord, Path, Rule};
 use tokio::sync::watch;
@@ -34,6 +37,8 @@ pub(crate) use table::{IsolationRules, IsolationTable};
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
 /// File with these addresses. No container has such an id.
 const CLUSTER_FILE: &str = "#cluster";
+/// File with the containers whose policy was lost, one per line.
+const HELD_FILE: &str = "#held";
 
 /// What the isolated containers of a team may reach, at one moment.
 #[derive(Clone, Debug)]
@@ -72,6 +77,11 @@ struct State {
     /// The teams that the master is asked for, and the number of their changes.
     teams: BTreeSet<String>,
     generation: u64,
+    /// The last readable grants.
+    grants: Arc<AccessRecord>,
+    /// The containers that a lost policy has isolated, and those of them that are recorded.
+    held: BTreeSet<ContainerId>,
+    saved_held: BTreeSet<ContainerId>,
 }
 
 /// Whether the policy at a path isolates containers.
@@ -87,7 +97,34 @@ impl State {
         // Grants that can't be read have no rows, and must not lift the isolation.
         let is_isolated =
             if grants.rows.is_empty() { self.cluster.has_team(&team) } else { is_isolated(grants, path) };
-        is_isolated.then_some(team)
+        (is_isolated || self.held.contains(container)).then_some(team)
+    }
+
+    /// Holds the containers that restored grants would release, until a policy isolates them again.
+    fn observe(&mut self, grants: &Arc<AccessRecord>) {
+        if Arc::ptr_eq(&self.grants, grants) || grants.rows.is_empty() && grants.version == 0 {
+            return;
+        }
+        let before = std::mem::replace(&mut self.grants, grants.clone());
+        for (container, path) in &self.paths {
+            if is_isolated(grants, path) {
+                self.held.remove(container);
+            } else if grants.rewinds(&before) && is_isolated(&before, path) {
+                self.held.insert(container.clone());
+            }
+        }
+    }
+
+    fn problems(&self) -> Vec<Problem> {
+        let paths = self.held.iter().filter_map(|container| self.paths.get(container));
+        let teams: BTreeSet<String> = paths.map(|path| path.top_level().to_string()).collect();
+        let problem = |team: &String| {
+            let name = team.trim_start_matches('/');
+            let cause = "its workload policy is newer than the restored backup. Running containers stay isolated, but new ones would not be";
+            let remedy = format!("set it again with `tepui team create {name}` or `tepui policy set {team}`");
+            Problem::warning("policy_lost", Subject::new("path", team), cause, remedy)
+        };
+        teams.iter().map(problem).collect()
     }
 }
 
@@ -100,10 +137,13 @@ impl Isolation {
         gateway: watch::Receiver<Option<Ipv4Addr>>,
     ) -> Isolation {
         let records = RecordDir::new(config.runtime_dir.join("isolation"));
-        let mut state = State::default();
+        let mut state = State { grants: policy.borrow().grants.clone(), ..State::default() };
         for (name, content) in records.read_all() {
             if name == CLUSTER_FILE {
                 state.cluster.apply(link::Isolation::decode(&*content).unwrap_or_default());
+            } else if name == HELD_FILE {
+                state.held = String::from_utf8_lossy(&content).lines().map(ContainerId::from).collect();
+                state.saved_held.clone_from(&state.held);
             } else {
                 state.paths.insert(ContainerId::new(name), Path::of(&String::from_utf8_lossy(&content)));
             }
@@ -122,7 +162,11 @@ impl Isolation {
     }
 
     fn grants(&self) -> Arc<AccessRecord> {
-        self.policy.borrow().grants.clone()
+        // Read with the lock, so that older grants never follow newer ones.
+        let mut state = lock(&self.state);
+        let grants = self.policy.borrow().grants.clone();
+        state.observe(&grants);
+        grants
     }
 
     /// Whether the policy at a path isolates containers.
@@ -141,7 +185,9 @@ impl Isolation {
     pub(crate) fn remove(&self, container: &ContainerId) -> Result<(), Error> {
         if lock(&self.state).paths.contains_key(container) {
             self.records.remove(container.as_str())?;
-            lock(&self.state).paths.remove(container);
+            let mut state = lock(&self.state);
+            state.paths.remove(container);
+            state.held.remove(container);
         }
         Ok(())
     }
@@ -216,6 +262,7 @@ impl Isolation {
     /// Records the addresses of the cluster, if they have changed. Blocks.
     pub(crate) fn save(&self) -> Result<(), Error> {
         let mut saved = lock(&self.saved);
+        self.save_held()?;
         let state = lock(&self.state);
         if state.cluster == *saved {
             return Ok(());
@@ -227,6 +274,23 @@ impl Isolation {
             false => self.records.write(CLUSTER_FILE, &cluster.snapshot().encode_to_vec())?,
         }
         *saved = cluster;
+        Ok(())
+    }
+
+    fn save_held(&self) -> Result<(), Error> {
+        let state = lock(&self.state);
+        serving::problems::set("lost policies", state.problems());
+        if state.held == state.saved_held {
+            return Ok(());
+        }
+        let held = state.held.clone();
+        drop(state);
+        let lines: Vec<&str> = held.iter().map(ContainerId::as_str).collect();
+        match held.is_empty() {
+            true => self.records.remove(HELD_FILE)?,
+            false => self.records.write(HELD_FILE, lines.join("\n").as_bytes())?,
+        }
+        lock(&self.state).saved_held = held;
         Ok(())
     }
 
@@ -282,6 +346,27 @@ impl Isolation {
 mod tests {
     use super::table::IsolatedTeam;
     use super::*;
+
+    #[test]
+    fn isolation_is_lifted_by_an_operator_but_not_by_a_restore() {
+        let container = ContainerId::from("c");
+        let mut state =
+            State { paths: [(container.clone(), Path::of("/bank/api"))].into(), ..State::default() };
+        let mut is_isolated_by = |version, restored_at, has_policy: bool| {
+            let mut grants = AccessRecord::default();
+            grants.version = version;
+            grants.restored_at = restored_at;
+            grants.policies.extend(has_policy.then(|| (Path::of("/bank"), Default::default())));
+            let grants = Arc::new(grants);
+            state.observe(&grants);
+            state.team_of(&grants, &container).is_some()
+        };
+        assert!(is_isolated_by(5, None, true));
+        assert!(is_isolated_by(9, Some(1), false), "restored, and changed before the agent is back");
+        assert!(is_isolated_by(10, Some(1), false));
+        assert!(is_isolated_by(11, Some(1), true));
+        assert!(!is_isolated_by(12, Some(1), false));
+    }
 
     #[test]
     fn a_filter_blocks_the_clusters_hosts_and_ipv6() {

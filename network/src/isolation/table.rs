@@ -92,6 +92,8 @@ pub(crate) struct IsolationTable {
 struct Written {
     rules: IsolationRules,
     handle: Option<u64>,
+    /// It changes when a new network gets the VNI, and so the namespace, of a deleted one.
+    subnet: Option<Subnet>,
 }
 
 impl IsolationTable {
@@ -113,7 +115,7 @@ impl IsolationTable {
         let handle = self.change(&open()?, subnet, &rules).map_err(Error::of(
             "write the rules of network isolation, which need nftables with the families inet and bridge",
         ))?;
-        self.written = Some(Written { rules, handle });
+        self.written = Some(Written { rules, handle, subnet });
         Ok(())
     }
 
@@ -124,7 +126,7 @@ impl IsolationTable {
         subnet: Option<Subnet>,
         rules: &IsolationRules,
     ) -> Result<Option<u64>, Errno> {
-        let before = self.written.take();
+        let before = self.written.take().filter(|before| before.subnet == subnet);
         let present = nftables::table_handle(filter, INET, &self.name)?;
         if rules.teams.is_empty() {
             for family in [BRIDGE, INET] {

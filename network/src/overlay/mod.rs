@@ -244,6 +244,8 @@ impl Overlay {
     pub(crate) fn maintain(&self) {
         // Also after a network had no containers for some time.
         self.report_needs();
+        let problems = lock(&self.addresses).ipam.problems();
+        serving::problems::set("overlay addresses", problems);
         let networks = self.networks();
         if let Err(error) = self.restrict_vxlan() {
             warn_once(&format!(

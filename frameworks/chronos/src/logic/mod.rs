@@ -27,6 +27,7 @@ mod schedule;
 pub mod spec;
 mod state;
 mod stored_container;
+mod survivors;
 mod tasks;
 mod time;
 mod zone;
@@ -124,6 +125,7 @@ impl State {
             framework: self.framework.clone(),
             jobs: self.jobs.clone(),
             waiting: self.waiting.clone(),
+            survivors: self.survivors.clone(),
             volumes: self.volumes.map.clone(),
         }
     }
@@ -153,12 +155,15 @@ impl State {
 
     /// Reports runs that can't start any more, and checks whether the job has a run to launch.
     pub(super) fn reconcile_job(&mut self, now: Time, name: &JobName, out: &mut Vec<Effect>) {
+        self.adopt_survivors(now, name, out);
         let Some(known) = self.jobs.get(name).cloned() else { return };
         let (due, mut job) = (self.due_end(now, &known), (*known).clone());
         self.close_windows(now, due, &mut job);
         self.end_runs(now, &mut job);
-        let wakeup = self.job_wakeup(now, due, &job);
-        let may_launch = job.next_run(now, due).is_some();
+        let next = job.next_run(now, due);
+        let delay = next.and_then(|(run, _)| self.delayed_until(now, run));
+        let wakeup = self.job_wakeup(now, due, &job).into_iter().chain(delay).min();
+        let may_launch = next.is_some() && delay.is_none();
         let priority = job.spec.high_priority;
         if job.record.history_length != known.record.history_length {
             self.save(now, name, job, out);

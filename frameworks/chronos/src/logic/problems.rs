@@ -6,7 +6,7 @@ use super::{Time, View};
 
 impl View {
     pub fn problems(&self, now: Time) -> Vec<Problem> {
-        let sources: &[fn(&View, Time) -> Vec<Problem>] = &[View::job_problems];
+        let sources: &[fn(&View, Time) -> Vec<Problem>] = &[View::job_problems, View::survivor_problems];
         sources.iter().flat_map(|source| source(self, now)).collect()
     }
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::offers::Mismatch;
 use super::run_set::RunSet;
 use super::spec::Spec;
+use super::survivors::Survivors;
 use super::time::Time;
 
 /// Settings that don't change while the process runs.
@@ -319,6 +320,9 @@ pub struct State {
     pub(super) last_number: u64,
     /// The last restore from a backup.
     pub(super) restore_point: Option<scheduling::RestorePoint>,
+    pub(super) survivors: Survivors,
+    /// Set by the first subscription.
+    pub(super) survivors_expected_until: Option<Time>,
     pub(super) offer_demand: OfferDemand,
     pub(super) volumes: scheduling::KnownVolumes,
     /// When offers are requested next.
@@ -334,5 +338,6 @@ pub struct View {
     pub framework: Option<FrameworkId>,
     pub jobs: CowMap<JobName, JobState>,
     pub waiting: CowMap<JobName, Waiting>,
+    pub(super) survivors: Survivors,
     pub volumes: model::volumes::VolumeMap,
 }

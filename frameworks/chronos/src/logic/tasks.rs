@@ -90,6 +90,10 @@ impl State {
         }
         // The last change of the roles may have been lost.
         self.subscribe_roles(out);
+        if let Some(point) = self.restore_point.filter(|_| self.survivors_expected_until.is_none()) {
+            self.survivors_expected_until = Some(now + point.launch_delay(self.epoch));
+            self.dirty.extend(self.jobs.keys().cloned());
+        }
         self.confirmed.clear();
         (self.next_sweep, self.next_full_reconciliation, self.disconnected) = (now, now, None);
         self.offer_demand = OfferDemand::new(now.into());
@@ -116,15 +120,20 @@ impl State {
     }
 
     pub(super) fn on_status(&mut self, now: Time, status: Status, out: &mut Vec<Effect>) {
-        let Status { task, agent, state, acknowledge, message, is_agent_gone, .. } = status;
+        let Status { task, agent, state, acknowledge, message, is_agent_gone, facts, .. } = status;
         let progress = match RunProgress::of(state) {
             // It may have succeeded, but its agent is gone and can't report that.
             RunProgress::NeverStarted if is_agent_gone => RunProgress::Ended(Outcome::Lost),
             progress => progress,
         };
         match self.tasks.get(&task).cloned() {
-            // It may have been launched after the backup, and is left to finish.
-            None if self.precedes_restore(&task) => {}
+            None if self.precedes_restore(&task) => {
+                self.track_survivor(
+                    &task,
+                    matches!(progress, RunProgress::Running | RunProgress::Starting),
+                    facts,
+                );
+            }
             // Its job was deleted, or its run was given up as lost.
             None if matches!(progress, RunProgress::Running | RunProgress::Starting) => {
                 out.push(Effect::kill(task.clone(), agent.clone()));

@@ -44,7 +44,10 @@ impl Service for ChronosService {
         let stored = StoredState::read(term.contents.epoch, records);
         let stored = stored.map_err(|error| TermEnd::Failed(SchedulerError::from(error)))?;
         tracing::info!(epoch = stored.epoch, jobs = stored.jobs.len(), "leading");
-        let info = config.service.framework_info(&term.own, stored.framework.as_ref(), stored.roles());
+        let mut info = config.service.framework_info(&term.own, stored.framework.as_ref(), stored.roles());
+        if stored.restore_point.is_some() {
+            scheduling::RestorePoint::request_facts(&mut info);
+        }
         let (notices, to_send) = mpsc::channel::<Box<Notice>>(notifier::MAX_WAITING_NOTICES);
         let publish = Box::new(move |notice| {
             if notices.try_send(notice).is_err() {

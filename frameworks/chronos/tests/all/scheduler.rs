@@ -192,6 +192,7 @@ impl Scheduler {
             agent: Some(AgentId::new("S1")),
             state,
             is_agent_gone,
+            facts: None,
             healthy: None,
             message: String::new(),
             networks: Vec::new(),

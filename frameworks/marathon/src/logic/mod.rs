@@ -8,6 +8,7 @@
 //! with single tasks. Elsewhere in this module, an app may also be a pod.
 
 mod addresses;
+mod adoption;
 mod agents;
 mod amounts;
 pub(crate) mod constraints;
@@ -85,6 +86,7 @@ pub use state::{
     App, AppState, ConfigId, Deployment, Failure, Goal, Group, Instance, InstanceState, LastOffer, PastGoal,
     Phase, Rollout, RolloutLimit, Settings, State, View,
 };
+pub use survivors::Hold;
 pub use unfit::Unfit;
 
 use rollback::Rollback;
@@ -197,7 +199,7 @@ impl State {
     /// The second half of a step: reconciles each dirty app and advances its deployment.
     pub fn reconcile_dirty(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         while let Some(app) = self.dirty.pop_first() {
-            self.release_survivors(now, &app, out);
+            self.settle_survivors(now, &app, out);
             self.reconcile_app(now, &app, out);
             self.advance_deployment(now, &app, out);
             self.kill_needless_orphans(&app, out);
@@ -225,6 +227,7 @@ impl State {
             deployments: self.deployments.clone(),
             last_offers: self.last_offers.clone(),
             failing_agents: self.failing_agents.clone(),
+            survivors: self.survivors.clone(),
             held_addresses: self.held_addresses.clone(),
             agents_known_at: self.offer_demand.agents_known_at,
         }

@@ -53,13 +53,7 @@ impl State {
     }
 
     /// Returns when the orphan was first found.
-    pub(super) fn add_orphan(
-        &mut self,
-        now: Timestamp,
-        app: PathId,
-        task: TaskId,
-        agent: Option<AgentId>,
-    ) -> Timestamp {
+    fn add_orphan(&mut self, now: Timestamp, app: PathId, task: TaskId, agent: Option<AgentId>) -> Timestamp {
         self.orphans.entry(app).or_default().entry(task).or_insert(Orphan { agent, found: now }).found
     }
 

@@ -456,6 +456,7 @@ impl State {
             finished: Vec::new(),
             chosen_addresses: addresses,
             delegated_check: spec.delegated_check(),
+            adopted: false,
             reservation,
         };
         let volume_label = self.use_volumes(now, app, goal, &offer.agent, out);

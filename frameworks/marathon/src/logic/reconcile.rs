@@ -14,7 +14,6 @@ use super::spec::{Count, Spec, UnreachableStrategy};
 use super::state::{
     App, AppState, ConfigId, InstanceState, PendingLaunch, Phase, Rollout, State, Timer, instances_of,
 };
-use super::survivors::own_count;
 use super::task_ends::TaskEnd;
 use super::{Effect, RecordChange};
 
@@ -26,7 +25,6 @@ impl State {
     /// Kills instances, and sets the pending launches.
     pub(super) fn reconcile_app(&mut self, now: Timestamp, id: &PathId, out: &mut Vec<Effect>) {
         self.check_reservations(now, id, out);
-        self.publish_survivors(id);
         let Some(app) = self.apps.get(id).cloned() else { return };
         let goal = app.record.active.as_ref();
         let no_spec = Spec::default();
@@ -41,7 +39,7 @@ impl State {
         self.plan_pulls(now, id, count, &ids, &mut views);
         let old_stops_first =
             in_place || spec.has_chosen_addresses() || spec.is_resident() || spec.has_exclusive_volume();
-        let own = own_count(count, app.count_survivors(), &views);
+        let own = self.count_to_keep(id, count, &ids, &views);
         let mut plan = plan(PlanGoal { count: own, spec, in_place: old_stops_first }, &views);
         // Before the first offer the number of agents is unknown.
         plan.converged &= !in_place || count > 0 || !self.last_offers.is_empty();
@@ -56,6 +54,7 @@ impl State {
         let wakeup = wakeup.into_iter().chain(Some(until).filter(|until| *until > now)).min();
         self.timers.extend(wakeup.map(|when| (when, Timer::ReconcileApp(id.clone()))));
         let possible = self.limit_to_places(id, spec, count, plan.launch);
+        let possible = self.limit_to_gaps(now, id, possible);
         let may_launch = possible > 0 && until <= now && !self.cluster_ends;
         let mut possible = if may_launch { possible } else { 0 };
         match goal.filter(|goal| goal.spec.is_resident()) {

@@ -11,6 +11,7 @@
 //! | `volume-hosts/prod_db_pg` | the [`VolumeHosts`] of an app, also of a deleted one |
 //! | `restore` | the [`RestorePoint`], which only `tepui restore` writes |
 //! | `survivor/prod_db_pg.<uuid>` | the agent of a task that is newer than the restored backup |
+//! | `hold/prod_db_pg` | the [`Hold`] of a restored app |
 //!
 //! Contents are JSON. Keys that are not known yet are ignored, and missing ones have their defaults.
 
@@ -28,6 +29,7 @@ use super::named_volumes::VolumeHosts;
 use super::reservations::{Reservation, ReservationId};
 use super::spec::SharedSpec;
 use super::state::{App, ConfigId, Goal, Group, Instance};
+use super::survivors::Hold;
 
 /// A change of one record; `None` removes it.
 #[derive(Clone, PartialEq, Debug)]
@@ -40,6 +42,7 @@ pub enum RecordChange {
     Instance(InstanceId, Option<Box<Instance>>),
     Reservation(ReservationId, Option<Box<Reservation>>),
     Survivor(TaskId, Option<AgentId>),
+    Hold(PathId, Option<Hold>),
     VolumeHosts(PathId, VolumeHosts),
 }
 
@@ -52,6 +55,7 @@ impl RecordChange {
             RecordChange::App(id, _) => format!("app/{}", id.flat()),
             RecordChange::Instance(id, _) => format!("instance/{id}"),
             RecordChange::Reservation(id, _) => format!("reservation/{id}"),
+            RecordChange::Hold(id, _) => format!("hold/{}", id.flat()),
             RecordChange::Survivor(task, _) => format!("survivor/{task}"),
             RecordChange::VolumeHosts(id, _) => format!("volume-hosts/{}", id.flat()),
         }
@@ -66,6 +70,7 @@ impl RecordChange {
             RecordChange::App(_, app) => app.as_deref().map(encode),
             RecordChange::Instance(_, instance) => instance.as_deref().map(encode),
             RecordChange::Reservation(_, reservation) => reservation.as_deref().map(encode),
+            RecordChange::Hold(_, hold) => hold.as_ref().map(encode),
             RecordChange::Survivor(_, agent) => agent.as_ref().map(|agent| encode(&agent.as_str())),
             RecordChange::VolumeHosts(_, hosts) => Some(encode(hosts)),
         }
@@ -85,6 +90,7 @@ pub struct StoredState {
     pub reservations: BTreeMap<ReservationId, Reservation>,
     pub restore_point: Option<RestorePoint>,
     pub survivors: BTreeMap<TaskId, AgentId>,
+    pub holds: BTreeMap<PathId, Hold>,
     pub volume_hosts: BTreeMap<PathId, VolumeHosts>,
 }
 
@@ -137,6 +143,7 @@ impl StoredState {
                 self.reservations.insert(id, decode(content)?);
             }
             RestorePoint::KEY => self.restore_point = Some(decode(content)?),
+            "hold" => drop(self.holds.insert(path(name), decode(content)?)),
             "survivor" => drop(self.survivors.insert(name.into(), AgentId::new(decode::<String>(content)?))),
             "volume-hosts" => drop(self.volume_hosts.insert(path(name), decode(content)?)),
             _ => {}
@@ -158,6 +165,7 @@ impl StoredState {
             RecordChange::App(id, app) => set(&mut self.apps, id, app.map(|app| *app)),
             RecordChange::Instance(id, instance) => set(&mut self.instances, id, instance.map(|i| *i)),
             RecordChange::Reservation(id, one) => set(&mut self.reservations, id, one.map(|one| *one)),
+            RecordChange::Hold(id, hold) => set(&mut self.holds, id, hold),
             RecordChange::Survivor(task, agent) => set(&mut self.survivors, task, agent),
             RecordChange::VolumeHosts(id, hosts) => drop(self.volume_hosts.insert(id, hosts)),
         }

@@ -205,6 +205,7 @@ impl State {
                 agent: None,
                 state: TaskState::Gone,
                 is_agent_gone: true,
+                facts: None,
                 healthy: None,
                 message: "Its host has registered as another agent".to_owned(),
                 networks: Vec::new(),

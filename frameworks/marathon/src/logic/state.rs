@@ -243,6 +243,9 @@ pub struct Instance {
     /// The reservation with its persistent volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reservation: Option<Uuid>,
+    /// It is newer than a restored backup, so its real definition is unknown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopted: bool,
 }
 
 impl Instance {
@@ -316,8 +319,6 @@ pub struct AppState {
     pub missing: Option<(u32, Timestamp)>,
     /// The number of its agents, if it runs on all.
     pub agents: u32,
-    /// The agent of each running instance that is newer than the restored backup.
-    pub(super) survivors: Vec<AgentId>,
     pub last_failure: Option<Failure>,
     /// The failures of its current definition.
     pub restarts: Restarts,
@@ -487,6 +488,7 @@ pub struct View {
     pub deployments: CowMap<DeploymentId, Deployment>,
     pub last_offers: CowMap<AgentId, LastOffer>,
     pub(super) failing_agents: FailingAgents,
+    pub(super) survivors: Survivors,
     pub held_addresses: HeldAddresses,
     /// All agents that existed at this time are known. While no app waits, there are no offers from new agents.
     pub agents_known_at: Timestamp,

@@ -1,37 +1,100 @@
 //! Survivors: running tasks that were launched between a backup and its restore, and so have no instance record.
 //!
-//! Their definition is lost and may be newer than the restored one. So they are neither killed nor doubled: each takes
-//! the place of a missing instance. The app's next deployment turns them into ordinary orphans, and replaces them.
+//! Each becomes an instance as soon as its app exists (see `adoption`). Until then it runs unmanaged. An app of the
+//! backup whose named volume a survivor of another app uses was probably replaced by that app. It is held: it launches
+//! nothing until a user changes or restarts it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use api::{InstanceId, PathId};
-use model::{AgentId, TaskId, Timestamp};
+use model::{AgentId, CowMap, TaskId, Timestamp};
+use scheduling::TaskFacts;
+use serde::{Deserialize, Serialize};
 
-use super::event::Status;
+use super::event::{NetworkAddresses, Status};
 use super::plan::InstanceView;
-use super::state::{AppState, State};
+use super::spec::Count;
+use super::state::{Phase, State, Timer, instances_of};
 use super::tasks::last_version;
 use super::{Effect, RecordChange};
 
-pub(super) type Survivors = BTreeMap<PathId, BTreeMap<TaskId, AgentId>>;
+#[derive(Clone, Debug)]
+pub(super) struct Survivor {
+    pub agent: AgentId,
+    /// `None` until the master has sent them to this leader.
+    pub facts: Option<Arc<TaskFacts>>,
+    pub networks: Vec<NetworkAddresses>,
+}
 
-impl State {
-    pub(super) fn load_survivors(&mut self, stored: BTreeMap<TaskId, AgentId>) {
-        for (task, agent) in stored {
+/// Stored record of why an app is held.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Hold {
+    pub volume: String,
+    /// The app that has used the volume since the backup.
+    pub user: PathId,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Survivors {
+    pub tasks: CowMap<PathId, BTreeMap<TaskId, Survivor>>,
+    pub holds: CowMap<PathId, Hold>,
+    /// Until then more of them are expected. Set by the first subscription.
+    expected_until: Option<Timestamp>,
+}
+
+impl Survivors {
+    pub(super) fn load(tasks: BTreeMap<TaskId, AgentId>, holds: BTreeMap<PathId, Hold>) -> Survivors {
+        let holds = holds.into_iter().map(|(app, hold)| (app, Arc::new(hold))).collect();
+        let mut all = Survivors { holds, ..Survivors::default() };
+        for (task, agent) in tasks {
             if let Some(id) = InstanceId::of_task(task.as_str()) {
-                self.survivors.entry(id.app).or_default().insert(task, agent);
+                all.insert(&id.app, task, Survivor { agent, facts: None, networks: Vec::new() });
             }
+        }
+        all
+    }
+
+    fn insert(&mut self, app: &PathId, task: TaskId, survivor: Survivor) {
+        match self.tasks.get_mut(app) {
+            Some(tasks) => drop(tasks.insert(task, survivor)),
+            None => drop(self.tasks.insert(app.clone(), BTreeMap::from([(task, survivor)]))),
         }
     }
 
-    fn precedes_restore(&self, id: &InstanceId) -> bool {
+    fn remove(&mut self, app: &PathId, task: &TaskId, out: &mut Vec<Effect>) {
+        let Some(tasks) = self.tasks.get_mut(app) else { return };
+        if tasks.remove(task).is_some() {
+            out.push(Effect::Store(RecordChange::Survivor(task.clone(), None)));
+        }
+        if tasks.is_empty() {
+            self.tasks.remove(app);
+        }
+    }
+
+    /// The number of instances among an app's survivors. Those of a pod have several tasks.
+    pub(super) fn count(&self, app: &PathId) -> u32 {
+        let tasks = self.tasks.get(app).into_iter().flat_map(|tasks| tasks.keys());
+        let instances: BTreeSet<_> = tasks.map(|task| InstanceId::of_task(task.as_str())).collect();
+        u32::try_from(instances.len()).unwrap_or(u32::MAX)
+    }
+}
+
+impl State {
+    pub(super) fn precedes_restore(&self, id: &InstanceId) -> bool {
         self.restore_point.is_some_and(|point| id.uuid.epoch() < point.epoch)
     }
 
-    fn is_changed_since_restore(&self, app: &PathId) -> bool {
+    /// Whether an app is as the restored backup has it.
+    fn is_as_restored(&self, app: &PathId) -> bool {
         let versions = self.restore_point.zip(self.apps.get(app));
-        versions.is_some_and(|(point, app)| last_version(&app.record).millis() > point.backup_millis)
+        versions.is_some_and(|(point, app)| last_version(&app.record).millis() <= point.backup_millis)
+    }
+
+    pub(super) fn expect_survivors(&mut self, now: Timestamp) {
+        if let Some(point) = self.restore_point {
+            self.survivors.expected_until.get_or_insert(now + point.launch_delay(self.epoch));
+        }
     }
 
     /// Handles the status of a task without an instance record. Returns whether it is a running survivor.
@@ -40,46 +103,114 @@ impl State {
         let Some(id) = InstanceId::of_task(task.as_str()).filter(|id| self.precedes_restore(id)) else {
             return false;
         };
-        let survives = runs && !self.is_changed_since_restore(&id.app);
-        let agent = status.agent.clone().filter(|_| survives);
-        let tasks = self.survivors.entry(id.app.clone()).or_default();
-        if tasks.get(task) != agent.as_ref() {
-            if survives {
-                tracing::warn!(%task, app = %id.app, "keeping a task that is newer than the restored backup");
+        self.dirty.insert(id.app.clone());
+        // A container that the restored definition of a pod lacks exits with the others.
+        let Some(agent) = status.agent.clone().filter(|_| runs && !self.instances.contains(&id)) else {
+            self.survivors.remove(&id.app, task, out);
+            return runs;
+        };
+        let known = self.survivors.tasks.get(&id.app).and_then(|tasks| tasks.get(task)).cloned();
+        if known.is_none() {
+            tracing::warn!(%task, app = %id.app, "found a task that is newer than the restored backup");
+            out.push(Effect::Store(RecordChange::Survivor(task.clone(), Some(agent.clone()))));
+            if status.facts.is_none() {
+                out.extend(Effect::reconcile(&[(task.clone(), agent.clone())]));
             }
-            scheduling::records::set(tasks, task.clone(), agent.clone());
-            out.push(Effect::Store(RecordChange::Survivor(task.clone(), agent)));
-            self.dirty.insert(id.app);
         }
-        survives
+        let before = known.and_then(|known| known.facts);
+        if let (None, Some(facts)) = (&before, &status.facts) {
+            facts.volumes.iter().for_each(|volume| self.hold_former_users(volume, &id.app, out));
+        }
+        let survivor =
+            Survivor { agent, facts: status.facts.clone().or(before), networks: status.networks.clone() };
+        self.survivors.insert(&id.app, task.clone(), survivor);
+        // The offer of its agent may arrive before the app is reconciled.
+        self.set_pending(&id.app, None);
+        true
     }
 
-    /// Hands the survivors of an app that a user has changed or deleted over to `orphans`.
-    pub(super) fn release_survivors(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
-        if !self.survivors.contains_key(app) || !self.is_changed_since_restore(app) {
+    fn hold_former_users(&mut self, volume: &str, user: &PathId, out: &mut Vec<Effect>) {
+        let has_mounted = |app: &PathId| {
+            self.is_as_restored(app)
+                && self.desired(app).is_some_and(|goal| {
+                    goal.count != Count::Number(0)
+                        && goal.spec.has_exclusive_volume()
+                        && self.volume_paths(app, &goal.spec).contains(volume)
+                })
+        };
+        // The apps of the backup share it on purpose.
+        if has_mounted(user) {
             return;
         }
-        for (task, agent) in self.survivors.remove(app).unwrap_or_default() {
-            out.push(Effect::Store(RecordChange::Survivor(task.clone(), None)));
-            self.add_orphan(now, app.clone(), task, Some(agent));
+        let former: Vec<PathId> = self.apps.keys().filter(|app| has_mounted(app)).cloned().collect();
+        for app in former {
+            let hold = Hold { volume: volume.to_owned(), user: user.clone() };
+            out.push(Effect::Store(RecordChange::Hold(app.clone(), Some(hold.clone()))));
+            self.survivors.holds.insert(app.clone(), hold);
+            self.set_pending(&app, None);
+            self.dirty.insert(app);
         }
     }
 
-    /// Copies the survivors of an app into its state, which views show. Those of a pod have several tasks.
-    pub(super) fn publish_survivors(&mut self, id: &PathId) {
-        let tasks = self.survivors.get(id).into_iter().flatten();
-        let instances: BTreeMap<_, _> =
-            tasks.map(|(task, agent)| (InstanceId::of_task(task.as_str()), agent)).collect();
-        let agents: Vec<AgentId> = instances.into_values().cloned().collect();
-        if self.apps.get(id).is_some_and(|app| app.survivors != agents)
-            && let Some(app) = self.apps.get_mut(id)
-        {
-            app.survivors = agents;
+    /// Adopts the survivors of an app, and ends its hold if that is due. Called before each reconciliation of the app.
+    pub(super) fn settle_survivors(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
+        if self.survivors.holds.contains(app) {
+            // An app that has run all along was not replaced.
+            let runs = instances_of(&self.instances, app).any(|(_, one)| one.phase == Phase::Running);
+            if runs || !self.is_as_restored(app) {
+                self.survivors.holds.remove(app);
+                out.push(Effect::Store(RecordChange::Hold(app.clone(), None)));
+            }
         }
+        let Some(tasks) = self.survivors.tasks.get(app).cloned() else { return };
+        let Some(record) = self.apps.get(app).map(|known| &known.record) else { return };
+        let awaits_dependencies = record.active.is_none() && record.desired.is_some();
+        let is_replaced = !awaits_dependencies && !self.is_as_restored(app);
+        for (task, survivor) in tasks.iter() {
+            let Some(id) = InstanceId::of_task(task.as_str()) else { continue };
+            if self.instances.contains(&id) || self.adopt(now, &id, survivor, out).is_some() {
+                self.survivors.remove(app, task, out);
+            } else if is_replaced && survivor.facts.is_some() {
+                out.push(Effect::kill(task.clone(), Some(survivor.agent.clone())));
+            }
+        }
+    }
+
+    /// The number of instances that an app keeps. It may have been scaled up after the backup, so none that ran before
+    /// the restore is surplus until a user changes the app.
+    pub(super) fn count_to_keep(
+        &self,
+        app: &PathId,
+        count: u32,
+        ids: &[InstanceId],
+        views: &[InstanceView],
+    ) -> u32 {
+        if !self.is_as_restored(app) || !instances_of(&self.instances, app).any(|(_, one)| one.record.adopted)
+        {
+            return count;
+        }
+        let stays = |view: &InstanceView| view.up_to_date && !view.stopping && !view.moving && !view.inactive;
+        let earlier = ids.iter().zip(views).filter(|(id, view)| self.precedes_restore(id) && stays(view));
+        count.max(u32::try_from(earlier.count()).unwrap_or(u32::MAX))
+    }
+
+    /// How many of an app's missing instances can be launched without doubling a survivor.
+    pub(super) fn limit_to_gaps(&mut self, now: Timestamp, app: &PathId, missing: u32) -> u32 {
+        if missing == 0 || self.survivors.holds.contains(app) {
+            return 0;
+        }
+        if let Some(until) =
+            self.survivors.expected_until.filter(|until| now < *until && self.is_as_restored(app))
+        {
+            self.timers.insert((until, Timer::ReconcileApp(app.clone())));
+            return 0;
+        }
+        missing.saturating_sub(self.survivors.count(app))
     }
 
     pub(super) fn survivors_to_reconcile(&self) -> impl Iterator<Item = (TaskId, AgentId)> + '_ {
-        self.survivors.values().flatten().map(|(task, agent)| (task.clone(), agent.clone()))
+        let all = self.survivors.tasks.values().flat_map(|tasks| tasks.iter());
+        all.map(|(task, survivor)| (task.clone(), survivor.agent.clone()))
     }
 
     /// Requests the state of all tasks while instances of the backup are unconfirmed. This must precede the request
@@ -90,16 +221,4 @@ impl State {
             out.push(Effect::Reconcile(Vec::new()));
         }
     }
-}
-
-impl AppState {
-    pub(super) fn count_survivors(&self) -> u32 {
-        u32::try_from(self.survivors.len()).unwrap_or(u32::MAX)
-    }
-}
-
-/// The number of its own instances that an app with `count` needs. Survivors fill gaps, but displace no instance.
-pub(super) fn own_count(count: u32, survivors: u32, instances: &[InstanceView]) -> u32 {
-    let staying = instances.iter().filter(|instance| !instance.stopping && !instance.inactive).count();
-    u32::try_from(staying).unwrap_or(u32::MAX).clamp(count.saturating_sub(survivors), count)
 }

@@ -13,6 +13,7 @@ use super::notice::{InstanceInfo, Notice, NoticeKind};
 use super::records::{RecordChange, StoredState};
 use super::reservations::ReservationState;
 use super::state::{App, AppState, Instance, InstanceState, Phase, State, Timer};
+use super::survivors::Survivors;
 use super::{Effect, SharedSpec};
 
 /// A new leader enforces no deployment deadline for this long: it must first learn the state of the instances.
@@ -60,7 +61,7 @@ impl State {
         self.restore_point = stored.restore_point;
         let StoredState { epoch, framework, groups, specs, apps, instances, reservations, survivors, .. } =
             stored;
-        self.load_survivors(survivors);
+        self.survivors = Survivors::load(survivors, stored.holds);
         self.volumes.last_hosts =
             stored.volume_hosts.into_iter().map(|(id, one)| (id, Arc::new(one))).collect();
         (self.epoch, self.framework, self.session) = (epoch, framework, 1);
@@ -102,6 +103,7 @@ impl State {
             self.framework = Some(framework);
         }
         self.session += 1;
+        self.expect_survivors(now);
         self.offer_demand.reset(now);
         self.end_inverse_offers(now, None);
         if !self.roles.is_empty() {
@@ -127,15 +129,19 @@ impl State {
         let known: Vec<_> = self.instances.iter().flat_map(tasks_and_agent).collect();
         out.extend(Effect::reconcile(&known));
         self.reconcile_all(now, out);
-        if !self.reservations.is_empty() {
+        if !self.reservations.is_empty() || self.restore_point.is_some() {
             self.timers.extend(EARLY_RECONCILIATIONS.map(|delay| (now + delay, Timer::ReconcileResidents)));
         }
     }
 
     /// Requests the missing statuses of resident instances before the next sweep: a new master answers only once their
-    /// agents have reregistered, and no other instance can take their place meanwhile.
+    /// agents have reregistered, and no other instance can take their place meanwhile. Likewise those of a
+    /// restored backup, many of which are gone.
     pub(super) fn reconcile_residents(&self, out: &mut Vec<Effect>) {
-        let resident = self.instances.iter().filter(|(_, instance)| instance.record.reservation.is_some());
+        let resident = self
+            .instances
+            .iter()
+            .filter(|(id, one)| one.record.reservation.is_some() || self.precedes_restore(id));
         let unconfirmed = resident.filter(|(_, instance)| !instance.is_confirmed(self.session));
         let tasks: Vec<_> = unconfirmed.flat_map(tasks_and_agent).collect();
         if !tasks.is_empty() {
@@ -310,7 +316,7 @@ pub(super) fn last_version(app: &App) -> Version {
 }
 
 /// The tasks of an instance whose state can be requested.
-fn tasks_and_agent<'a>(
+pub(super) fn tasks_and_agent<'a>(
     (id, instance): (&'a InstanceId, &'a Arc<InstanceState>),
 ) -> impl Iterator<Item = (TaskId, AgentId)> + use<'a> {
     instance.open_tasks(id).map(move |(task, _)| (task, instance.record.agent.id.clone()))
@@ -318,6 +324,7 @@ fn tasks_and_agent<'a>(
 
 impl InstanceState {
     pub(super) fn new(record: Instance, spec: SharedSpec, session: u64, unobserved: bool) -> InstanceState {
+        let spec = if record.adopted { super::adoption::without_checks(&spec) } else { spec };
         InstanceState {
             last_status: record.launched.time(),
             tasks: InstanceTask::all(&record, &spec, session),

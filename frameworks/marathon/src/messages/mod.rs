@@ -46,6 +46,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         finished: Vec::new(),
         chosen_addresses: BTreeMap::new(),
         delegated_check: spec.delegated_check(),
+        adopted: false,
         reservation: None,
     };
     // The containers of a pod take their parts from this.

@@ -82,6 +82,9 @@ impl Service for MarathonService {
         let mut info = config.service.framework_info(&term.own, stored.framework.as_ref(), stored.roles());
         let moves_tasks = wire::v1::Label { key: MOVES_TASKS.to_owned(), value: Some("true".to_owned()) };
         info.labels.get_or_insert_default().labels.push(moves_tasks);
+        if stored.restore_point.is_some() {
+            scheduling::RestorePoint::request_facts(&mut info);
+        }
         info.capabilities.push(Capability { r#type: Some(capability::Type::GpuResources.into()) });
         let master = term.master();
         let grants = term.grants();

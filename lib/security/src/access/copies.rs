@@ -18,6 +18,11 @@ impl AccessRecord {
             && (!self.is_open() || !self.policies.is_empty())
     }
 
+    /// Whether this record comes from a backup that may lack changes which `copy` has.
+    pub fn rewinds(&self, copy: &AccessRecord) -> bool {
+        self.restored_at != copy.restored_at || self.version < copy.version
+    }
+
     /// Whether this copy stays in force because the master's grants are older and open: its registry was lost. Opening
     /// a cluster on purpose raises the version.
     pub fn overrides(&self, of_master: &AccessRecord) -> bool {

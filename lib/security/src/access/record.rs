@@ -34,6 +34,9 @@ pub struct AccessRecord {
     /// Logins, CI tokens and revocations.
     #[serde(default, skip_serializing_if = "Tokens::is_empty")]
     pub tokens: Tokens,
+    /// When the registry was last restored, in seconds since 1970. Versions compare only between equal values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_at: Option<u64>,
 }
 
 /// A change of the record; the body of `POST /access`.

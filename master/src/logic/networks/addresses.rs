@@ -11,7 +11,7 @@ use super::table::{Network, NetworkMember};
 use crate::logic::state::State;
 
 /// Number of addresses in a block. Blocks are smaller only when no others are free.
-const BLOCK_SIZE: u32 = 8;
+pub(super) const BLOCK_SIZE: u32 = 8;
 /// Maximum number of addresses in blocks that one agent gets, so that a wrong number doesn't use up a large subnet.
 const MAX_ADDRESSES: u32 = 16 << 10;
 
@@ -40,7 +40,7 @@ pub(super) fn assign(
     let free = owned.saturating_sub(u32::try_from(chosen).unwrap_or(u32::MAX));
     let missing = need.addresses.min(MAX_ADDRESSES).saturating_sub(free);
     if missing > 0 {
-        let blocks = free_blocks(network.range, taken(network, agent, &member), missing);
+        let blocks = new_blocks(state, network.range, taken(network, agent, &member), missing);
         if blocks.iter().map(|block| block.size()).sum::<u32>() < missing {
             refusals
                 .push(NetworkRefusal { address: String::new(), reason: full(state, network, &need.network) });
@@ -107,6 +107,19 @@ fn taken(network: &Network, agent: &AgentId, member: &NetworkMember) -> Vec<Addr
     let others = network.agents.iter().filter(|(other, _)| *other != agent);
     let gateway = AddressRange { first: network.gateway, last: network.gateway };
     others.flat_map(|(_, other)| other.ranges()).chain(member.ranges()).chain([gateway]).collect()
+}
+
+/// Chooses free blocks. After a restore, absent agents may hold the next ones from the end of the range, so the search
+/// starts in its middle.
+fn new_blocks(state: &State, range: AddressRange, taken: Vec<AddressRange>, count: u32) -> Vec<AddressRange> {
+    if state.is_recently_restored() {
+        let last = Ipv4Addr::from_bits(range.first.to_bits() + range.size() / 2);
+        let blocks = free_blocks(AddressRange { last, ..range }, taken.clone(), count);
+        if blocks.iter().map(|block| block.size()).sum::<u32>() >= count {
+            return blocks;
+        }
+    }
+    free_blocks(range, taken, count)
 }
 
 /// Finds free blocks with at least `count` addresses, or with all that are free: whole ones from the end of the range

@@ -6,6 +6,7 @@
 //! addresses.
 
 mod addresses;
+mod adoption;
 pub(super) mod isolation;
 pub(super) mod settings;
 mod table;
@@ -62,6 +63,8 @@ pub struct AgentNeeds {
     is_confirmed: bool,
     /// Needs that aren't met, by network.
     refusals: Refusals,
+    /// Networks that the agent has with other settings; see `adoption`.
+    conflicts: BTreeSet<String>,
 }
 
 type Refusals = BTreeMap<String, Vec<link::NetworkRefusal>>;
@@ -111,6 +114,7 @@ struct Decision {
     /// Whether the agent has other addresses than before.
     is_change: bool,
     refusals: Refusals,
+    conflicts: BTreeSet<String>,
 }
 
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: NetworkAction) {
@@ -132,7 +136,8 @@ pub(super) fn on_needs(state: &mut State, link: LinkId, message: link::NetworkNe
     }
     let refusals = before.map(|before| before.refusals.clone()).unwrap_or_default();
     let is_confirmed = before.is_some_and(|before| before.is_confirmed);
-    let needs = AgentNeeds { message, link, is_answered: false, is_confirmed, refusals };
+    let needs =
+        AgentNeeds { message, link, is_answered: false, is_confirmed, refusals, conflicts: BTreeSet::new() };
     state.networks.needs.insert(agent.clone(), needs);
     isolation::on_needs(state, &agent);
     state.networks.queue.agents.insert(agent);
@@ -221,7 +226,7 @@ fn decide(state: &mut State) -> NetworkRound {
     let mut networks = state.networks.table.clone();
     for (call, action) in std::mem::take(&mut state.networks.queue.calls) {
         let change = match &action {
-            NetworkAction::Create(new) => settings::create(new, &networks),
+            NetworkAction::Create(new) => settings::create(state, new, &networks),
             NetworkAction::Remove(name) => {
                 settings::remove(&networks, name, |agent| state.agents.display_name(agent)).map(Some)
             }
@@ -248,10 +253,23 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
         round.add(networks, NetworkChange::Assign { network, agent: agent.clone(), member: None });
     }
     let mut refusals = Refusals::new();
+    let mut conflicts = BTreeSet::new();
     for need in &message.networks {
         let name = &need.network;
+        let shown = name.escape_default();
+        if adoption::adopt(state, networks, round, &agent, name).is_err() {
+            let reason = format!(
+                "this agent has containers in a former network '{shown}', whose name or VNI now belongs to another one"
+            );
+            refusals.insert(name.clone(), refuse_all(need, &reason));
+            conflicts.insert(name.clone());
+            continue;
+        }
         let Some(network) = networks.get(name) else {
-            refusals.insert(name.clone(), refuse_all(need));
+            let reason = format!(
+                "there is no network '{shown}'; `tepui network create {shown} --subnet=10.0.0.0/24` creates it"
+            );
+            refusals.insert(name.clone(), refuse_all(need, &reason));
             continue;
         };
         let (member, refused) = addresses::assign(state, network, &agent, &message.endpoint, need);
@@ -268,7 +286,13 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
         }
     }
     let is_change = round.changes.len() > count;
-    round.decisions.push(Decision { agent, of: (needs.link, message.sequence), is_change, refusals });
+    round.decisions.push(Decision {
+        agent,
+        of: (needs.link, message.sequence),
+        is_change,
+        refusals,
+        conflicts,
+    });
 }
 
 /// Networks in which an agent has something but needs nothing any more.
@@ -278,15 +302,11 @@ fn networks_left(networks: &NetworkTable, agent: &AgentId, needs: &link::Network
     joined.map(|(name, _)| name).filter(|name| !is_needed(name)).cloned().collect()
 }
 
-/// Refuses everything that an agent needs in a network that doesn't exist.
-fn refuse_all(need: &link::NetworkNeed) -> Vec<link::NetworkRefusal> {
-    let name = need.network.escape_default();
-    let reason = format!(
-        "there is no network '{name}'; `tepui network create {name} --subnet=10.0.0.0/24` creates it"
-    );
+/// Refuses everything that an agent needs in a network.
+fn refuse_all(need: &link::NetworkNeed, reason: &str) -> Vec<link::NetworkRefusal> {
     let from_blocks = (need.addresses > 0).then(String::new);
     let addresses = need.chosen.iter().cloned().chain(from_blocks);
-    addresses.map(|address| link::NetworkRefusal { address, reason: reason.clone() }).collect()
+    addresses.map(|address| link::NetworkRefusal { address, reason: reason.to_owned() }).collect()
 }
 
 impl NetworkRound {
@@ -330,7 +350,7 @@ fn apply(state: &mut State, change: &NetworkChange) -> Option<String> {
 
 /// Sends an agent its assignments, unless it has reported other needs meanwhile.
 fn answer(state: &mut State, decision: Decision) {
-    let Decision { agent, of, is_change, refusals } = decision;
+    let Decision { agent, of, is_change, refusals, conflicts } = decision;
     let needs = state.networks.needs.get(&agent);
     let Some(needs) = needs.filter(|needs| (needs.link, needs.message.sequence) == of) else { return };
     let is_other = needs.refusals != refusals;
@@ -344,6 +364,7 @@ fn answer(state: &mut State, decision: Decision) {
         needs.is_answered = true;
         needs.is_confirmed |= is_change;
         needs.refusals = refusals;
+        needs.conflicts = conflicts;
     }
     send_assignments(state, &agent);
 }
@@ -400,8 +421,15 @@ fn send_assignments(state: &mut State, agent: &AgentId) {
     };
     let assignment = |need: &link::NetworkNeed| {
         let refusals = needs.refusals.get(&need.network).cloned().unwrap_or_default();
-        let network = state.networks.table.get(&need.network).map(|network| network.assignment(agent));
-        link::NetworkAssignment { network: need.network.clone(), refusals, ..network.unwrap_or_default() }
+        let network =
+            state.networks.table.get(&need.network).filter(|_| !needs.conflicts.contains(&need.network));
+        let assigned = network.map(|network| network.assignment(agent)).unwrap_or_default();
+        link::NetworkAssignment {
+            network: need.network.clone(),
+            refusals,
+            restored_at: state.restored_at(),
+            ..assigned
+        }
     };
     let networks = needs.message.networks.iter().map(assignment).collect();
     let message = link::NetworkAssignments { sequence: needs.message.sequence, networks };

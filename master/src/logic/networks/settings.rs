@@ -8,6 +8,7 @@ use model::AgentId;
 
 use super::table::{Network, NetworkChange, NetworkTable};
 use crate::logic::call_error::CallError;
+use crate::logic::state::State;
 
 /// Maximum number of overlay networks.
 pub(crate) const MAX_NETWORKS: usize = 1000;
@@ -16,6 +17,7 @@ const FIRST_VNI: u32 = 7_700_000;
 
 /// Decides on the creation. None if the network exists with these settings.
 pub(in crate::logic) fn create(
+    state: &State,
     new: &NewNetwork,
     networks: &NetworkTable,
 ) -> Result<Option<NetworkChange>, CallError> {
@@ -45,10 +47,8 @@ pub(in crate::logic) fn create(
     if let Some((vni, other)) = new.vni.and_then(|vni| used.get_key_value(&vni)) {
         return Err(CallError::Conflict(format!("network '{other}' has the vni {vni}; choose another one")));
     }
-    // More numbers than networks are possible.
-    let free = (FIRST_VNI..=MAX_VNI).find(|vni| !used.contains_key(vni));
     let network = Network {
-        vni: new.vni.or(free).unwrap_or(FIRST_VNI),
+        vni: new.vni.unwrap_or_else(|| free_vni(state, networks)),
         subnet: new.subnet,
         gateway: new.gateway,
         range: new.range,
@@ -56,6 +56,16 @@ pub(in crate::logic) fn create(
         agents: BTreeMap::new(),
     };
     Ok(Some(NetworkChange::Create(name.clone(), Arc::new(network))))
+}
+
+/// The first unused VNI. Each restore starts another series, since absent agents may use numbers that the backup lacks.
+pub(super) fn free_vni(state: &State, networks: &NetworkTable) -> u32 {
+    const SERIES: u64 = 8000;
+    let series = state.policy.grants.restored_at.map_or(0, |seconds| 1 + seconds % SERIES);
+    let first = FIRST_VNI + u32::try_from(series * MAX_NETWORKS as u64).unwrap_or(0);
+    let used: BTreeSet<u32> = networks.values().map(|network| network.vni).collect();
+    // More numbers than networks are possible.
+    (first..=MAX_VNI).find(|vni| !used.contains(vni)).unwrap_or(first)
 }
 
 /// Decides on the removal of a network. `hostname` looks up an agent's hostname.

@@ -77,6 +77,8 @@ impl Network {
             vni: self.vni,
             subnet: self.subnet.to_string(),
             gateway: self.gateway.to_string(),
+            range: self.range.to_string(),
+            labels: self.labels.clone(),
             ..NetworkAssignment::default()
         };
         if let Some(member) = self.agents.get(agent) {

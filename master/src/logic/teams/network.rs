@@ -24,7 +24,7 @@ pub(super) fn create(
     };
     let wanted = OverlayNetwork { name: name.to_owned(), subnet, ..OverlayNetwork::default() };
     let new = NewNetwork::parse(&wanted).map_err(|why| CallError::Invalid(why.to_string()))?;
-    Ok(settings::create(&new, &state.networks.table)?.into_iter().collect())
+    Ok(settings::create(state, &new, &state.networks.table)?.into_iter().collect())
 }
 
 /// A subnet that overlaps no network, no VIP and no agent's address.
@@ -34,6 +34,10 @@ fn free_subnet(state: &State) -> Result<Subnet, CallError> {
     let mut taken: Vec<Subnet> = addresses.map(|address| Subnet::around(*address.ip(), 32)).collect();
     taken.extend(state.networks.table.values().map(|network| network.subnet));
     taken.extend(state.settings.virtual_addresses);
+    if state.is_recently_restored() && state.volumes.unlisted.len() + state.agents.recovered().len() > 0 {
+        // Absent agents may use the subnets that were next in line when the backup was taken.
+        taken.extend(first_free(&taken, TEAM_PREFIX).map(|next| Subnet::around(next.first(), 13)));
+    }
     first_free(&taken, TEAM_PREFIX).ok_or_else(|| {
         CallError::Conflict("no subnet is free for the team's network; give one with --subnet".to_owned())
     })

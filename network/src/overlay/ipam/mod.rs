@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use model::ContainerId;
 use model::networks::{AddressRange, Subnet};
+use model::problems::{Problem, Subject};
 use wire::link;
 
 use crate::range::parse_range;
@@ -62,6 +63,8 @@ pub(crate) struct Lease {
 struct Network {
     /// Number, subnet and agents of the network; none until the master has sent them.
     settings: Option<OverlayNetwork>,
+    /// The last assignment with settings, which a restored master adopts.
+    held: Option<link::NetworkAssignment>,
     /// Addresses that the agent assigns itself, in order.
     blocks: Vec<AddressRange>,
     /// Addresses that tasks chose.
@@ -198,6 +201,7 @@ impl Ipam {
             endpoint: self.endpoint.to_string(),
             cni_networks: self.cni_networks.clone(),
             isolation: self.isolation.clone().map(Box::new),
+            held: Vec::new(),
         };
         if needs == self.sent {
             return None;
@@ -206,7 +210,9 @@ impl Ipam {
         self.is_answered = false;
         self.networks.values_mut().for_each(|network| network.give_back(now));
         self.networks.retain(|_, network| network.is_on_host(now));
-        Some(self.sent.clone())
+        let held = self.networks.values().filter(|network| network.has_addresses());
+        let held = held.filter_map(|network| network.held.clone()).collect();
+        Some(link::NetworkNeeds { held, ..self.sent.clone() })
     }
 
     /// Applies a message of the master. One that doesn't belong to the last needs is ignored: it may name addresses
@@ -224,7 +230,29 @@ impl Ipam {
                 change = Change::Networks;
             }
         }
+        // Devices belong to a VNI. An idle network whose number another one has got was deleted.
+        self.networks.retain(|name, network| {
+            let vni = network.settings.as_ref().map(|settings| settings.vni);
+            let is_successor =
+                |other: &link::NetworkAssignment| other.network != *name && Some(other.vni) == vni;
+            !network.containers.is_empty() || !all.networks.iter().any(is_successor)
+        });
         change
+    }
+
+    /// The running containers whose addresses the master refuses: it has assigned them again while this agent was away.
+    pub(super) fn problems(&self) -> Vec<Problem> {
+        let problem = |(name, network): (&String, &Network)| {
+            let is_used = |refusal: &&link::NetworkRefusal| {
+                refusal.address.parse().is_ok_and(|address| network.is_in_use(address))
+            };
+            let refusal = network.refusals.iter().find(is_used)?;
+            let why = refusal.reason.split(';').next()?;
+            let cause = format!("a running container has the address {}, but {why}", refusal.address);
+            let remedy = "replace this host's tasks in the network with `tepui task kill TASK`";
+            Some(Problem::critical("address_conflict", Subject::new("network", name), cause, remedy))
+        };
+        self.networks.iter().filter_map(problem).collect()
     }
 
     /// The networks that have devices on this host.
@@ -259,6 +287,10 @@ impl Network {
         self.blocks = assigned.blocks.iter().filter_map(block).collect();
         self.blocks.sort_unstable();
         self.chosen = assigned.chosen.iter().filter_map(|address| address.parse().ok()).collect();
+        if !assigned.subnet.is_empty() {
+            self.held =
+                Some(link::NetworkAssignment { peers: Vec::new(), refusals: Vec::new(), ..assigned.clone() });
+        }
         self.refusals = assigned.refusals;
         let (Ok(subnet), Ok(gateway)) = (parse_range(&assigned.subnet), assigned.gateway.parse()) else {
             return false;
@@ -269,6 +301,10 @@ impl Network {
         let is_change = self.settings != settings;
         self.settings = settings;
         is_change
+    }
+
+    fn has_addresses(&self) -> bool {
+        !self.blocks.is_empty() || self.containers.values().any(|claim| matches!(claim, Claim::Has(_)))
     }
 
     /// Whether it has containers, or had some within this time.

@@ -67,7 +67,7 @@ fn assigned(network: &str, blocks: &[&str], chosen: &[&str]) -> link::NetworkAss
         blocks: blocks.iter().map(block).collect(),
         chosen: chosen.iter().map(|address| (*address).to_owned()).collect(),
         peers: vec!["192.0.2.2:4789".to_owned()],
-        refusals: Vec::new(),
+        ..Default::default()
     }
 }
 

@@ -134,6 +134,9 @@ async fn write_all(snapshot: &Snapshot, layout: &Layout, host: &HostOptions) -> 
         store
             .write(records.into_iter().map(|(key, value)| RecordChange::Put { key, value }).collect())
             .await?;
+        if component == Component::Master {
+            Box::pin(master::registry::prepare_restore(store)).await?;
+        }
     }
     Ok(cluster::restore(layout, host, &snapshot.keys, &snapshot.store(Component::Cluster)?.records).await?)
 }

@@ -82,7 +82,7 @@ impl View {
         for (id, app, goal) in self.run_specs_below(&PathId::root()) {
             // There is no grace period: requests fail while the only instance starts, too.
             let is_down = goal.count.number() != Some(0)
-                && app.count_survivors() == 0
+                && !self.is_held(id)
                 && !self.instances_of(id).any(|(_, instance)| instance.can_serve());
             let began = app.record.rollout.as_ref().map(|rollout| rollout.version.time());
             let is_overdue = began.is_some_and(|began| now.since(began) > DEPLOYMENT_TIME);

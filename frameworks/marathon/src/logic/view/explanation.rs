@@ -37,8 +37,14 @@ impl View {
         let counts = self.task_counts(now, id);
         let (waiting, delay) = (app.missing.map_or(0, |(count, _)| count), app.backoff.until.since(now));
         let active = app.record.active.as_ref().unwrap_or(goal);
+        let restored = || {
+            let problem = self.restore_problem(id)?;
+            Some(Explanation::new(problem.cause).with_remedy(format!("To resolve this: {}.", problem.remedy)))
+        };
         let explained = if counts.tasks_unhealthy > 0 {
             self.unhealthy(id, counts.tasks_unhealthy)
+        } else if let Some(explained) = self.is_held(id).then(restored).flatten() {
+            explained
         } else if let Some(explained) = self.awaiting_image(id) {
             explained
         } else if waiting > 0 && !delay.is_zero() {
@@ -58,12 +64,8 @@ impl View {
             Explanation::new(format!("waits until the apps that it depends on run: {others}"))
         } else if counts.tasks_staged > 0 {
             self.starting(id, counts.tasks_staged)
-        } else if !app.survivors.is_empty() {
-            let what = instances(app.count_survivors(), "is", "are");
-            Explanation::new(format!(
-                "{what} newer than the restored backup, and may have another definition"
-            ))
-            .with_remedy(format!("Check the definition, then replace them with `tepui app restart {id}`."))
+        } else if let Some(explained) = restored() {
+            explained
         } else {
             match goal.count.number().unwrap_or(app.agents) {
                 0 => Explanation::new("suspended, scaled to 0 instances")

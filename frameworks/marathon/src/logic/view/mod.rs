@@ -7,6 +7,7 @@ mod moves;
 mod problems;
 mod pulls;
 mod queue;
+mod restored;
 mod tasks;
 mod versions;
 mod volumes;

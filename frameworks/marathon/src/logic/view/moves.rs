@@ -20,7 +20,18 @@ impl View {
             let (state, reason) = self.move_of(now, id, instance);
             InstanceMove { app: id.app.to_string(), task: self.shown_id(id), state: state.to_owned(), reason }
         });
-        AgentMoves { instances: instances.collect() }
+        let mut instances: Vec<_> = instances.collect();
+        for (app, tasks) in self.survivors.tasks.iter() {
+            instances.extend(tasks.iter().filter(|(_, one)| one.agent == *agent).map(|(task, _)| InstanceMove {
+                app: app.to_string(),
+                task: task.to_string(),
+                state: STUCK.to_owned(),
+                reason: format!(
+                    "the restored backup lacks its definition; deploy it again, or run `tepui task kill {task}`"
+                ),
+            }));
+        }
+        AgentMoves { instances }
     }
 
     fn move_of(&self, now: Timestamp, id: &InstanceId, instance: &InstanceState) -> (&'static str, String) {

@@ -7,7 +7,7 @@ use crate::logic::View;
 
 impl View {
     pub fn problems(&self, now: Timestamp) -> Vec<Problem> {
-        let sources: &[fn(&View, Timestamp) -> Vec<Problem>] = &[View::app_problems];
+        let sources: &[fn(&View, Timestamp) -> Vec<Problem>] = &[View::app_problems, View::restore_problems];
         sources.iter().flat_map(|source| source(self, now)).collect()
     }
 }

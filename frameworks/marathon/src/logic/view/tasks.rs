@@ -76,7 +76,7 @@ impl View {
     pub fn task_counts(&self, now: Timestamp, app: &PathId) -> TaskCounts {
         let instances = self.instances_of(app).map(|(_, instance)| &**instance);
         let mut counts = TaskCounts::of(instances.filter(|instance| instance.is_shown(now)));
-        counts.tasks_running += self.apps.get(app).map_or(0, |app| app.count_survivors());
+        counts.tasks_running += self.survivors.count(app);
         counts
     }
 }

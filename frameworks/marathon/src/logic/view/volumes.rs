@@ -123,9 +123,6 @@ impl View {
                 Reservation { stage: Stage::Requested, .. } => "being created",
                 Reservation { replaced: true, .. } => "replaced",
                 Reservation { suspended: true, .. } => "kept",
-                _ if self.apps.get(app).is_some_and(|app| app.survivors.contains(&reservation.agent.id)) => {
-                    "in use"
-                }
                 _ => "waiting",
             };
             rows.extend(reservation.volumes.iter().map(|(name, volume)| VolumeRow {

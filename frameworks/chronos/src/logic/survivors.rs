@@ -1,0 +1,107 @@
+//! Survivors: running tasks that were launched between a backup and its restore, and so have no record. Each becomes a
+//! run of its job as soon as that exists, so that the job neither repeats nor overlaps it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::JobName;
+use model::problems::{Problem, Subject};
+use model::{CowMap, TaskId};
+use scheduling::TaskFacts;
+
+use super::effect::Effect;
+use super::spec::Trigger;
+use super::state::{JobState, Run, RunId, State, Task, View};
+use super::time::Time;
+
+#[derive(Clone, Debug)]
+pub(super) struct Survivor {
+    job: JobName,
+    due: Time,
+    attempt: u32,
+    facts: Arc<TaskFacts>,
+}
+
+pub(super) type Survivors = CowMap<TaskId, Survivor>;
+
+impl Survivor {
+    /// Task ids are `ct:DUE:ATTEMPT:JOB:EPOCH-NUMBER`.
+    fn read(task: &TaskId, facts: Arc<TaskFacts>) -> Option<Survivor> {
+        let mut parts = task.as_str().rsplit_once(':')?.0.splitn(4, ':').skip(1);
+        let due = Time::from_millis(parts.next()?.parse().ok()?);
+        let attempt = parts.next()?.parse().ok()?;
+        Some(Survivor { job: JobName::new(parts.next()?).ok()?, due, attempt, facts })
+    }
+}
+
+impl JobState {
+    /// Marks the scheduled run of this time as launched, if it is still to come.
+    fn claim_run(&mut self, due: Time) -> Option<RunId> {
+        let Trigger::Schedule(schedule) = &self.spec.trigger else { return None };
+        let number = schedule.next(schedule.due_end(due - Duration::from_millis(1)))?;
+        if schedule.due(number) != Some(due) || number < self.record.next {
+            return None;
+        }
+        let next = self.after(number);
+        self.record.launched.insert(number, next);
+        Some(RunId::Due { series: self.record.series, number })
+    }
+}
+
+impl State {
+    pub(super) fn track_survivor(&mut self, task: &TaskId, runs: bool, facts: Option<Arc<TaskFacts>>) {
+        if !runs {
+            self.survivors.remove(task);
+        } else if let Some(survivor) = facts.and_then(|facts| Survivor::read(task, facts)) {
+            self.dirty.insert(survivor.job.clone());
+            self.survivors.insert(task.clone(), survivor);
+        }
+    }
+
+    pub(super) fn adopt_survivors(&mut self, now: Time, name: &JobName, out: &mut Vec<Effect>) {
+        let own = self.survivors.iter().filter(|(_, survivor)| survivor.job == *name);
+        for (id, survivor) in own.map(|(id, one)| (id.clone(), one.clone())).collect::<Vec<_>>() {
+            let Some(mut job) = self.jobs.get(name).map(|job| JobState::clone(job)) else { return };
+            // It may be the retry of a run in the backup.
+            let mut run =
+                match job.record.runs.iter().position(|run| run.due == survivor.due && run.task.is_none()) {
+                    Some(place) => job.record.runs.remove(place),
+                    None => {
+                        let run =
+                            job.claim_run(survivor.due).unwrap_or_else(|| RunId::Requested(self.new_id()));
+                        Run::new(run, survivor.due, None, Time::NEVER)
+                    }
+                };
+            let agent = &survivor.facts.agent;
+            let launched = survivor.facts.since.map_or(now, Time::from);
+            run.task = Some(Task {
+                id: id.to_string(),
+                agent: agent.id.clone(),
+                host: agent.host.clone(),
+                launched,
+            });
+            run.failures = survivor.attempt;
+            job.record.runs.push(run);
+            self.survivors.remove(&id);
+            self.tasks.insert(id, name.clone());
+            self.save(now, name, job, out);
+        }
+    }
+
+    /// Until when a run waits, because an agent that isn't back yet may have it.
+    pub(super) fn delayed_until(&self, now: Time, run: RunId) -> Option<Time> {
+        self.survivors_expected_until.filter(|until| now < *until && matches!(run, RunId::Due { .. }))
+    }
+}
+
+impl View {
+    pub(super) fn survivor_problems(&self, _: Time) -> Vec<Problem> {
+        let problem = |(task, survivor): (&TaskId, &Arc<Survivor>)| {
+            let cause = "a run continues unmanaged, because the restored backup lacks the job";
+            let remedy =
+                format!("create the job again with `tepui job create`, or run `tepui task kill {task}`");
+            Problem::warning("unknown_tasks", Subject::new("job", &survivor.job), cause, remedy)
+        };
+        self.survivors.iter().map(problem).collect()
+    }
+}

@@ -1,0 +1,142 @@
+//! Rebuilds the instance record of a survivor from what the master knows about its tasks. From then on updates, drains
+//! and the API treat it like any other instance.
+//!
+//! Its definition is lost, and the app's stands in for it. The checks of that one may not fit, so none is run.
+
+use std::collections::BTreeMap;
+
+use api::labels::RESERVATION_LABEL;
+use api::{InstanceId, Version};
+use model::Timestamp;
+use scheduling::TaskFacts;
+use scheduling::reservation::label;
+
+use super::ports::PortRequest;
+use super::reservations::{Reservation, ReservationId, Stage};
+use super::resize::volume_sizes;
+use super::spec::{SharedSpec, Spec};
+use super::state::{ConfigId, Goal, Instance, InstanceState, State, instances_of};
+use super::survivors::Survivor;
+use super::tasks::tasks_and_agent;
+use super::{Effect, RecordChange};
+
+impl State {
+    /// `None` if the app has no active goal, or one with other containers or persistent volumes.
+    pub(super) fn adopt(
+        &mut self,
+        now: Timestamp,
+        id: &InstanceId,
+        survivor: &Survivor,
+        out: &mut Vec<Effect>,
+    ) -> Option<()> {
+        let facts = survivor.facts.as_ref()?;
+        let goal = self.apps.get(&id.app)?.record.active.clone()?;
+        // A definition from after the restore replaces the instance.
+        let config = goal.config.min(ConfigId::from_millis(self.restore_point?.backup_millis));
+        let spec = self.apps.get(&id.app)?.specs.get(&config).unwrap_or(&goal.spec).clone();
+        let containers = spec.tasks().map(|container| container.map(|container| container.name.as_str()));
+        let (running, absent): (Vec<_>, Vec<_>) =
+            containers.partition(|name| facts.group.contains(&id.task_id_of(*name)));
+        if running.is_empty() {
+            return None;
+        }
+        let since = Version::default().next(facts.since.map_or(now, |since| since.min(now)));
+        let mut record = Instance {
+            config,
+            agent: facts.agent.clone(),
+            ports: host_ports(&spec, facts),
+            launched: since,
+            started: facts.since.map(|_| since),
+            healthy: None,
+            awaits_readiness: false,
+            stopping: None,
+            finished: absent.into_iter().flatten().map(str::to_owned).collect(),
+            chosen_addresses: chosen_addresses(&spec, survivor),
+            delegated_check: None,
+            reservation: None,
+            adopted: true,
+        };
+        if goal.spec.is_resident() {
+            let (reservation, mut stored) = self.reservation_among(now, id, &goal, facts)?;
+            stored.ports.clone_from(&record.ports);
+            record.reservation = Some(reservation.uuid);
+            self.insert_reservation(now, reservation, stored, out);
+        }
+        if self.apps.get_mut(&id.app)?.specs.insert(config, spec.clone()).is_none() {
+            out.push(Effect::Store(RecordChange::Spec(id.app.clone(), config, Some(spec.clone()))));
+        }
+        self.hold_addresses(id, &record);
+        let mut instance = InstanceState::new(record, spec, 0, true);
+        instance.is_leaving = self.moves.is_leaving(&survivor.agent);
+        instance.save(id, out);
+        self.instances.insert(id.clone(), instance);
+        // The instance of the backup that it has replaced is probably on the same agent.
+        let here =
+            instances_of(&self.instances, &id.app).filter(|(_, one)| one.record.agent.id == survivor.agent);
+        let unconfirmed = here.filter(|(_, one)| !one.is_confirmed(self.session));
+        out.extend(Effect::reconcile(&unconfirmed.flat_map(tasks_and_agent).collect::<Vec<_>>()));
+        Some(())
+    }
+
+    /// The reservation that a survivor runs on, which may be newer than the backup as well.
+    fn reservation_among(
+        &self,
+        now: Timestamp,
+        id: &InstanceId,
+        goal: &Goal,
+        facts: &TaskFacts,
+    ) -> Option<(ReservationId, Reservation)> {
+        let volume = facts.resources.volumes().next()?;
+        let labelled = ReservationId::of_name(label(volume, RESERVATION_LABEL)?)?;
+        let own = ReservationId { app: id.app.clone(), uuid: labelled.uuid };
+        let recorded = self.reservation_with_label(labelled.clone());
+        let role = volume.reserved_for().to_string();
+        let mut record = Reservation::requested(now, &own, goal, facts.agent.clone(), role);
+        let sizes = volume_sizes(&facts.resources);
+        let known = self.reservations.get(&recorded).map(|known| &known.record);
+        if !record.volumes.keys().eq(sizes.keys())
+            || known.is_some_and(|known| recorded != own || known.released.is_some())
+        {
+            return None;
+        }
+        record.created = known.map_or(record.created, |known| known.created);
+        record.stage = Stage::Used;
+        record.instance = id.uuid;
+        record.origin = Some(labelled.app).filter(|origin| *origin != id.app);
+        record.set_sizes(&sizes);
+        Some((own, record))
+    }
+}
+
+/// The definition that stands in for that of an adopted instance.
+pub(super) fn without_checks(spec: &Spec) -> SharedSpec {
+    SharedSpec::new(Spec { health_checks: Vec::new(), readiness_checks: Vec::new(), ..spec.clone() })
+}
+
+/// A survivor's host ports in the order of a definition. They are listed once for each protocol.
+fn host_ports(spec: &Spec, facts: &TaskFacts) -> Vec<u16> {
+    let mut listed: Vec<_> = facts.ports.iter().collect();
+    listed.retain(|port| {
+        let mut labels = port.labels.iter().flat_map(|all| &all.labels);
+        labels.any(|label| label.key == "network-scope" && label.value() == "host")
+    });
+    // The tasks of a pod come in the order of their ids.
+    let endpoints =
+        || spec.pod.iter().flat_map(|pod| &pod.containers).flat_map(|container| &container.endpoints);
+    listed.sort_by_key(|port| endpoints().position(|endpoint| endpoint.name == port.name()));
+    listed.dedup_by_key(|port| (port.number, port.name.clone()));
+    let mut numbers = listed.into_iter().filter_map(|port| u16::try_from(port.number).ok());
+    let port = |request| match request {
+        PortRequest::None => 0,
+        PortRequest::Any | PortRequest::Fixed(_) => numbers.next().unwrap_or(0),
+    };
+    spec.host_ports().map(port).collect()
+}
+
+fn chosen_addresses(spec: &Spec, survivor: &Survivor) -> BTreeMap<String, core::net::Ipv4Addr> {
+    let found = spec.chosen_addresses().filter_map(|(name, _)| {
+        let network = survivor.networks.iter().find(|one| one.network.as_deref() == Some(name))?;
+        Some((name.to_owned(), network.addresses.first()?.parse().ok()?))
+    });
+    found.collect()
+}

@@ -1,0 +1,51 @@
+//! What is left for users to decide after a restore.
+
+use api::PathId;
+use model::Timestamp;
+use model::problems::{Problem, Subject};
+
+use super::explanation::instances;
+use crate::logic::state::View;
+
+impl View {
+    pub(super) fn restore_problems(&self, _: Timestamp) -> Vec<Problem> {
+        let unknown = self.survivors.tasks.keys().filter(|id| !self.apps.contains(*id));
+        self.apps.keys().chain(unknown).filter_map(|id| self.restore_problem(id)).collect()
+    }
+
+    /// Whether the restore keeps an app from launching instances.
+    pub(super) fn is_held(&self, id: &PathId) -> bool {
+        self.survivors.holds.contains(id) || self.survivors.tasks.contains(id)
+    }
+
+    pub(super) fn restore_problem(&self, id: &PathId) -> Option<Problem> {
+        let subject = Subject::new("app", id);
+        let problem = if let Some(hold) = self.survivors.holds.get(id) {
+            let cause = format!(
+                "is held, because {} has used its volume {} since the restored backup was taken",
+                hold.user, hold.volume
+            );
+            let remedy = format!(
+                "if it was replaced, run `tepui app delete {id}`; to start it on that volume, `tepui app restart {id}`"
+            );
+            Problem::critical("app_held", subject, cause, remedy)
+        } else if let Some(task) = self.survivors.tasks.get(id).and_then(|tasks| tasks.keys().next()) {
+            let what = instances(self.survivors.count(id), "runs", "run");
+            let cause = format!("{what} unmanaged, because the restored backup lacks its definition");
+            let remedy = format!(
+                "deploy it again with `tepui apply` or `tepui app create`, or stop it with `tepui task kill {task}`"
+            );
+            Problem::warning("unknown_tasks", subject, cause, remedy)
+        } else {
+            let adopted =
+                self.instances_of(id).filter(|(_, one)| one.record.adopted && !one.record.is_stopping());
+            let what =
+                instances(u32::try_from(adopted.count()).ok().filter(|count| *count > 0)?, "is", "are");
+            let cause = format!("{what} newer than the restored backup, and may have another definition");
+            let remedy =
+                format!("deploy the latest definition or, if it is unchanged, run `tepui app restart {id}`");
+            Problem::warning("instances_adopted", subject, cause, remedy)
+        };
+        Some(problem.owned_by(id.as_str()))
+    }
+}

@@ -1,0 +1,144 @@
+//! Adopts the networks and addresses that an agent got after the backup from which the registry was restored, or from a
+//! registry that was lost.
+//!
+//! What an agent holds outranks a record, unless another agent vouches for that record. In that case the later agent is
+//! refused: its containers keep what they have, it starts no others in the network, and it reports the problem.
+
+use std::sync::Arc;
+
+use model::AgentId;
+use model::networks::AddressRange;
+use model::overview::OverlayNetwork;
+use wire::link::{AddressBlock, NetworkAssignment};
+
+use super::table::{Network, NetworkChange, NetworkMember, NetworkTable};
+use super::{AgentNeeds, MAX_NETWORKS, NetworkRound, NewNetwork, settings};
+use crate::logic::state::State;
+
+/// Maximum number of blocks, and of chosen addresses, that are adopted from an agent in one network.
+const MAX_RANGES: usize = 4096;
+
+/// The agent has another network under this name or VNI than other agents.
+pub(super) struct Conflict;
+
+impl AgentNeeds {
+    fn held(&self, name: &str) -> Option<&NetworkAssignment> {
+        self.message.held.iter().find(|held| held.network == name)
+    }
+}
+
+/// Adopts what an agent holds in a network, unless this registry has assigned it.
+pub(super) fn adopt(
+    state: &State,
+    networks: &mut Arc<NetworkTable>,
+    round: &mut NetworkRound,
+    agent: &AgentId,
+    name: &str,
+) -> Result<(), Conflict> {
+    let Some(needs) = state.networks.needs.get(agent) else { return Ok(()) };
+    let is_foreign =
+        |held: &&NetworkAssignment| held.restored_at != state.restored_at() || !networks.contains_key(name);
+    let Some(held) = needs.held(name).filter(is_foreign) else { return Ok(()) };
+    let Some(reported) = read_network(held) else { return Ok(()) };
+    let is_known = networks.get(name).is_some_and(|known| has_settings_of(known, &reported));
+    if is_known && needs.is_confirmed {
+        return Ok(());
+    }
+    if !is_known {
+        adopt_network(state, networks, round, name, reported)?;
+    }
+    let Some(network) = networks.get(name).cloned() else { return Ok(()) };
+    let mut own = read_member(held, &network, &needs.message.endpoint);
+    let others = network.agents.iter().filter(|(other, _)| *other != agent);
+    let (vouched, stale): (Vec<_>, Vec<_>) = others.partition(|(other, _)| is_decided(state, round, other));
+    for (_, member) in vouched {
+        own = without(&own, member);
+    }
+    for (other, member) in stale {
+        let rest = without(member, &own);
+        if rest != *member {
+            round.add(networks, assignment(name, other, rest));
+        }
+    }
+    round.add(networks, assignment(name, agent, own));
+    Ok(())
+}
+
+/// Records a network. One that was deleted after the backup gives up its name or VNI.
+fn adopt_network(
+    state: &State,
+    networks: &mut Arc<NetworkTable>,
+    round: &mut NetworkRound,
+    name: &str,
+    reported: Network,
+) -> Result<(), Conflict> {
+    let rivals = networks.iter().filter(|(other, network)| *other == name || network.vni == reported.vni);
+    let rivals: Vec<_> = rivals.map(|(other, network)| (other.clone(), network.clone())).collect();
+    let mut members = rivals.iter().flat_map(|(_, network)| network.agents.keys());
+    if networks.len() >= MAX_NETWORKS || members.any(|member| is_decided(state, round, member)) {
+        return Err(Conflict);
+    }
+    for (other, network) in rivals.into_iter().filter(|(other, _)| other != name) {
+        let vni = settings::free_vni(state, networks);
+        let renumbered = Network { vni, agents: Default::default(), ..Network::clone(&network) };
+        round.add(networks, NetworkChange::Create(other, renumbered.into()));
+    }
+    tracing::warn!("adopting network '{name}', which an agent uses and the registry lacks");
+    round.add(networks, NetworkChange::Create(name.to_owned(), reported.into()));
+    Ok(())
+}
+
+/// Whether this leader has compared an agent's records with its report.
+fn is_decided(state: &State, round: &NetworkRound, agent: &AgentId) -> bool {
+    state.networks.needs.get(agent).is_some_and(|needs| needs.is_confirmed)
+        || round.decisions.iter().any(|decision| decision.agent == *agent)
+}
+
+fn has_settings_of(network: &Network, other: &Network) -> bool {
+    network.vni == other.vni && network.subnet == other.subnet && network.gateway == other.gateway
+}
+
+fn assignment(name: &str, agent: &AgentId, member: NetworkMember) -> NetworkChange {
+    let member = Some(member).filter(|member| member.ranges().next().is_some());
+    NetworkChange::Assign { network: name.to_owned(), agent: agent.clone(), member }
+}
+
+/// The blocks and addresses of `member` that overlap none of `other`.
+fn without(member: &NetworkMember, other: &NetworkMember) -> NetworkMember {
+    let mut rest = member.clone();
+    rest.blocks.retain(|block| !other.ranges().any(|range| range.overlaps(*block)));
+    rest.chosen.retain(|address| !other.ranges().any(|range| range.contains(*address)));
+    rest
+}
+
+/// Validates the settings like those of an operator.
+fn read_network(held: &NetworkAssignment) -> Option<Network> {
+    let described = OverlayNetwork {
+        name: held.network.clone(),
+        subnet: held.subnet.clone(),
+        gateway: held.gateway.clone(),
+        range: held.range.clone(),
+        vni: held.vni,
+        labels: held.labels.clone(),
+        agents: Vec::new(),
+    };
+    let NewNetwork { vni, subnet, gateway, range, labels, .. } = NewNetwork::parse(&described).ok()?;
+    Some(Network { vni: vni?, subnet, gateway, range, labels, agents: Default::default() })
+}
+
+fn read_member(held: &NetworkAssignment, network: &Network, endpoint: &str) -> NetworkMember {
+    let is_usable = |range: &AddressRange| {
+        [network.subnet.first(), range.first, range.last, network.subnet.last()].is_sorted()
+            && !range.contains(network.gateway)
+    };
+    let block = |block: &AddressBlock| {
+        Some(AddressRange { first: block.first.parse().ok()?, last: block.last.parse().ok()? })
+    };
+    let blocks = held.blocks.iter().take(MAX_RANGES).filter_map(block).filter(is_usable);
+    let chosen = held.chosen.iter().take(MAX_RANGES).filter_map(|text| text.parse().ok());
+    NetworkMember {
+        endpoint: endpoint.to_owned(),
+        blocks: blocks.filter(|block| block.size() <= super::addresses::BLOCK_SIZE).collect(),
+        chosen: chosen.filter(|one| is_usable(&AddressRange { first: *one, last: *one })).collect(),
+    }
+}

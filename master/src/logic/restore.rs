@@ -1,0 +1,116 @@
+//! A registry that was restored from a backup is older than what agents run. Its orders are not repeated, and
+//! schedulers learn enough about running tasks to adopt them. See also `networks/adoption.rs`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{ExecutorId, Timestamp};
+use prost::Message as _;
+use wire::link::{ADOPTS_TASKS_LABEL, TaskFacts};
+use wire::v1;
+
+use super::maintenance::Schedule;
+use super::registry::RegistryState;
+use super::state::State;
+use super::tables::{ExecutorKey, Framework, Task};
+use super::volumes::demand_of;
+
+/// How long after a restore agents are expected back. With a new server address each needs a restart by hand.
+const RETURN_PERIOD: Duration = Duration::from_secs(86_400);
+
+impl RegistryState {
+    /// Adapts the contents of a backup for its restore.
+    pub(crate) fn prepare_restore(&mut self, now: Timestamp) {
+        // Maintenance that had begun may be over, and would now kill newer tasks.
+        self.maintenance.deactivated.values_mut().for_each(|deactivation| *deactivation = Arc::default());
+        let mut windows = self.maintenance.schedule.to_wire().windows;
+        windows.retain(|window| window.unavailability.start.nanoseconds / 1000 > now.micros());
+        self.maintenance.schedule = Schedule::new(windows, &[]).unwrap_or_default().into();
+        self.volumes.unlisted = None;
+        let micros = now.micros().unsigned_abs();
+        let grants = Arc::make_mut(&mut self.grants);
+        grants.restored_at = Some(micros / 1_000_000);
+        grants.tokens.mark_restored(micros);
+    }
+}
+
+impl State {
+    /// The time of the last restore in seconds since 1970, or 0.
+    pub(super) fn restored_at(&self) -> u64 {
+        self.policy.grants.restored_at.unwrap_or(0)
+    }
+
+    /// Whether agents may still return with addresses and networks that the restored registry lacks.
+    pub(super) fn is_recently_restored(&self) -> bool {
+        let end = |seconds| Timestamp::ZERO + Duration::from_secs(seconds) + RETURN_PERIOD;
+        self.policy.grants.restored_at.is_some_and(|seconds| self.now < end(seconds))
+    }
+}
+
+impl Framework {
+    pub(super) fn adopts_tasks(&self) -> bool {
+        self.info.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == ADOPTS_TASKS_LABEL)
+    }
+}
+
+/// Adds [`TaskFacts`] to the status of a task that its framework may have no record of.
+pub(super) fn add_facts(state: &State, framework: &Framework, task: &Task, status: &mut v1::TaskStatus) {
+    if !task.is_reported || task.latest_state.is_terminal() || !framework.adopts_tasks() {
+        return;
+    }
+    let Some(agent) = state.agents.get(&task.agent) else { return };
+    let mut facts = TaskFacts {
+        agent: Some(agent.facts.info.clone()),
+        since: task.statuses.first().and_then(|status| status.timestamp),
+        ..TaskFacts::default()
+    };
+    let mut group = vec![task];
+    if let Some(executor) = &task.info.executor_id {
+        let key = ExecutorKey {
+            framework: task.framework.clone(),
+            agent: task.agent.clone(),
+            id: ExecutorId::from(executor.value.as_str()),
+        };
+        facts.resources.extend(state.executors.get(&key).iter().flat_map(|row| row.resources.to_wire()));
+        group = state.tasks.on(&task.agent).map(|other| &**other).collect();
+        group.retain(|other| {
+            other.framework == task.framework && other.info.executor_id == task.info.executor_id
+        });
+    }
+    for member in group.into_iter().filter(|member| !member.latest_state.is_terminal()) {
+        facts.group.push(member.id.to_string());
+        facts.resources.extend(member.resources.to_wire());
+        let ports = member.info.discovery.iter().flat_map(|discovery| &discovery.ports);
+        facts.ports.extend(ports.flat_map(|all| all.ports.iter().cloned()));
+        let demand = demand_of(&state.volumes.map, member, framework);
+        facts.volumes.extend(demand.into_iter().flat_map(|demand| demand.mounts.into_keys()));
+    }
+    status.data = Some(facts.encode_to_vec().into());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::logic::{Deactivation, Drain, DrainPhase};
+
+    #[test]
+    fn restore_keeps_only_maintenance_that_has_not_begun() {
+        let machine = |name: &str| v1::MachineId { hostname: Some(name.to_owned()), ip: None };
+        let window = |name: &str, nanoseconds| v1::maintenance::Window {
+            machine_ids: vec![machine(name)],
+            unavailability: v1::Unavailability { start: v1::TimeInfo { nanoseconds }, duration: None },
+        };
+        let mut contents = RegistryState::default();
+        let windows = vec![window("begun", 1_000), window("planned", 9_000)];
+        contents.maintenance.schedule = Schedule::new(windows, &[machine("begun")]).unwrap().into();
+        let drain = Drain { phase: DrainPhase::Drained, config: Default::default(), since: Timestamp::ZERO };
+        contents.maintenance.deactivated.insert("a".into(), Deactivation { drain: Some(drain) }.into());
+        contents.prepare_restore(Timestamp::from_micros(5));
+        assert_eq!(
+            *contents.maintenance.schedule,
+            Schedule::new(vec![window("planned", 9_000)], &[]).unwrap()
+        );
+        let drains: Vec<_> = contents.maintenance.deactivated.values().map(|one| one.drain).collect();
+        assert_eq!(drains, [None]);
+    }
+}
