@@ -27,10 +27,10 @@ impl RegistryState {
         windows.retain(|window| window.unavailability.start.nanoseconds / 1000 > now.micros());
         self.maintenance.schedule = Schedule::new(windows, &[]).unwrap_or_default().into();
         self.volumes.unlisted = None;
-        let micros = now.micros().unsigned_abs();
+        let seconds = now.micros().unsigned_abs() / 1_000_000;
         let grants = Arc::make_mut(&mut self.grants);
-        grants.restored_at = Some(micros / 1_000_000);
-        grants.tokens.mark_restored(micros);
+        grants.restored_at = Some(seconds);
+        grants.tokens.mark_restored(seconds);
     }
 }
 
