@@ -44,7 +44,7 @@ fn auth_failures_are_rate_limited_without_locking_out_valid_users() {
     let statuses: Vec<&Value> =
         log["entries"].as_array().unwrap().iter().map(|entry| &entry["status"]).collect();
     assert_eq!(json!(statuses[1..]), json!([201, 404, 404, 404, 403, 403, 403]));
-    assert_eq!(log["entries"][0]["repeated"], 2);
+    assert_eq!(log["entries"][0]["repeated"], 4);
 }
 
 #[test]
