@@ -53,8 +53,8 @@ system() {
     step "building"
     cargo build --workspace --all-targets --locked
     local seed
-    for seed in $(seq "${SYSTEM_SEEDS:-20}"); do
-        step "the whole system: seed $seed"
+    for seed in $(seq 1 2 "${SYSTEM_SEEDS:-20}"); do
+        step "the whole system: seeds $seed and $((seed + 1))"
         SOAK=1 SYSTEM_SEED="$seed" tools/scripts/nextest.sh soak 'test(/^system::whole_system::/)'
     done
 }

@@ -3,6 +3,7 @@
 use chronos::logic::{Effect, Event, Request, Settings, Time};
 use model::TaskState;
 use model::overview::ListQuery;
+use scheduling::{Status, TaskFacts};
 use serde_json::json;
 
 use crate::scheduler::{Scheduler, job, kills, launches, minutes};
@@ -206,4 +207,37 @@ fn runs_that_are_newer_than_a_restored_backup_are_left_to_finish() {
     let after = launch(&mut chronos);
     chronos.report(&after, TaskState::Lost);
     assert_eq!(kills(&chronos.report(&after, TaskState::Running)).len(), 1);
+}
+
+#[test]
+fn run_that_is_newer_than_a_restored_backup_is_adopted_and_not_repeated() {
+    let mut chronos = Scheduler::new();
+    let job = json!({"schedule": "R/2026-07-01T10:00:05Z/P1D", "epsilon": "PT1H"});
+    chronos.put("a", job.clone());
+    chronos.wait(5);
+    let newer = chronos.launch();
+    chronos.restore_empty_backup();
+    let facts = TaskFacts {
+        agent: newer.agent,
+        group: Vec::new(),
+        resources: newer.resources,
+        ports: Vec::new(),
+        volumes: Vec::new(),
+        since: None,
+    };
+    let status = scheduling::read_status(&Default::default());
+    let facts = Some(facts.into());
+    chronos.step(Event::Status(Status {
+        task: newer.task.clone(),
+        state: TaskState::Running,
+        facts,
+        ..status
+    }));
+    assert_eq!(chronos.view().problems(Time::from_millis(chronos.now))[0].kind, "unknown_tasks");
+    chronos.put("a", job);
+    chronos.wait(20);
+    assert!(chronos.offer().is_empty());
+    chronos.report(&newer.task, TaskState::Finished);
+    assert!(chronos.offer().is_empty());
+    assert_eq!(chronos.show("a")["successCount"], 1);
 }

@@ -254,7 +254,12 @@ fn records_of(stored: &StoredState) -> Vec<(String, Vec<u8>)> {
     let reservations =
         reservations.into_iter().map(|(id, one)| RecordChange::Reservation(id, Some(one.into())));
     let all = framework.chain(groups).chain(specs).chain(apps).chain(instances).chain(reservations);
-    all.chain(survivors).chain(hosts).map(|change| (change.key(), change.content().unwrap())).collect()
+    let holds = stored.holds.iter().map(|(id, hold)| RecordChange::Hold(id.clone(), Some(hold.clone())));
+    all.chain(holds)
+        .chain(survivors)
+        .chain(hosts)
+        .map(|change| (change.key(), change.content().unwrap()))
+        .collect()
 }
 
 /// The master's response to an order, with the state on each of its agents. Running pulls are at 41 %.

@@ -140,6 +140,25 @@ impl Cluster {
         self.step(Event::Elected(Box::new(self.registry.clone())));
     }
 
+    /// Restores a backup, and returns what the agents hold.
+    fn restore(&mut self, backup: RegistryState) -> BTreeMap<LinkId, link::NetworkAssignments> {
+        let held = self.assignments.clone();
+        self.registry = backup;
+        self.registry.prepare_restore(Timestamp::from_micros(1_000_000));
+        self.fail_over();
+        held
+    }
+
+    /// An agent returns on its first link, with one container in each network that it holds.
+    fn report_held(&mut self, number: u64, all: &BTreeMap<LinkId, link::NetworkAssignments>) {
+        self.reregister(number, number);
+        let held = all[&LinkId(number)].networks.clone();
+        let networks = held.iter().map(|held| need(&held.network, 1, &[])).collect();
+        let endpoint = format!("10.9.0.{number}:4789");
+        let needs = NetworkNeeds { sequence: 9, networks, endpoint, held, ..NetworkNeeds::default() }.into();
+        self.step(Event::NetworkNeeds { link: LinkId(number), needs });
+    }
+
     /// An agent comes back with a new link.
     fn reregister(&mut self, number: u64, link: u64) {
         let mut registration = registration(number);
@@ -378,4 +397,46 @@ fn new_network_settings_are_defaulted_and_validated() {
         let why = refused.unwrap_err().to_string();
         assert!(why.contains(words), "{why}");
     }
+}
+
+#[test]
+fn restored_master_adopts_blocks_and_avoids_those_of_absent_agents() {
+    let mut cluster = Cluster::new(3, "10.0.0.0/24");
+    cluster.needs(1, 1, vec![need("vnet1", 1, &[])]);
+    let backup = cluster.registry.clone();
+    cluster.needs(1, 2, Vec::new());
+    cluster.needs(2, 1, vec![need("vnet1", 1, &[])]);
+    cluster.needs(1, 3, vec![need("vnet1", 1, &[])]);
+    let held = cluster.restore(backup);
+    cluster.reregister(3, 3);
+    cluster.needs(3, 1, vec![need("vnet1", 1, &[])]);
+    for number in [2, 1] {
+        cluster.report_held(number, &held);
+        let link = LinkId(number);
+        assert_eq!(cluster.assignments[&link].networks[0].blocks, held[&link].networks[0].blocks);
+    }
+}
+
+#[test]
+fn restored_master_adopts_networks_unless_their_name_is_in_use_again() {
+    let mut cluster = Cluster::new(2, "10.0.0.0/24");
+    let backup = cluster.registry.clone();
+    cluster.remove("vnet1").unwrap();
+    let labels = [("tepui.stack".to_owned(), "shop".to_owned())].into();
+    cluster.create(&OverlayNetwork { labels, ..new_network("shop", "10.1.0.0/24") }).unwrap();
+    cluster.create(&new_network("bank", "10.2.0.0/24")).unwrap();
+    cluster.needs(1, 1, vec![need("shop", 1, &[])]);
+    cluster.needs(2, 1, vec![need("bank", 1, &[])]);
+    let lost = cluster.registry.networks.clone();
+    let held = cluster.restore(backup);
+    cluster.report_held(1, &held);
+    assert_eq!(cluster.registry.networks["shop"], lost["shop"]);
+    assert_ne!(cluster.registry.networks["vnet1"].vni, lost["shop"].vni);
+
+    cluster.create(&new_network("bank", "10.3.0.0/24")).unwrap();
+    assert_ne!(cluster.registry.networks["bank"].vni, lost["bank"].vni);
+    cluster.needs(1, 10, vec![need("bank", 1, &[])]);
+    cluster.report_held(2, &held);
+    assert!(cluster.reason(2).contains("former network 'bank'"));
+    assert_eq!(cluster.assignments[&LinkId(2)].networks[0].subnet, "", "its containers keep their settings");
 }

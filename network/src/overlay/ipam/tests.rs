@@ -229,3 +229,18 @@ fn restarted_agent_requests_its_containers_addresses() {
     agent.networks.forget_idle();
     assert_eq!(agent.networks.networks(agent.now).count(), 0);
 }
+
+#[test]
+fn idle_network_gives_its_devices_up_to_a_successor_with_its_vni() {
+    let mut agent = Agent::new();
+    for name in ["deleted", "successor"] {
+        agent.request("c", name, None);
+        agent.needs().unwrap();
+        agent.answer(&[assigned(name, &["8-15"], &[])]);
+        agent.addresses("c").unwrap();
+        agent.release("c");
+        agent.now += ADDRESS_TIMEOUT;
+    }
+    let names: Vec<_> = agent.networks.networks(agent.now).map(|network| network.name.as_str()).collect();
+    assert_eq!(names, ["successor"]);
+}

@@ -80,9 +80,11 @@ impl View {
     pub(super) fn app_problems(&self, now: Timestamp) -> Vec<Problem> {
         let mut problems = Vec::new();
         for (id, app, goal) in self.run_specs_below(&PathId::root()) {
+            if self.is_held(id) {
+                continue;
+            }
             // There is no grace period: requests fail while the only instance starts, too.
             let is_down = goal.count.number() != Some(0)
-                && !self.is_held(id)
                 && !self.instances_of(id).any(|(_, instance)| instance.can_serve());
             let began = app.record.rollout.as_ref().map(|rollout| rollout.version.time());
             let is_overdue = began.is_some_and(|began| now.since(began) > DEPLOYMENT_TIME);

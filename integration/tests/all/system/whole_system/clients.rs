@@ -1,5 +1,6 @@
 //! Steady clients: they append numbered lines to the stateful apps, and read from the web app by its VIP and the ingress.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -15,7 +16,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How a client reaches its app.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Route {
     Vip,
     Ingress,
@@ -40,6 +41,8 @@ struct History {
     is_stopping: AtomicBool,
     acknowledged: Mutex<Vec<Acknowledged>>,
     failures: Mutex<Vec<Failure>>,
+    /// Since when all requests of a client have failed.
+    outages: Mutex<BTreeMap<(App, Route), Instant>>,
 }
 
 /// The clients stop when this is dropped.
@@ -71,6 +74,12 @@ impl Clients {
         lines.iter().filter(|line| line.writer.app == app).cloned().collect()
     }
 
+    /// Since when all requests for an app have failed on one of its routes.
+    pub fn failing_since(&self, app: App) -> Option<Instant> {
+        let outages = self.history.outages.lock().or_fail("the history");
+        outages.iter().filter(|((failing, _), _)| *failing == app).map(|(_, since)| *since).min()
+    }
+
     /// The errors of the requests on these routes that began after this time.
     pub fn failures_since(&self, start: Instant, routes: &[Route]) -> Vec<String> {
         let failures = self.history.failures.lock().or_fail("the history");
@@ -85,7 +94,13 @@ fn send_requests(history: &History, app: App, route: Route, to: SocketAddr) {
     for number in (0..u64::MAX).take_while(|_| !history.is_stopping.load(Ordering::Relaxed)) {
         let began = Instant::now();
         let path = format!("/{number}");
-        match Identity::fetch(&app.request(method, &path).timeout(testkit::timeout(REQUEST_TIMEOUT)), to) {
+        let result =
+            Identity::fetch(&app.request(method, &path).timeout(testkit::timeout(REQUEST_TIMEOUT)), to);
+        let mut outages = history.outages.lock().or_fail("the history");
+        let since = outages.remove(&(app, route)).unwrap_or(began);
+        outages.extend(result.is_err().then_some(((app, route), since)));
+        drop(outages);
+        match result {
             Ok(writer) if app.is_stateful() => {
                 history.acknowledged.lock().or_fail("the history").push(Acknowledged {
                     number,

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use integration::{FreshHost, eventually};
+use integration::{FreshHost, OrFail, eventually};
+use model::problems::Problem;
 use serde_json::Value;
 
 use super::workloads::QUOTA_INSTANCES;
@@ -30,6 +31,7 @@ pub struct System {
     /// The machine of a member of the team `shop`, who is not root there.
     pub member: FreshHost,
     pub agents: Vec<FreshHost>,
+    pub hostnames: Vec<String>,
     pub server: FreshHost,
     pub site: Site,
     admin_token: String,
@@ -44,6 +46,7 @@ impl System {
         let mut system = System {
             member: site.host(0).with_account("anna"),
             agents: (0..=WORKERS).map(|agent| site.host(2 + agent)).collect(),
+            hostnames: (0..=WORKERS).map(|agent| format!("agent{agent}")).collect(),
             admin_token: site.user.run("tepui context token"),
             server,
             site,
@@ -87,7 +90,7 @@ impl System {
         let resources = format!("cpus:8;mem:{memory};disk:1024;ports:[{}-{}]", PORTS.start(), PORTS.end());
         let line = format!(
             "{RECORD_PID} {command} --hostname={} --resources='{resources}' --local_image_dirs={}",
-            hostname(agent),
+            self.hostnames[agent],
             self.admin().path("").display()
         );
         self.agents[agent].start(&line);
@@ -113,23 +116,40 @@ impl System {
         Ok(state["slaves"].as_array().into_iter().flatten().map(entry).collect())
     }
 
-    /// The directories of all persistent and named volumes that are not in the trash.
+    /// The problems that `tepui status` lists for the admin.
+    pub fn problems(&self) -> Result<Vec<Problem>, String> {
+        let output = self.admin().try_run("tepui status --json");
+        let mut status: Value = serde_json::from_str(&output.stdout).map_err(|_| output.stderr.clone())?;
+        serde_json::from_value(status["problems"].take()).map_err(|error| format!("status: {error}"))
+    }
+
+    pub fn volumes_of(&self, agent: usize) -> PathBuf {
+        self.agents[agent].state_dir().join("agent/volumes")
+    }
+
+    /// Moves a path below an agent's volumes to where only the invariants find it, and returns that place.
+    pub fn take_disk(&self, agent: usize, part: &Path) -> PathBuf {
+        let disks = self.admin().path("disks");
+        let number = fs::read_dir(&disks).map_or(0, Iterator::count);
+        let place = disks.join(number.to_string()).join(part);
+        fs::create_dir_all(&place).or_fail(place.display());
+        fs::rename(self.volumes_of(agent).join(part), &place).or_fail(place.display());
+        place
+    }
+
+    /// The directories of all persistent and named volumes that are not in the trash, also on disks that were taken.
     pub fn volume_directories(&self) -> Vec<PathBuf> {
         let list = |directory: &Path| {
             fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
         };
         let mut directories = Vec::new();
-        for volumes in self.agents.iter().map(|agent| agent.state_dir().join("agent/volumes")) {
+        let attached = (0..WORKERS).map(|agent| self.volumes_of(agent));
+        for volumes in attached.chain(list(&self.admin().path("disks"))) {
             directories.extend(list(&volumes.join("roles")).flat_map(|role| list(&role)));
             directories.extend(list(&volumes.join("named")).map(|volume| volume.join("data")));
         }
         directories
     }
-}
-
-/// An agent's hostname, which stays when its address changes.
-pub fn hostname(agent: usize) -> String {
-    format!("agent{agent}")
 }
 
 fn server_command() -> String {

@@ -1,7 +1,6 @@
 //! The state that the steps so far must lead to.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use super::cluster::WORKERS;
 use super::workloads::{App, INITIAL_INSTANCES, INITIAL_VERSION};
@@ -19,15 +18,19 @@ pub struct Expected {
     pub isolated: Option<usize>,
     /// An agent that was removed and has not rejoined.
     pub removed: Option<usize>,
-    /// An app that must not run, since the host of its volume is away.
+    /// An app that must not run, since its volume is missing.
     pub waiting: Option<App>,
     pub is_master_isolated: bool,
+    /// Number of web instances in the last backup.
+    pub saved_instances: usize,
+    /// Instances may be adopted, and so lack health checks.
+    pub is_restored: bool,
     /// The volume of each stateful app; none while it may start on a new one.
     pub volumes: BTreeMap<App, String>,
     /// The earlier volumes of each app, oldest first.
     given_up_volumes: BTreeMap<App, Vec<String>>,
-    /// Files in the volumes of other apps.
-    pub kept_files: Vec<PathBuf>,
+    /// Names of files in the volumes of other apps.
+    pub kept_files: Vec<String>,
 }
 
 impl Expected {
@@ -42,6 +45,13 @@ impl Expected {
             App::Web => vec![&self.version; self.instances],
             App::Database | App::Archive => vec![""],
         }
+    }
+
+    /// Whether no fault or operation is under way.
+    pub fn is_calm(&self) -> bool {
+        self.drained.or(self.isolated).or(self.removed).is_none()
+            && self.waiting.is_none()
+            && !(self.is_deployment_stuck || self.is_master_isolated || self.is_restored)
     }
 
     pub fn connected_agents(&self) -> impl Iterator<Item = usize> {

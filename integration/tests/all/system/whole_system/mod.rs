@@ -2,22 +2,24 @@
 //! DNS, VIPs and ingress, under a quota and with steady clients. A member works from an unprivileged account. A plan mixes
 //! operations with faults, and the [`invariants`] are checked after each step.
 //!
-//! To add an operation or a fault, give it a [`Step`], an arm in [`Run::execute`] and a place in the [`plan`]s. It records
+//! To add an operation or a fault, give it a [`Step`], an arm in [`Run::execute`] and a place in the [`plan`]. It records
 //! its intended effect in [`Expected`]. To add an invariant, put a function into one of the two lists in [`invariants`].
 //!
 //! | variable | effect |
 //! |---|---|
-//! | `SYSTEM_SEED` | runs the random plan with this seed instead of the short one |
-//! | `SYSTEM_STEPS` | the number of steps of a random plan |
+//! | `SYSTEM_SEED` | the seed of the first test, by default 1; the second has the next one |
+//! | `SYSTEM_STEPS` | the number of steps |
 //! | `SYSTEM_ONLY` | runs only the steps with these names, separated by commas |
 
 mod clients;
 mod cluster;
 mod expected;
 mod faults;
+mod hosts;
 mod invariants;
 mod operations;
 mod plan;
+mod restore;
 mod workloads;
 
 use std::env;
@@ -30,8 +32,9 @@ use self::cluster::System;
 use self::expected::Expected;
 use self::plan::Step;
 
+const STEPS: u64 = 8;
 /// Enough for every kind of step.
-const RANDOM_STEPS: u64 = 30;
+const SOAK_STEPS: u64 = 30;
 
 /// A running test.
 struct Run {
@@ -47,6 +50,7 @@ impl Run {
         let mut run = Run { clients: Clients::start(&system), system, expected: Expected::initial() };
         run.converge();
         invariants::wait_until_green(&run);
+        run.back_up();
         run
     }
 
@@ -61,7 +65,7 @@ impl Run {
             Step::Restart(app) => self.restart(app),
             Step::RecreateStack => self.recreate_stack(),
             Step::Drain(target) => self.drain(self.agent_of(target)),
-            Step::BackupAndRestore => self.back_up_and_restore(),
+            Step::RestoreOldBackup => self.restore_old_backup(),
             Step::KillServer => self.kill_server(),
             Step::KillAgent(target) => self.kill_agent(self.agent_of(target)),
             Step::KillInstance(app) => self.kill_instance(app),
@@ -69,6 +73,9 @@ impl Run {
             Step::LongPartition(target) => self.partition_until_unreachable(self.agent_of(target)),
             Step::MasterPartition => self.partition_master(),
             Step::RemoveAgent(target) => self.remove_and_rejoin(self.agent_of(target)),
+            Step::Reinstall(target) => self.reinstall(self.agent_of(target)),
+            Step::Rename(target) => self.rename(self.agent_of(target)),
+            Step::DetachDisk(disk) => self.detach_disk(disk),
             Step::ChangeAddress(target) => self.change_address(self.agent_of(target)),
         }
         self.converge();
@@ -83,14 +90,23 @@ fn number_from_env(variable: &str) -> Option<u64> {
 
 #[test]
 #[ignore = "needs root"]
-fn data_is_kept_and_traffic_reaches_the_instances_that_serve() {
+fn data_and_traffic_survive_the_first_plan() {
+    run_plan(0);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn data_and_traffic_survive_the_second_plan() {
+    run_plan(1);
+}
+
+fn run_plan(offset: u64) {
     needs!("dig");
-    let mut steps = plan::SHORT.to_vec();
-    if let Some(seed) = number_from_env("SYSTEM_SEED").or(testkit::is_soak().then_some(0)) {
-        let count = number_from_env("SYSTEM_STEPS").unwrap_or(RANDOM_STEPS);
-        println!("SYSTEM_SEED={seed} SYSTEM_STEPS={count}");
-        steps = plan::generate(seed, usize::try_from(count).or_fail("SYSTEM_STEPS"));
-    }
+    let seed = number_from_env("SYSTEM_SEED").unwrap_or(1) + offset;
+    let count =
+        number_from_env("SYSTEM_STEPS").unwrap_or(if testkit::is_soak() { SOAK_STEPS } else { STEPS });
+    println!("SYSTEM_SEED={seed} SYSTEM_STEPS={count}");
+    let mut steps = plan::generate(seed, usize::try_from(count).or_fail("SYSTEM_STEPS"));
     if let Ok(names) = env::var("SYSTEM_ONLY") {
         steps.retain(|step| names.split(',').any(|name| format!("{step:?}").starts_with(name)));
         assert!(!steps.is_empty(), "the plan has none of the steps in SYSTEM_ONLY={names}");

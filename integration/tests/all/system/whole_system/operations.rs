@@ -3,11 +3,10 @@
 use integration::{TestCommand, eventually};
 
 use super::Run;
-use super::cluster::{hostname, kill_service};
 use super::workloads::{App, BROKEN_VERSION, QUOTA_INSTANCES, apply, scan};
 
 impl Run {
-    fn apply_expected(&self) {
+    pub fn apply_expected(&self) {
         apply(&self.system, &self.expected.version, self.expected.instances).wait().expect(0);
     }
 
@@ -80,33 +79,11 @@ impl Run {
 
     /// The web instances move away. The stateful apps can't, and keep running.
     pub fn drain(&mut self, agent: usize) {
-        let name = hostname(agent);
+        let name = self.system.hostnames[agent].clone();
         self.system.admin().run(&format!("tepui agents drain {name}"));
         self.expected.drained = Some(agent);
         self.converge();
         self.system.site.wait_for(&format!("tepui agents reactivate {name}"), |output| output.code == 0);
         self.expected.drained = None;
-    }
-
-    /// Replaces the server's host, and restores a backup that lacks the newest app. That app's data must stay.
-    pub fn back_up_and_restore(&mut self) {
-        self.system.site.back_up();
-        let name = format!("newer{}", self.expected.kept_files.len());
-        self.system.admin().run(&format!(
-            "tepui app create --id={name} --cpus=0.01 --mem=32 --volume=data:/mnt,10MiB --no-wait \
-             --command='touch /mnt/{name}; exec sleep 3600'"
-        ));
-        let file = eventually("the newer app writes to its volume", || {
-            self.system
-                .volume_directories()
-                .iter()
-                .map(|volume| volume.join(&name))
-                .find(|file| file.exists())
-        });
-        self.expected.kept_files.push(file);
-
-        kill_service(&self.system.server);
-        self.system.server = self.system.site.restore();
-        self.system.start_server();
     }
 }

@@ -1,4 +1,4 @@
-//! The steps of a run: a short fixed plan, or a random one from a seed.
+//! The steps of a run, chosen by a seed.
 
 use model::random::SeededRng;
 
@@ -13,6 +13,13 @@ pub enum Target {
     Stateless,
 }
 
+/// What the disk with the database holds. Without it, an empty mount point remains.
+#[derive(Clone, Copy, Debug)]
+pub enum Disk {
+    OneVolume,
+    AllNamedVolumes,
+}
+
 /// An operation or a fault. Each fault is repaired within its step.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
@@ -24,7 +31,7 @@ pub enum Step {
     Restart(App),
     RecreateStack,
     Drain(Target),
-    BackupAndRestore,
+    RestoreOldBackup,
     KillServer,
     KillAgent(Target),
     KillInstance(App),
@@ -33,6 +40,9 @@ pub enum Step {
     MasterPartition,
     RemoveAgent(Target),
     ChangeAddress(Target),
+    Rename(Target),
+    Reinstall(Target),
+    DetachDisk(Disk),
 }
 
 impl Step {
@@ -40,37 +50,38 @@ impl Step {
     pub fn hitless_routes(self) -> &'static [Route] {
         match self {
             Step::BrokenUpdate | Step::KillAgent(_) | Step::MasterPartition => &[Route::Vip, Route::Ingress],
-            Step::BackupAndRestore | Step::KillServer => &[Route::Vip],
+            Step::KillServer => &[Route::Vip],
             _ => &[],
         }
     }
 }
 
-/// The plan of CI. Both stateful apps start on one agent, so its faults hit both kinds of volume.
-pub const SHORT: &[Step] = &[
-    Step::Update,
-    Step::KillAgent(Target::HostOf(App::Database)),
-    Step::LongPartition(Target::HostOf(App::Database)),
-    Step::KillServer,
-    Step::ChangeAddress(Target::HostOf(App::Database)),
-    Step::RemoveAgent(Target::HostOf(App::Archive)),
-    Step::RecreateStack,
-    Step::BackupAndRestore,
-];
-
-/// Generates a plan. In every plan an agent with data returns from being unreachable, and one rejoins after it was
-/// removed. No other kind of step repeats until all have occurred.
+/// Generates a plan. Two successive seeds have all faults that endanger data. Both stateful apps start on one agent, so
+/// its faults hit both kinds of volume. No other step repeats until all have occurred.
 pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     let mut random = SeededRng::new(seed);
-    let mut steps = vec![
-        Step::LongPartition(Target::HostOf(App::Database)),
-        Step::RemoveAgent(Target::HostOf(App::Archive)),
-    ];
+    let database = Target::HostOf(App::Database);
+    let mut steps = match seed % 2 {
+        0 => vec![
+            Step::DetachDisk(Disk::AllNamedVolumes),
+            Step::ChangeAddress(database),
+            Step::RemoveAgent(Target::HostOf(App::Archive)),
+            Step::RecreateStack,
+        ],
+        _ => vec![
+            Step::DetachDisk(Disk::OneVolume),
+            Step::Rename(database),
+            Step::Reinstall(database),
+            Step::LongPartition(database),
+        ],
+    };
     while steps.len() < count {
         steps.extend(shuffled_deck(&mut random));
     }
-    steps.truncate(count);
+    steps.truncate(count.saturating_sub(1));
     random.shuffle(&mut steps);
+    // Late, so that much has happened since the backup.
+    steps.insert(steps.len().saturating_sub(pick(&mut random, [0, 1, 3])), Step::RestoreOldBackup);
     steps
 }
 
@@ -87,19 +98,21 @@ fn shuffled_deck(random: &mut SeededRng) -> Vec<Step> {
         Step::Scale(pick(random, [1, 2, 4])),
         Step::ExceedQuota,
         Step::RecreateStack,
-        Step::BackupAndRestore,
+        Step::RestoreOldBackup,
         Step::KillServer,
         Step::MasterPartition,
     ];
     deck.extend(App::STATEFUL.map(Step::Restart));
     deck.extend(App::ALL.map(Step::KillInstance));
-    let on_one_agent: [fn(Target) -> Step; 6] = [
+    let on_one_agent: [fn(Target) -> Step; 8] = [
         Step::Drain,
         Step::KillAgent,
         Step::ShortPartition,
         Step::LongPartition,
         Step::RemoveAgent,
         Step::ChangeAddress,
+        Step::Rename,
+        Step::Reinstall,
     ];
     let targets = [Target::HostOf(App::Database), Target::HostOf(App::Archive), Target::Stateless];
     deck.extend(on_one_agent.map(|step| step(pick(random, targets))));

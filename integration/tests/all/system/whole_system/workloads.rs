@@ -9,10 +9,11 @@ use integration::images::{Layer, Packing, busybox};
 use integration::{OrFail, TestCommand, eventually};
 use serde_json::Value;
 
-use super::cluster::{PORTS, System, WORKERS, hostname};
+use super::cluster::{PORTS, System, WORKERS};
 
 pub const INITIAL_INSTANCES: usize = 3;
 pub const INITIAL_VERSION: &str = "0";
+pub const DATABASE_VOLUME: &str = "/shop/data";
 /// A version that listens, but answers with errors.
 pub const BROKEN_VERSION: &str = "broken";
 /// Number of web instances that fit into the quota, at one CPU each.
@@ -147,7 +148,7 @@ pub fn deploy(system: &System) {
     let home = find_instance(system, App::Database).agent;
     let on_other_workers = |verb: &str| {
         for agent in (0..WORKERS).filter(|agent| *agent != home) {
-            system.admin().run(&format!("tepui agents {verb} {}", hostname(agent)));
+            system.admin().run(&format!("tepui agents {verb} {}", system.hostnames[agent]));
         }
     };
     on_other_workers("deactivate");

@@ -50,7 +50,10 @@ pub(super) fn check_writers(run: &Run, observed: &Observed) -> Check {
 
 pub(super) fn check_kept_files(run: &Run, _: &Observed) -> Check {
     let mut files = run.expected.kept_files.iter();
-    files.try_for_each(|file| ensure(file.exists(), || format!("{} was deleted", file.display())))
+    let volumes = run.system.volume_directories();
+    files.try_for_each(|file| {
+        ensure(volumes.iter().any(|volume| volume.join(file).exists()), || format!("{file} was deleted"))
+    })
 }
 
 /// The lines of each volume, by its name.

@@ -21,8 +21,13 @@ type Check = Result<(), String>;
 type Invariant = fn(&Run, &Observed) -> Check;
 
 /// A violation of these fails the test at once.
-const ALWAYS: &[Invariant] =
-    &[data::check_volume, data::check_lines, data::check_writers, data::check_kept_files];
+const ALWAYS: &[Invariant] = &[
+    data::check_volume,
+    data::check_lines,
+    data::check_writers,
+    data::check_kept_files,
+    status::check_no_silent_outage,
+];
 
 /// These must all hold at the same time after each step. Cheap ones come first.
 const EVENTUALLY: &[Invariant] = &[
@@ -34,6 +39,7 @@ const EVENTUALLY: &[Invariant] = &[
     traffic::check_dns,
     traffic::check_service_names,
     status::check_outage_is_shown,
+    status::check_problems_are_over,
 ];
 
 /// One app at one time.

@@ -1,10 +1,17 @@
 //! The wanted instances run, and the cluster reports them truthfully.
 
+use std::collections::BTreeSet;
+use std::thread;
+use std::time::{Duration, Instant};
+
 use integration::eventually;
 use serde_json::json;
 
-use super::super::cluster::{System, hostname};
-use super::{App, Check, Observed, Run, compare, ensure};
+use super::super::cluster::System;
+use super::{App, Check, Observed, POLL_INTERVAL, Run, compare, ensure};
+
+/// How long the list of problems and the clients may disagree. The master takes 9 s to notice a silent agent.
+const DETECTION_TIME: Duration = Duration::from_secs(15);
 
 pub(super) fn check_instances(run: &Run, Observed { app, serving, reachable, .. }: &Observed) -> Check {
     // A stateless instance that is cut off is replaced. A stateful one must remain the only one.
@@ -24,6 +31,13 @@ pub(super) fn check_marathon(Run { system, expected, .. }: &Run, observed: &Obse
     if expected.isolated.is_some() || expected.is_master_isolated {
         return Ok(());
     }
+    let listed: BTreeSet<_> =
+        shown["tasks"].as_array().into_iter().flatten().map(|task| task["id"].as_str()).collect();
+    let found = observed.serving.iter().map(|instance| Some(instance.identity.task.as_str()));
+    compare("listed instances", &listed, &found.collect())?;
+    if expected.is_restored {
+        return Ok(());
+    }
     compare("healthy instances", &shown["tasksHealthy"], &json!(observed.serving.len()))
 }
 
@@ -31,7 +45,7 @@ pub(super) fn check_agents(Run { system, expected, .. }: &Run, _: &Observed) -> 
     if expected.is_master_isolated || expected.drained.is_some() {
         return Ok(());
     }
-    let active = expected.connected_agents().map(|agent| (hostname(agent), true)).collect();
+    let active = expected.connected_agents().map(|agent| (system.hostnames[agent].clone(), true)).collect();
     compare("active agents", &system.registered_agents()?, &active)
 }
 
@@ -39,8 +53,41 @@ pub(super) fn check_outage_is_shown(run: &Run, observed: &Observed) -> Check {
     if !observed.reachable.is_empty() {
         return Ok(());
     }
+    let problems = run.system.problems()?;
+    let is_listed = problems.iter().any(|one| one.subject.name == observed.app.id());
+    let has_cause =
+        run.expected.waiting != Some(observed.app) || problems.iter().any(|one| one.kind == "volume_missing");
+    ensure(is_listed && has_cause, || format!("it is down, but status lists only {problems:#?}"))?;
     ensure(!is_green(run, observed.app), || "it is down, but `app explain` is green".to_owned())?;
     ensure(!is_console_green(&run.system)?, || "it is down, but the console is green".to_owned())
+}
+
+/// Status lists no problem only while requests succeed.
+pub(super) fn check_no_silent_outage(run: &Run, observed: &Observed) -> Check {
+    let limit = testkit::timeout(DETECTION_TIME);
+    let Some(since) = run.clients.failing_since(observed.app).filter(|since| since.elapsed() > limit) else {
+        return Ok(());
+    };
+    // The outage may just be ending.
+    let start = Instant::now();
+    while run.clients.failing_since(observed.app) == Some(since)
+        && run.system.problems().is_ok_and(|all| all.is_empty())
+    {
+        ensure(start.elapsed() < limit, || "its requests fail, but status lists no problem".to_owned())?;
+        thread::park_timeout(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// A problem that stayed would hide each later outage from the check above.
+pub(super) fn check_problems_are_over(run: &Run, observed: &Observed) -> Check {
+    if observed.app != App::Web || !run.expected.is_calm() {
+        return Ok(());
+    }
+    let mut problems = run.system.problems()?;
+    // Apps whose instances were killed on purpose count as crashing for some minutes.
+    problems.retain(|one| one.kind != "app_failing");
+    compare("problems", &problems, &Vec::new())
 }
 
 /// Shows that the test recognizes green, so that its absence during an outage means something.

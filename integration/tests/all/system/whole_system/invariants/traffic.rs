@@ -6,7 +6,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use integration::client::Request;
 use serde_json::Value;
 
-use super::super::cluster::hostname;
 use super::super::workloads::Identity;
 use super::{App, Check, Observed, Run, compare, ensure};
 
@@ -30,7 +29,7 @@ pub(super) fn check_load_balancers(run: &Run, Observed { app, reachable, .. }: &
     };
     for agent in run.expected.connected_agents() {
         let found = run.system.agents[agent].network.run(|| sample(app.vip()));
-        compare(&format!("the VIP on {}", hostname(agent)), &found, &expected)?;
+        compare(&format!("the VIP on {}", run.system.hostnames[agent]), &found, &expected)?;
     }
     compare("the ingress", &sample(run.system.ingress()), &expected)
 }
@@ -62,6 +61,10 @@ pub(super) fn check_service_names(run: &Run, observed: &Observed) -> Check {
     web.flat_map(|web| web.reachable).try_for_each(|client| {
         let found = Identity::fetch(&App::Web.request("GET", "/via/db"), client.address)
             .map(|identity| identity.task);
-        compare(&format!("`db` on {}", hostname(client.agent)), &found, &Ok(database.identity.task.clone()))
+        compare(
+            &format!("`db` on {}", run.system.hostnames[client.agent]),
+            &found,
+            &Ok(database.identity.task.clone()),
+        )
     })
 }
