@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, bail};
 use authority::{ClusterView, HostKind, Layout, Membership};
 use client::{MASTER_PREFIX, Masters};
 use coordination::{HostPort, MasterLocator};
-use http::Method;
+use http::{Method, StatusCode};
 use http_client::{HttpClient, HttpRequest, HttpResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,6 +27,11 @@ model::flags! {
         json: JsonFlag,
     }
 }
+
+/// The cluster's message for a request that the caller may not make.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Forbidden(String);
 
 pub struct ClusterApi {
     http: HttpClient,
@@ -111,6 +116,9 @@ impl ClusterApi {
         }
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         match body["message"].as_str() {
+            Some(message) if response.status == StatusCode::FORBIDDEN => {
+                Err(Forbidden(visible(message)).into())
+            }
             Some(message) => bail!("{}", visible(message)),
             None => bail!(
                 "{} at {}: {} {}",
