@@ -55,6 +55,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/cluster/backups", "records that a backup was taken"),
     ("/cluster/ca.pem", "the CA certificate; needs no authentication"),
     ("/cluster/hosts", "the hosts that have joined"),
+    ("/cluster/keys", "[key rotation](../security/keys.md)"),
     ("/cluster/local_problems", "the [problems](../operations/problems.md) of the server that answers"),
     ("/cluster/login", "exchanges a user's join token for a JWT"),
     ("/cluster/metrics", "metrics of problems, backups and ZooKeeper"),
@@ -131,7 +132,10 @@ const REQUESTS: &[(&str, &str)] = &[
         "POST: `{create: SETTINGS}`, `{update: SETTINGS}` or `{delete: {name}}`, with `force`. SETTINGS has `name`, \
          `members`, `add`, `remove`, `admins`, `quota`, `clear_quota`, `allow`, `deny`, `subnet`, `adopt_secrets`",
     ),
-    ("/access/tokens", "POST: `{name, role, path, valid_seconds}`"),
+    (
+        "/access/tokens",
+        "GET. POST: `{name, role, path, valid_seconds}`. PATCH: `{revoke: {id}}`, `{revoke_user: {name}}`, `{adopt: {id}}` or `{restored: {keep}}`",
+    ),
     ("/audit", "`q`, `state=refused`, `offset`, `limit`"),
     (
         "/claims",
@@ -139,7 +143,11 @@ const REQUESTS: &[(&str, &str)] = &[
          `{framework, apps: {PATH: [NAME]}}`; 409 on conflict",
     ),
     ("/cluster/hosts", "GET. DELETE `/ADDRESS?kind=agent` or `server`"),
-    ("/cluster/tokens", "GET, POST. DELETE `/ID`"),
+    (
+        "/cluster/keys",
+        "GET. POST: `{rotate: {key, overlap_seconds}}` or `{finish: {key}}`. POST `/login` renews a JWT",
+    ),
+    ("/cluster/tokens", "GET, POST. DELETE `/ID`. POST `/ID` takes one over"),
     (
         "/images/pull",
         "POST: `{image, force, secret, path, agents}`; returns up to 1000 `holders` and each agent's `state`: \

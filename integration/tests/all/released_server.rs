@@ -96,6 +96,10 @@ fn a_server_opens_the_work_directory_of_each_release() {
         site.user.run("tepui login --join=$(cat user.token) --context=member");
         site.wait_for("echo value | tepui secret set /shop/new --context=member", |output| output.code == 0);
         site.user.try_run("echo value | tepui secret set /notes/new --context=member").expect(1);
+        // The release's login has no id, so it is revoked by its user.
+        server.run("tepui token revoke --user=admin --work_dir=/var/lib/tepui/state");
+        site.wait_for("tepui ps --context=default", |output| output.stderr.contains("revoked"));
+        site.user.run("tepui ps --context=member");
     }
 }
 

@@ -5,6 +5,7 @@ mod chaos;
 mod compose_stack;
 mod image_sharing;
 mod many_tasks;
+mod revocation;
 mod rolling_upgrade;
 mod server_image_sharing;
 mod team_console;

@@ -92,7 +92,8 @@ pub(super) fn next_steps(member: &Membership) -> String {
         "Stop any other server that still runs, then start this one:\n  {}\n\
          Add the former server's other flags. Without them, it uses the stored ports, such as --cluster_port={}.\n\
          If {} is a new address, restart each agent with a token from `tepui token create agent`. Its tasks keep running.\n\
-         Former servers join again with a token from `tepui token create server`, and keep their volumes.",
+         Former servers join again with a token from `tepui token create server`, and keep their volumes.\n\
+         Revoked logins may be valid again: `tepui token list` shows them, and `tepui token revoke --restored` ends them.",
         start_command(member),
         member.view.settings.ports.cluster,
         member.address

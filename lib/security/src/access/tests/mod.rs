@@ -3,3 +3,4 @@
 mod acl_files;
 mod admission;
 mod grants;
+mod tokens;

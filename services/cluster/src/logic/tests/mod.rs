@@ -1,5 +1,8 @@
 //! Tests the leader's decisions. After each call the state is reloaded from the records that it has written.
 
+mod access_model;
+
+use authority::rotation::Phase;
 use authority::{HostKey, renew_message};
 use security::access::SERVER_PRINCIPAL;
 
@@ -187,8 +190,10 @@ fn user_token_is_single_use() {
     };
     assert_refused(login("agent", "a"), "is unknown");
     assert_eq!(login("user", "a").unwrap()["name"], "admin");
-    login("user", "a").unwrap();
+    assert_eq!(login("user", "a").unwrap()["is_repeated"], true);
     assert_refused(login("user", "b"), "is used up");
+    cluster.now += 60;
+    assert_refused(cluster.call(Call::Login { token: "user".into(), attempt: "a".into() }), "is used up");
     for name in [SERVER_PRINCIPAL, "everyone", "team:shop", ""] {
         assert!(
             cluster.token("x", NewToken::user(User { name: name.into(), ..User::first_admin() })).is_err()
@@ -279,4 +284,34 @@ fn certificates_that_are_newer_than_a_backup_replace_its_records() {
     cluster.token("new", NewToken::server(1)).unwrap();
     cluster.join("new", 1, HostKind::Server, &key()).unwrap();
     assert!(cluster.state().view.former_servers.is_empty());
+}
+
+#[test]
+fn a_rotation_waits_for_every_server_and_for_its_overlap() {
+    let mut cluster = Cluster::new();
+    cluster.join("server", 2, HostKind::Server, &key()).unwrap();
+    let call = |call| Call::Rotate(RotatedKey::Token, call);
+    let start = |id: &str| {
+        call(KeyCall::Start { id: id.into(), sealed: "key".into(), overlap: DAY, authorities: None })
+    };
+    let confirm = |cluster: &mut Cluster, index: usize, phase| {
+        let server = cluster.state().view().servers[index].number;
+        cluster.call(call(KeyCall::Confirm { id: "a".into(), phase, server })).unwrap();
+        cluster.state().view().keys.rotation(RotatedKey::Token).map(|rotation| rotation.phase)
+    };
+    cluster.call(start("a")).unwrap();
+    assert_refused(cluster.call(start("b")), "already");
+    assert_eq!(confirm(&mut cluster, 0, Phase::Distributing), Some(Phase::Distributing));
+    assert_refused(cluster.call(call(KeyCall::Finish)), "not all servers");
+    assert_eq!(confirm(&mut cluster, 1, Phase::Distributing), Some(Phase::Overlap));
+    for index in [0, 1] {
+        assert_eq!(confirm(&mut cluster, index, Phase::Overlap), Some(Phase::Overlap));
+    }
+    cluster.now += DAY;
+    for index in [0, 1] {
+        assert_eq!(confirm(&mut cluster, index, Phase::Overlap), Some(Phase::Retiring));
+    }
+    assert_eq!(confirm(&mut cluster, 0, Phase::Retiring), Some(Phase::Retiring));
+    assert_eq!(confirm(&mut cluster, 1, Phase::Retiring), None);
+    assert!(!cluster.records.contains_key("key/token"));
 }
