@@ -20,6 +20,7 @@ use crate::error::{Context as _, Error};
 use crate::manager::{NetworkManager, Networks};
 use crate::overlay::{Lease, OverlayInterface};
 use crate::plugin::{self, Setup};
+use crate::port_filter::ContainerPorts;
 use crate::ports::PortMapping;
 use crate::request::{Mode, Request};
 
@@ -130,6 +131,14 @@ impl NetworkManager {
             }
             return Ok(attachment);
         }
+        if let Some(ports) = ContainerPorts::new(&request.ports()?, request.labels) {
+            let container = request.container.clone();
+            let filtered = self.blocking(move |networks| {
+                networks.ports.add(container, ports)?;
+                networks.filter_ports()
+            });
+            filtered.await?.context("This agent can't give the task a network of its own (port mappings)")?;
+        }
         match request.mode() {
             Mode::Bridge | Mode::Named(_) if has_no_network => Err(Error::Invalid(
                 "The task asks for a container network or port mappings, but this agent gives its tasks no \
@@ -197,7 +206,11 @@ impl NetworkManager {
     /// Blocks.
     pub fn detach(&self, container: &ContainerId) -> Result<(), Error> {
         let released = self.0.bridge.disconnect(container);
-        self.0.disconnect_namespace(container).and(released)
+        self.0.disconnect_namespace(container).and(released)?;
+        if self.0.ports.remove(container)? {
+            self.0.maintain_port_filter();
+        }
+        Ok(())
     }
 
     /// The addresses and ports of a container; none if it uses the network of the host or of another container.

@@ -1,6 +1,6 @@
 //! The configuration of an agent's networks.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
 use model::networks::Subnet;
@@ -31,7 +31,13 @@ pub struct NetworkSettings {
     pub mtu: Option<u32>,
     /// DNS servers to which the agent forwards queries that containers send to their gateway. If empty, containers
     /// don't use the gateway.
-    pub dns: DnsServers,
+    pub dns: ServerList,
+    /// Whether `dns` are the servers of `tepui server`, which get only the queries for their zones.
+    pub splits_dns: bool,
+    /// The cluster service on each host of `tepui server`.
+    pub servers: ServerList,
+    /// The clients of internal ports besides the cluster's hosts. None: these ports are open to all.
+    pub internal_clients: Option<Vec<Subnet>>,
     /// DNS settings of containers of type MESOS.
     pub dns_of_mesos: Option<Dns>,
     /// DNS settings of containers of type DOCKER.
@@ -55,13 +61,13 @@ impl NetworkSettings {
     }
 }
 
-/// DNS servers in order of preference, which may change while the agent runs. Clones share the same list.
+/// Servers in order of preference, which may change while the agent runs. Clones share the same list.
 #[derive(Clone, Debug, Default)]
-pub struct DnsServers(watch::Sender<Vec<SocketAddr>>);
+pub struct ServerList(watch::Sender<Vec<SocketAddr>>);
 
-impl DnsServers {
-    pub fn new(servers: Vec<SocketAddr>) -> DnsServers {
-        DnsServers(watch::Sender::new(servers))
+impl ServerList {
+    pub fn new(servers: Vec<SocketAddr>) -> ServerList {
+        ServerList(watch::Sender::new(servers))
     }
 
     pub fn get(&self) -> Vec<SocketAddr> {
@@ -71,6 +77,14 @@ impl DnsServers {
     /// Running containers use the new servers after the next maintenance of the network.
     pub fn set(&self, servers: Vec<SocketAddr>) {
         self.0.send_replace(servers);
+    }
+
+    pub(crate) fn ipv4(&self) -> Vec<SocketAddrV4> {
+        let ipv4 = |server| match server {
+            SocketAddr::V4(server) => Some(server),
+            SocketAddr::V6(_) => None,
+        };
+        self.get().into_iter().filter_map(ipv4).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -19,6 +19,8 @@
 //! | `vip` | layer-4 load balancing in nftables |
 //! | `isolation` | egress filters of workload policies |
 //! | `dns`, `firewall`, `diagnostics` | `resolv.conf` and the DNS forwarder; other firewalls of the host; connectivity tests |
+//! | `port_filter` | which other hosts reach mapped ports |
+//! | `host_check`, `cleanup` | the trial of the host's network; its removal |
 //! | `plugin` | the part that runs in a container's keeper |
 //! | `nat`, `kernel` | port mappings; netlink and nftables |
 //!
@@ -29,6 +31,7 @@
 
 mod attach;
 mod bridge;
+mod cleanup;
 mod cni;
 mod config;
 mod connections;
@@ -36,12 +39,14 @@ mod diagnostics;
 mod dns;
 mod error;
 mod firewall;
+mod host_check;
 mod isolation;
 mod kernel;
 mod manager;
 mod nat;
 mod overlay;
 mod plugin;
+mod port_filter;
 mod ports;
 mod range;
 mod records;
@@ -55,9 +60,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use attach::{Attachment, ExecutorSocket, NamespaceGuard};
 pub use bridge::HostAddresses;
-pub use config::{CniSettings, Config, Dns, DnsServers, NetworkDns, NetworkSettings};
+pub use cleanup::clean_host;
+pub use config::{CniSettings, Config, Dns, NetworkDns, NetworkSettings, ServerList};
 pub use diagnostics::{Server, Target};
 pub use error::Error;
+pub use host_check::NetworkCheck;
 pub use isolation::EgressFilter;
 pub use manager::NetworkManager;
 pub use overlay::is_overlay_container;

@@ -2,7 +2,7 @@
 //! [`crate::attach`] and [`crate::diagnostics`] add the methods for single containers.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use model::{ContainerId, error_chain};
@@ -22,6 +22,7 @@ use crate::error::{Context as _, Error};
 use crate::firewall;
 use crate::isolation::{EgressFilter, Isolation};
 use crate::overlay::{Overlay, is_overlay_container};
+use crate::port_filter::PortFilter;
 use crate::request::Request;
 use crate::stale_tables::remove_stale_tables;
 use crate::vip::Vips;
@@ -49,6 +50,9 @@ pub(crate) struct Networks {
     pub connections: Arc<Connections>,
     pub isolation: Arc<Isolation>,
     pub vips: Vips,
+    pub ports: PortFilter,
+    /// Locked during a trial of the host check, which must leave nothing behind.
+    pub is_shut_down: Mutex<bool>,
     /// Receives the sockets of custom executors.
     pub sockets: OnceLock<mpsc::UnboundedSender<ExecutorSocket>>,
     pub diagnoses: Arc<Semaphore>,
@@ -66,7 +70,9 @@ impl NetworkManager {
         policy: watch::Receiver<AccessPolicy>,
     ) -> Result<Self, Error> {
         let config = Arc::new(config);
-        firewall::advice(config.settings.vxlan_port).iter().for_each(|line| warn_once(line));
+        firewall::advice(config.address, Some(config.settings.vxlan_port))
+            .iter()
+            .for_each(|line| warn_once(line));
         let cni = config.settings.cni.as_ref();
         let cni = cni.map(|cni| CniNetworks::new(cni, &config.runtime_dir, &config.work_dir)).transpose()?;
         let connections = Arc::new(Connections::load(&config.runtime_dir));
@@ -81,6 +87,7 @@ impl NetworkManager {
             connections.clone(),
         );
         let vips = Vips::new(&config);
+        let ports = PortFilter::new(config.clone());
         let sockets = OnceLock::new();
         let diagnoses = Arc::new(Semaphore::new(MAX_DIAGNOSES));
         Ok(Self(Arc::new(Networks {
@@ -92,6 +99,8 @@ impl NetworkManager {
             connections,
             isolation,
             vips,
+            ports,
+            is_shut_down: Mutex::new(false),
             sockets,
             diagnoses,
         })))
@@ -140,6 +149,7 @@ impl NetworkManager {
         all.extend(self.0.connections.all().keys().cloned());
         all.extend(self.0.cni.iter().flat_map(CniNetworks::containers));
         all.extend(self.0.isolation.containers());
+        all.extend(self.0.ports.containers());
         all
     }
 
@@ -160,7 +170,7 @@ impl NetworkManager {
         tokio::select! {
             _ = self.repair_networks() => {}
             _ = self.apply_vips() => {}
-            () = self.0.isolation.follow(|| self.blocking(Networks::isolate)) => {}
+            () = self.0.isolation.follow(|| self.blocking(Networks::update_filters)) => {}
             _ = self.clean_up_cni(), if self.0.cni.is_some() => {}
         }
     }
@@ -194,6 +204,7 @@ impl NetworkManager {
     /// Removes from the host what no container needs, because the agent exits. Blocks.
     pub fn shut_down(&self) {
         let Networks { runtime, bridge, overlay, isolation, vips, .. } = &*self.0;
+        *crate::lock(&self.0.is_shut_down) = true;
         overlay.shut_down();
         bridge.shut_down();
         self.0.isolate();
@@ -218,8 +229,11 @@ impl NetworkManager {
         self.0.vips.receive(message);
     }
 
-    /// Applies changes of what isolated containers may reach.
+    /// Applies changes of what isolated containers may reach, and of the cluster's hosts.
     pub fn update_isolation(&self, message: link::Isolation) {
+        if let Some(hosts) = &message.hosts {
+            self.0.ports.receive(hosts);
+        }
         self.0.isolation.receive(message);
     }
 
@@ -260,12 +274,37 @@ impl NetworkManager {
 impl Networks {
     /// Restores what other programs have removed, and looks for changes of the CNI configuration. Blocks.
     fn repair(&self) {
+        // After a flush, ports are filtered before they are mapped again.
+        self.maintain_port_filter();
         self.bridge.maintain();
         if let Some(cni) = &self.cni {
             self.overlay.set_cni_networks(cni.names());
         }
         self.overlay.maintain();
         self.isolate();
+        if self.bridge.gateway().borrow().is_some() {
+            // Without other agents no VXLAN packets are expected.
+            let vxlan_port = (!self.overlay.peers().is_empty()).then_some(self.config.settings.vxlan_port);
+            firewall::advice(self.config.address, vxlan_port).iter().for_each(|line| warn_once(line));
+        }
+    }
+
+    /// Brings the filter of mapped ports in line with containers, the cluster's hosts and other firewalls. Blocks.
+    pub(crate) fn filter_ports(&self) -> Result<(), Error> {
+        let in_cni = self.connections.cni_ports().iter().map(|container| container.address).collect();
+        self.ports.maintain(self.bridge.mapped_ports(), in_cni)
+    }
+
+    pub(crate) fn maintain_port_filter(&self) {
+        if let Err(error) = self.filter_ports() {
+            warn_once(&format!("other hosts may reach internal or denied ports: {}", error_chain(&error)));
+        }
+    }
+
+    /// Applies a change of a policy or a message of the master. Blocks.
+    fn update_filters(&self) {
+        self.isolate();
+        self.maintain_port_filter();
     }
 
     /// Brings the isolation rules in line with policies, the master's messages and this host's addresses. Blocks.

@@ -1,9 +1,12 @@
 //! Removes tables that belong to no agent. A host that saves its ruleset loads them again at boot, where they would
 //! redirect ports and VIPs to containers that are gone. Routes aren't saved with them, so a table without its route is
 //! stale.
+use std::net::Ipv4Addr;
+
 use rustix::io::Errno;
 
 use crate::bridge::host::ISOLATION;
+use crate::dns::redirect;
 use crate::error::{Error, lacks_nftables};
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{self, INET, IPV4};
@@ -28,8 +31,9 @@ fn remove(own: &str) -> Result<(), Errno> {
     let routes = routes::all(&Netlink::route()?)?;
     for name in port_tables {
         let address = name.trim_end_matches(ISOLATION).strip_prefix(nat::TABLES);
-        let first = address.and_then(|address| address.parse().ok());
-        if first.is_some_and(|first| !routes.iter().any(|route| route.reserves(first))) {
+        let Some(first) = address.and_then(|address| address.parse::<Ipv4Addr>().ok()) else { continue };
+        let mut ranges = routes.iter().filter_map(routes::Route::reserved);
+        if !ranges.any(|range| range.network() == first || redirect::table(range.first()) == name) {
             nftables::delete_table(&filter, INET, &name)?;
         }
     }
@@ -43,7 +47,6 @@ fn remove(own: &str) -> Result<(), Errno> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::net::Ipv4Addr;
     use std::process::Command;
 
     use super::*;

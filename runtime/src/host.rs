@@ -3,6 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use rustix::io::Errno;
+use rustix::mount::{FsOpenFlags, fsopen};
+
 use crate::cgroups::{Error as CgroupError, Layout};
 use crate::kernel::linux::kernel_version;
 use crate::launch::Runtime;
@@ -116,8 +119,8 @@ fn missing_controllers(layout: &Layout, wanted: &Isolation) -> Result<Vec<Missin
         Missing::new(
             format!("cgroups/{name}"),
             format!("the kernel offers no {name} controller here"),
-            "leave it out of --isolation, or enable it (kernel configuration, cgroup_disable= on the \
-             kernel's command line, delegation by systemd)",
+            &format!(
+"add cgroup_enable={name} to the kernel's command line, have systemd delegate it, or leave it out of --isolation"),
         )
     });
     Ok(missing.collect())
@@ -174,8 +177,8 @@ fn missing_features(wanted: &Isolation) -> Vec<Missing> {
         let remedy = "use a kernel that has CONFIG_SECCOMP_FILTER";
         missing.push(Missing::new("linux/seccomp", "the kernel was built without it", remedy));
     }
-    let filesystems = fs::read_to_string("/proc/filesystems").unwrap_or_default();
-    if !filesystems.lines().any(|line| line.split_whitespace().last() == Some("overlay")) {
+    // This loads the module, which /proc/filesystems lists only afterwards.
+    if matches!(fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC), Err(Errno::NODEV)) {
         let remedy = "load the module: modprobe overlay";
         missing.push(Missing::new("filesystem/linux (overlay)", "the kernel has no overlayfs", remedy));
     }

@@ -126,6 +126,8 @@ pub struct Config {
     pub reconfiguration: Reconfiguration,
     /// Whether a key identifies the host, so that its name may change.
     pub has_host_id: bool,
+    /// `--host_check`.
+    pub checks_host: bool,
     pub images: Images,
     pub fetcher: Fetcher,
     /// Files and directories of the host that tasks may mount.
@@ -267,6 +269,7 @@ impl Config {
             domain: flags.domain.parse(model::domain::parse)?,
             reconfiguration: reconfiguration(flags)?,
             has_host_id: false,
+            checks_host: flags.host_check.get()?,
             images: images::images(flags)?,
             fetcher: fetcher::fetcher(flags)?,
             host_volumes: dirs::host_volumes(flags)?,

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
 use model::flags::{BadFlag, Json, Setting};
-use model::networks::BUILT_IN_NETWORK;
+use model::networks::{BUILT_IN_NETWORK, Subnet};
 use network::{CniSettings, Dns, NetworkDns, NetworkSettings, parse_range};
 use serde_json::Value;
 
@@ -38,13 +38,31 @@ pub(super) fn networks(flags: &Flags) -> Result<NetworkSettings, BadFlag> {
     Ok(NetworkSettings {
         ranges,
         mtu,
-        dns: network::DnsServers::new(dns),
+        dns: network::ServerList::new(dns),
+        splits_dns: false,
+        servers: network::ServerList::default(),
+        internal_clients: internal_clients(flags)?,
         dns_of_mesos,
         dns_of_docker,
         dns_of_named: defaults.of_named()?,
         vxlan_port: vxlan_port(flags)?,
         cni: cni(flags)?,
     })
+}
+
+fn internal_clients(flags: &Flags) -> Result<Option<Vec<Subnet>>, BadFlag> {
+    let flag = &flags.internal_port_clients;
+    let text = flag.text().unwrap_or_default().trim().to_ascii_lowercase();
+    if text.is_empty() || text == "any" {
+        return Ok(None);
+    }
+    let parse = |word: &str| {
+        let (address, prefix) = word.split_once('/').unwrap_or((word, "32"));
+        Some(Subnet::around(address.parse().ok()?, prefix.parse::<u8>().ok().filter(|prefix| *prefix <= 32)?))
+    };
+    let words = text.split(',').map(str::trim).filter(|word| !["", "cluster"].contains(word));
+    let ranges: Option<Vec<Subnet>> = words.map(parse).collect();
+    ranges.map(Some).ok_or_else(|| flag.invalid("expected any, cluster, or IPv4 ranges such as 10.0.0.0/24"))
 }
 
 fn vxlan_port(flags: &Flags) -> Result<u16, BadFlag> {
@@ -183,6 +201,7 @@ mod tests {
             ("container_network_ranges", "10.1.0.0/16,10.2", "not '10.2'"),
             ("container_network_mtu", "68", "1280 to 65535"),
             ("dns", "ns1.example", "127.0.0.1:8053"),
+            ("internal_port_clients", "10.0.0.0/33", "any, cluster"),
             ("vxlan_port", "0", "1 to 65535"),
         ] {
             let why = with(flag, value).unwrap_err().to_string();

@@ -98,6 +98,12 @@ model::flags! {
         default_container_dns: Option<Json>,
         /// UDP port for the VXLAN traffic of overlay networks. Each agent on a host needs its own.
         vxlan_port: u16 = "4789",
+        /// Who reaches mapped ports that exist only for ingress or VIPs: `any`, `cluster` for its hosts, or IPv4 ranges
+        /// in addition to these. Default: `cluster` on servers and joined agents, else `any`.
+        internal_port_clients: Option<String>,
+        /// Try a container, its limits, DNS and the network at startup, and report failures as problems. On by default
+        /// on servers and joined agents.
+        host_check: bool = "false",
         /// Colon-separated directories of CNI plugins. Needs --network_cni_config_dir.
         network_cni_plugins_dir: Option<String>,
         /// Directory of the configuration files of CNI networks, which tasks join by name. Needs

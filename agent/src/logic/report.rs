@@ -86,7 +86,12 @@ impl State {
         if let (Source::Executor, Some(check)) = (status.source(), &task.info.check) {
             status.check_status.get_or_insert_with(|| checks::status_info(check, None));
         }
-        status.executor_id = Some((&run.executor).into());
+        // Mesos: the master writes the updates of a removed agent, and knows no executor of a command task.
+        if status.reason() != v1::task_status::Reason::AgentRemoved
+            || run.executor.as_str() != task.info.task_id.value
+        {
+            status.executor_id = Some((&run.executor).into());
+        }
         status.container_status = container_status;
         let status = Arc::new(status);
         record_status(task, status.clone());

@@ -54,7 +54,8 @@ impl State {
         let is_leaving = self.shutdown.as_ref().is_some_and(|shutdown| shutdown.unregister);
         let is_stopped = is_leaving && matches!(state, TaskState::Killed | TaskState::Failed);
         (is_stopped && self.task(key)?.kill.as_ref().is_none_or(|kill| kill.by == BY)).then(|| {
-            StatusDraft::agent(TaskState::Lost, Reason::AgentRemoved, "The agent is leaving the cluster")
+            let message = format!("Agent {} removed: the agent unregistered", self.settings.info.hostname);
+            StatusDraft::agent(TaskState::Lost, Reason::AgentRemoved, message)
         })
     }
 

@@ -10,6 +10,9 @@ use super::{Paths, host};
 use crate::AgentError;
 use crate::config::Config;
 
+/// The id of the containers with which the agent tries its host.
+pub(super) const TRIAL_ID: &str = "tepui-trial";
+
 pub(super) fn runtime(config: &Config) -> Result<Runtime, AgentError> {
     let mut runtime = RuntimeConfig::new(&config.runtime_dir);
     runtime.cgroups_root.clone_from(&config.cgroups_root);
@@ -56,16 +59,28 @@ fn refuse_impossible(config: &Config, host: &Host) -> Result<(), AgentError> {
     }
 }
 
-/// Tries a container with a user namespace, which has all but a command. Only this shows whether kernel and filesystems
+/// Tries a container with a user namespace. Only this shows whether kernel and filesystems
 /// support idmapped mounts of images.
 pub(super) fn try_user_namespace(
     config: &Config,
     runtime: &Runtime,
     paths: &Paths,
 ) -> Result<(), AgentError> {
-    let Some(ids) = config.user_namespace else { return Ok(()) };
-    let id = ContainerId::new("trial").expect("the name is a plain word");
-    let directory = paths.rootfs(&"trial".into());
+    if config.user_namespace.is_none() {
+        return Ok(());
+    }
+    try_image(config, runtime, paths).map_err(|why| {
+        AgentError::Isolation(format!(
+            "containers with images can't have user namespaces (namespaces/user) here: {why}. They need Linux 5.19 or newer; \
+             leave it out of --isolation otherwise"
+        ))
+    })
+}
+
+/// Tries a container with an empty image, which has all but a command. Returns the reason of a failure, for operators.
+pub(super) fn try_image(config: &Config, runtime: &Runtime, paths: &Paths) -> Result<(), String> {
+    let id = ContainerId::new(TRIAL_ID).expect("the name is a plain word");
+    let directory = paths.rootfs(&TRIAL_ID.into());
     let lower = config.image_dir().join("trial");
     let [upper, work] = ["upper", "work"].map(|name| directory.join(name));
     // An interrupted trial may have left files.
@@ -82,7 +97,7 @@ pub(super) fn try_user_namespace(
         spec.rootfs =
             Rootfs::Overlay { lower: vec![lower.clone()], upper: upper.clone(), work: work.clone() };
         spec.isolation = config.isolation.clone();
-        spec.user_namespace = Some(ids);
+        spec.user_namespace = config.user_namespace;
         match runtime.launch(&spec).and_then(|mut keeper| keeper.wait_exit()) {
             // Only the command is missing, so everything else works.
             Err(LaunchError::Failed { failure, .. }) if failure.stage == Stage::Exec => Ok(()),
@@ -93,14 +108,9 @@ pub(super) fn try_user_namespace(
     };
     let tried = attempt();
     if let Err(why) = clean() {
-        tracing::warn!("can't clean up after probing for user namespaces: {why}");
+        tracing::warn!("can't clean up after a test container: {why}");
     }
-    tried.map_err(|why| {
-        AgentError::Isolation(format!(
-            "containers with images can't have user namespaces (namespaces/user) here: {why}. They need Linux 5.19 or newer; \
-             leave it out of --isolation otherwise"
-        ))
-    })
+    tried
 }
 
 fn try_limits(config: &Config, runtime: &Runtime) -> Result<(), AgentError> {

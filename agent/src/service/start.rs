@@ -24,6 +24,7 @@ use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
 use super::gpus;
 use super::grants::AgentPolicy;
 use super::host;
+use super::host_check::HostCheck;
 use super::image_sharing::ImageSharing;
 use super::isolate;
 use super::master_link::{ConnectOptions, MasterLink};
@@ -70,6 +71,7 @@ struct Frontend {
     /// None with the components of tests.
     prepuller: Option<Arc<Prepuller>>,
     image_sharing: Option<Arc<ImageSharing>>,
+    host_check: Option<Box<HostCheck>>,
 }
 
 impl Frontend {
@@ -82,6 +84,7 @@ impl Frontend {
             tokens,
             prepuller: None,
             image_sharing: None,
+            host_check: None,
             policy: AgentPolicy::load(config, &Paths::new(&config.work_dir)),
         })
     }
@@ -111,6 +114,7 @@ pub(crate) async fn start(
         RuntimeContainerizer::new(runtime, images, config.clone(), tokens, frontend.policy.clone())?;
     let images = containers.provisioner();
     frontend.prepuller = Some(Arc::new(containers.prepuller()));
+    frontend.host_check = HostCheck::new(&config, containers.runtime(), containers.network()).map(Box::new);
     // These tasks stop with the agent, before the locks on its directories are released.
     let mut tasks = vec![Background::spawn(containers.clone().protect_requests())];
     tasks.push(Background::spawn(images.watch_inventory()));
@@ -140,7 +144,8 @@ async fn begin(
     frontend: Frontend,
     held: Box<dyn Send>,
 ) -> Result<Running, AgentError> {
-    let Frontend { listener, address: bound, tokens, policy, prepuller, image_sharing } = frontend;
+    let Frontend { listener, address: bound, tokens, policy, prepuller, image_sharing, host_check } =
+        frontend;
     let clock = Clock::start();
     let since = Instant::now();
     let paths = Paths::new(&config.work_dir);
@@ -190,6 +195,7 @@ async fn begin(
     let disk_watch = quota.measured.then(|| Background::spawn(DiskWatch { quota, context }.run()));
     let (problem, space_watch) = watch_free_space(&config);
     let image_sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
+    let (refusal, host_check) = host_check.map(|check| check.start(problem.clone())).unzip();
     let trash =
         Background::spawn(Trash::new(&paths).run(config.volume_trash_retention, config.min_free_disk));
     let (volumes, volume_watch) = super::named_volumes::NamedVolumes::new(&paths).watch();
@@ -224,12 +230,12 @@ async fn begin(
         inputs: inputs_out,
         link: link_out,
         containers: containers_out,
-        problem,
+        problem: refusal.unwrap_or(problem),
         shut_down: shut_down_out,
         stop: stop_out,
     };
     tracing::info!(address = %bound, "the agent is listening");
-    let held = Box::new((space_watch, image_sharing, trash, volume_watch, helpers, held));
+    let held = Box::new((space_watch, host_check, image_sharing, trash, volume_watch, helpers, held));
     let task = tokio::spawn(live(driver, recovered, event_sources, server, held));
     let stop = Some(stop);
     Ok(Running { address: bound, agent_id: agent_id_out, registered: registered_out, shut_down, stop, task })

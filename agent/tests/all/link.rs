@@ -191,7 +191,10 @@ async fn sigusr1_kills_tasks_and_stops_the_agent() {
     set.master.status().await;
     agent.shut_down();
     let statuses = set.master.until_end().await;
-    assert_eq!(lines(&statuses), ["TASK_LOST REASON_AGENT_REMOVED: The agent is leaving the cluster"]);
+    assert_eq!(
+        lines(&statuses),
+        ["TASK_LOST REASON_AGENT_REMOVED: Agent host-a removed: the agent unregistered"]
+    );
     assert!(matches!(set.master.receive().await, Body::Unregister(_)));
     agent.ended().await.unwrap();
     // The next start is a new agent.

@@ -70,6 +70,11 @@ pub enum ClusterError {
         "failed to choose the address of this host; give --ip with the one at which the other hosts reach it"
     )]
     NoAddress,
+    #[error(
+        "this host has no IPv4 address, which stacks, overlay networks and VIPs need: IPv6-only hosts are not supported. Add \
+         an IPv4 address that the cluster's other hosts reach; a private one will do, and ingress still serves IPv6"
+    )]
+    NoIpv4,
     #[error("{0} is not an address of this host; give --ip with the one at which the other hosts reach it")]
     ForeignAddress(IpAddr),
     #[error(

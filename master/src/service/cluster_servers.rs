@@ -55,8 +55,8 @@ impl Drop for Announcement {
     }
 }
 
-/// Reports the servers as long as a policy isolates containers; never returns. `session` is the term's ZooKeeper
-/// session.
+/// Reports the servers in `tepui server`, or as long as a policy isolates containers; never returns. `session` is the
+/// term's ZooKeeper session.
 pub(super) async fn report(
     about: Arc<ServerInfo>,
     handle: Handle,
@@ -68,7 +68,8 @@ pub(super) async fn report(
     let mut reported = None;
     loop {
         let isolates = policy.wait_for(|policy| {
-            policy.grants.policies.values().any(|policy| !policy.allow.contains(&Rule::ClusterAccess))
+            about.config.starts_closed
+                || policy.grants.policies.values().any(|policy| !policy.allow.contains(&Rule::ClusterAccess))
         });
         // This can't fail: the sender belongs to the handle.
         let _ = isolates.await.is_ok();

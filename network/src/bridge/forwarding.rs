@@ -84,7 +84,7 @@ pub(super) fn separate(filter: &Netlink, name: &str, outside: &Forwarding) -> Re
 }
 
 /// Disables forwarding on all interfaces where it was enabled only for containers.
-pub(super) fn turn_off() -> io::Result<()> {
+pub(crate) fn turn_off() -> io::Result<()> {
     names()?.iter().try_for_each(|device| change(&forwarding(device), OURS, "0"))?;
     ipv6().0.iter().try_for_each(|device| change(&force_forwarding(device), "1", "0"))
 }
@@ -111,7 +111,7 @@ fn ipv4() -> io::Result<(Vec<String>, Vec<String>)> {
 }
 
 /// Names of all interfaces, sorted, with `all` and `default`.
-fn names() -> io::Result<Vec<String>> {
+pub(crate) fn names() -> io::Result<Vec<String>> {
     let path = format!("{IPV4}/conf");
     let entries = fs::read_dir(&path).map_err(|error| named(&path, &error))?;
     let mut names: Vec<String> =

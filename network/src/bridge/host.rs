@@ -5,10 +5,12 @@ use std::net::Ipv4Addr;
 
 use model::networks::Subnet;
 use rustix::io::Errno;
+use serving::logging::warn_once;
 
 use super::forwarding::{self, Forwarding};
 use super::veth::VethNetwork;
 use super::vxlan_access::VxlanAccess;
+use crate::dns::redirect;
 use crate::error::{Error, lacks_nftables};
 use crate::isolation::{IsolationRules, IsolationTable};
 use crate::kernel::netlink::{Netlink, filter_socket, ignore, route_socket};
@@ -40,14 +42,6 @@ pub(crate) struct HostNetwork {
 const FORWARD: &str = "turn on forwarding";
 /// Name suffix of the agents' tables for isolation.
 pub(crate) const ISOLATION: &str = "-isolation";
-
-/// State of a host's network.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct HostState {
-    pub ipv6: bool,
-    /// Instructions for the operator, so that other firewalls accept the containers' packets; one line each.
-    pub advice: Vec<String>,
-}
 
 impl HostNetwork {
     fn new(range: Subnet, mtu: u32) -> Self {
@@ -102,11 +96,11 @@ impl HostNetwork {
     }
 
     /// Creates missing parts, at first or after another program has removed them: the table with these port mappings,
-    /// routes, forwarding, and rules in other firewalls.
+    /// routes, forwarding, and rules in other firewalls. Returns whether containers can have IPv6.
     pub(crate) fn maintain<'a>(
         &mut self,
         ports: impl IntoIterator<Item = Published<'a>>,
-    ) -> Result<HostState, Error> {
+    ) -> Result<bool, Error> {
         let forwarding = Forwarding::needed().map_err(Error::of(FORWARD))?;
         let ipv6 = forwarding.has_ipv6;
         let socket = route_socket()?;
@@ -137,12 +131,10 @@ impl HostNetwork {
         }
         forwarding.turn_on().map_err(Error::of(FORWARD))?;
         mapped.map_err(Error::of("map the ports of a container"))?;
-        // Without other agents no packets are expected.
-        let vxlan_port =
-            self.access.as_ref().filter(|access| !access.agents.is_empty()).map(|access| access.port);
-        let advice = firewall::let_through(&filter, vxlan_port)
-            .unwrap_or_else(|errno| vec![format!("can't inspect other firewalls of this host: {errno}")]);
-        Ok(HostState { ipv6, advice })
+        if let Err(errno) = firewall::admit_containers(&filter) {
+            warn_once(&format!("can't admit containers in the FORWARD chain of iptables: {errno}"));
+        }
+        Ok(ipv6)
     }
 
     /// Lets only these agents send VXLAN packets to the port. Without a table, that begins with the next
@@ -184,6 +176,7 @@ impl HostNetwork {
     /// Removes table and routes, when no container is left.
     pub(crate) fn release(&self) -> Result<(), Error> {
         let deleted = Netlink::netfilter().and_then(|filter| {
+            nftables::delete_table(&filter, INET, &redirect::table(self.range.first()))?;
             nftables::delete_table(&filter, INET, &(self.table() + ISOLATION))?;
             nftables::delete_table(&filter, INET, &self.table())
         });
@@ -198,6 +191,7 @@ impl HostNetwork {
         let others = Netlink::netfilter().and_then(|filter| nftables::tables(&filter, INET));
         if others.is_ok_and(|tables| !tables.iter().any(|table| table.starts_with(TABLES))) {
             forwarding::turn_off().map_err(Error::of("turn off forwarding"))?;
+            firewall::remove_exceptions(&filter_socket()?).map_err(Error::of("remove firewall rules"))?;
         }
         // Without IPv6 this route doesn't exist.
         let _ = routes::release(&socket, self.range, true);
@@ -234,8 +228,7 @@ mod tests {
             let why = claim(&ranges).unwrap_err().to_string();
             assert!(why.contains("10.215.0.0/19, 10.216.0.0/29"), "{why}");
             for agent in &mut agents {
-                let state = agent.maintain([]).unwrap();
-                assert_eq!(state, HostState { ipv6: false, advice: Vec::new() });
+                assert!(!agent.maintain([]).unwrap(), "the host has no IPv6");
             }
             // One agent releases its range and claims it again.
             agents[1].release().unwrap();

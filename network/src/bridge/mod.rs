@@ -9,7 +9,7 @@
 //! in other networks. The address of each container is recorded in the runtime directory. Without containers nothing is
 //! left on the host.
 
-mod forwarding;
+pub(crate) mod forwarding;
 pub(crate) mod host;
 mod host_addresses;
 mod veth;
@@ -29,10 +29,11 @@ use tokio::sync::{Mutex, watch};
 
 use crate::config::{Config, Dns};
 use crate::connections::Interface;
-use crate::dns::{self, forwarder::DnsForwarder};
+use crate::dns::{self, forwarder::DnsForwarder, redirect};
 use crate::error::{Context as _, Error};
 use crate::isolation::Isolation;
 use crate::nat;
+use crate::port_filter::Ports;
 use crate::ports::{PortMapping, PublishedPorts};
 use crate::range::parse_range;
 use crate::records::RecordDir;
@@ -42,6 +43,9 @@ pub(crate) use veth::VethNetwork;
 
 /// File with the address range. No container has such an id.
 const RANGE_FILE: &str = "range";
+
+/// The names of the host check's namespaces. No container has such an id, and no client remembers their addresses.
+pub(crate) const TRIAL_IDS: [&str; 2] = ["#check-client", "#check-peer"];
 
 /// The bridge network of an agent.
 pub(crate) struct Bridge {
@@ -145,6 +149,14 @@ impl Bridge {
         self.state.blocking_lock().containers.keys().cloned().collect()
     }
 
+    /// All mapped ports of the host. Blocks.
+    pub(crate) fn mapped_ports(&self) -> Ports {
+        let state = self.state.blocking_lock();
+        let own = state.containers.values().flat_map(|member| &member.network.ports);
+        let others = state.published.values().flat_map(|published| &published.ports);
+        own.chain(others).map(|port| (port.protocol, port.host_port)).collect()
+    }
+
     /// The network of a container, if it uses this one.
     pub(crate) async fn get(&self, container: &ContainerId) -> Option<Member> {
         self.state.lock().await.containers.get(container).cloned()
@@ -175,9 +187,8 @@ impl Bridge {
             }
         };
         let own = state.containers.values().map(|member| member.network.published());
-        let found = host.maintain(own.chain(state.published.values().map(PublishedPorts::published)))?;
-        found.advice.iter().for_each(|advice| warn_once(advice));
-        Ok((host, found.ipv6))
+        let ipv6 = host.maintain(own.chain(state.published.values().map(PublishedPorts::published)))?;
+        Ok((host, ipv6))
     }
 
     fn add(
@@ -199,7 +210,9 @@ impl Bridge {
         network.resolv_conf = self.resolv_conf(state, dns.as_ref(), Some(network.gateway));
         let member = Member { network, is_named: request.is_named };
         self.records.write_json(container.as_str(), &member)?;
-        state.last = Some(member.network.address);
+        if !TRIAL_IDS.contains(&container.as_str()) {
+            state.last = Some(member.network.address);
+        }
         state.containers.insert(container.clone(), member.clone());
         Ok(member)
     }
@@ -231,25 +244,27 @@ impl Bridge {
         self.resolv_conf(&mut state, self.config.settings.dns_of(is_docker, &interface.network), gateway)
     }
 
-    /// Starts the DNS forwarder at the gateway, unless it runs there or there are no servers to forward to.
+    /// Makes sure that the DNS forwarder serves the gateway. Blocks.
+    pub(crate) fn serve_dns(&self, gateway: Ipv4Addr) -> Result<(), Error> {
+        self.start_forwarder(&mut self.state.blocking_lock(), gateway)
+    }
+
+    /// Starts the DNS forwarder for the gateway and redirects queries to it, unless there are no servers to forward to.
     fn start_forwarder(&self, state: &mut State, gateway: Ipv4Addr) -> Result<(), Error> {
         let servers = &self.config.settings.dns.get();
         let Some(host) = state.host.as_ref().filter(|_| !servers.is_empty()) else { return Ok(()) };
-        if state.forwarder.as_mut().is_some_and(|forwarder| forwarder.is_serving(gateway, servers)) {
-            return Ok(());
+        if !state.forwarder.as_mut().is_some_and(|forwarder| forwarder.is_serving(gateway, servers)) {
+            let started = DnsForwarder::start(&self.runtime, &self.config, gateway, host.range(), servers);
+            let listener = redirect::listener(gateway);
+            let what = format!("containers can't resolve names: can't start the DNS forwarder at {listener}");
+            // The former one serves until now, so that a change of the servers leaves no gap.
+            state.forwarder.replace(started.context(what)?).into_iter().for_each(DnsForwarder::kill);
         }
-        let started =
-            DnsForwarder::start(&self.runtime, &self.config.runtime_dir, gateway, host.range(), servers);
-        if started.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
-            return Err(Error::Unavailable(format!(
-                "another program listens on port 53 of {gateway}, probably because it binds all addresses, \
-                 so containers query it instead of the servers in --dns; `ss -anp` shows which one"
-            )));
+        if let Err(errno) = redirect::maintain(gateway) {
+            warn_once(&format!(
+                "containers may not resolve names: can't write the firewall rules for DNS: {errno}"
+            ));
         }
-        let what =
-            format!("containers can't resolve names: can't start the DNS forwarder on port 53 of {gateway}");
-        // The former one serves until now, so that a change of the servers leaves no gap.
-        state.forwarder.replace(started.context(what)?).into_iter().for_each(DnsForwarder::kill);
         Ok(())
     }
 
@@ -403,7 +418,10 @@ mod tests {
         let settings = NetworkSettings {
             ranges: Vec::new(),
             mtu: None,
-            dns: crate::DnsServers::default(),
+            dns: crate::ServerList::default(),
+            splits_dns: false,
+            servers: crate::ServerList::default(),
+            internal_clients: None,
             dns_of_mesos: None,
             dns_of_docker: None,
             dns_of_named: Vec::new(),

@@ -81,7 +81,7 @@ impl NetworkManager {
         let tested = self.blocking(move |networks| {
             // Kept until the threads have finished, also if the client disconnects.
             let _permit = permit;
-            test(pid, namespace, &interfaces, probes, networks.config.settings.vxlan_port)
+            test(pid, namespace, &interfaces, probes, &networks.config)
         });
         tested.await?.context("The network can't be tested")
     }
@@ -148,7 +148,7 @@ fn test(
     namespace: Option<NetworkNamespace>,
     interfaces: &[Interface],
     probes: Vec<Probe>,
-    vxlan_port: u16,
+    config: &crate::Config,
 ) -> io::Result<ContainerNetwork> {
     let is_of_host = is_on_host_network(pid)?;
     let (kind, headline) = match interfaces {
@@ -165,8 +165,11 @@ fn test(
         findings
     };
     let findings = if is_here { make() } else { namespace.ok_or_else(not_running)?.run(make)? };
-    let advice =
-        if findings.iter().any(Finding::is_lost) { firewall::advice(vxlan_port) } else { Vec::new() };
+    let advice = if findings.iter().any(Finding::is_lost) {
+        firewall::advice(config.address, Some(config.settings.vxlan_port))
+    } else {
+        Vec::new()
+    };
     Ok(ContainerNetwork {
         kind: kind.to_owned(),
         headline: headline.to_owned(),

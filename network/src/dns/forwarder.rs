@@ -10,7 +10,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Child;
 use std::time::Duration;
 
@@ -22,8 +22,9 @@ use rustix::process::{Pid, getppid};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::DNS_PORT;
+use super::redirect;
 use super::relay::Relay;
+use crate::config::Config;
 use crate::kernel::links;
 use crate::kernel::netlink::Netlink;
 
@@ -45,6 +46,7 @@ struct Settings {
     clients: Ipv4Addr,
     prefix: u8,
     servers: Vec<SocketAddr>,
+    splits: bool,
     /// Process id of the agent.
     parent: i32,
 }
@@ -63,24 +65,25 @@ impl DnsForwarder {
     /// need not exist yet.
     ///
     /// # Errors
-    /// `AddrInUse` if another program listens on port 53 there.
+    /// `AddrInUse` if another program listens on its port.
     pub(crate) fn start(
         runtime: &Runtime,
-        runtime_dir: &Path,
+        config: &Config,
         gateway: Ipv4Addr,
         clients: Subnet,
         servers: &[SocketAddr],
     ) -> io::Result<DnsForwarder> {
-        let (udp, tcp) = open_sockets((gateway, DNS_PORT).into())?;
+        let (udp, tcp) = open_sockets(redirect::listener(gateway).into())?;
         let parent = std::process::id().cast_signed();
         let settings = Settings {
             gateway,
             clients: clients.network(),
             prefix: clients.prefix(),
             servers: servers.to_vec(),
+            splits: config.settings.splits_dns,
             parent,
         };
-        let log = runtime_dir.join(LOG);
+        let log = config.runtime_dir.join(LOG);
         let new_log = log.with_extension("new");
         let mut command = runtime.daemon_command(serde_json::to_value(settings)?)?;
         let process = command.stdin(udp).stdout(tcp).stderr(File::create(&new_log)?).spawn()?;
@@ -131,7 +134,13 @@ pub(crate) fn run(settings: Value) -> io::Result<()> {
     let udp = UdpSocket::from(io::stdin().as_fd().try_clone_to_owned()?);
     let tcp = TcpListener::from(io::stdout().as_fd().try_clone_to_owned()?);
     let log = File::from(io::stderr().as_fd().try_clone_to_owned()?);
-    let relay = Relay::start(udp, tcp, Subnet::around(settings.clients, settings.prefix), settings.servers)?;
+    let relay = Relay::start(
+        udp,
+        tcp,
+        Subnet::around(settings.clients, settings.prefix),
+        settings.servers,
+        settings.splits,
+    )?;
     let mut idle_checks = 0;
     while idle_checks < MAX_IDLE_CHECKS && log.metadata()?.nlink() > 0 {
         std::thread::park_timeout(CHECK_INTERVAL);
@@ -182,7 +191,7 @@ mod tests {
                 vec!["127.0.0.2:53".parse().unwrap(), server("127.0.0.3:53"), server("127.0.0.4:53")];
             for (address, clients) in [("127.0.0.1:53", [127, 0, 0, 0]), ("127.0.0.1:54", [10, 215, 0, 0])] {
                 let (udp, tcp) = sockets(address);
-                Relay::start(udp, tcp, Subnet::around(clients.into(), 20), servers.clone()).unwrap();
+                Relay::start(udp, tcp, Subnet::around(clients.into(), 20), servers.clone(), false).unwrap();
             }
             let client = UdpSocket::bind("127.0.0.1:0").unwrap();
             client.set_read_timeout(Some(testkit::timeout_secs(30))).unwrap();

@@ -1,11 +1,13 @@
 //! Name resolution in containers with their own network: their `/etc/resolv.conf`, and the DNS forwarder.
 
 pub(crate) mod forwarder;
+pub(crate) mod redirect;
 pub(crate) mod relay;
+pub(crate) mod upstreams;
 
 use std::fmt::Display;
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::config::{Dns, NetworkSettings};
 
@@ -19,6 +21,15 @@ const RESOLVED_FILE: &str = "/run/systemd/resolve/resolv.conf";
 pub(crate) fn of_host() -> (String, bool) {
     let texts = [HOST_FILE, RESOLVED_FILE].map(|path| fs::read_to_string(path).unwrap_or_default());
     usable(&texts)
+}
+
+/// The name servers of programs on the host.
+fn host_resolvers() -> Vec<SocketAddr> {
+    let server = |line: &str| {
+        let address = line.trim().strip_prefix("nameserver")?.split_whitespace().next()?;
+        Some(SocketAddr::new(address.parse().ok()?, DNS_PORT))
+    };
+    fs::read_to_string(HOST_FILE).unwrap_or_default().lines().filter_map(server).collect()
 }
 
 /// The first text with name servers that a container can reach, which excludes those on the host's loopback interface.
@@ -38,8 +49,8 @@ fn usable(texts: &[String]) -> (String, bool) {
     }
 }
 
-/// Uses the gateway as name server, and else the host's settings: `--dns`. If another program than the agent listens
-/// there, it may not know names of other domains, so the host's servers are added.
+/// Uses the gateway as name server, and else the host's settings: `--dns`. If the forwarder has failed to start, the
+/// host's servers are added.
 pub(crate) fn of_gateway(gateway: Ipv4Addr, is_relayed: bool) -> String {
     if !is_relayed {
         return format!("nameserver {gateway}\n{}", of_host().0);

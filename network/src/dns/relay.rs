@@ -1,12 +1,16 @@
-//! Copies DNS messages between containers and name servers without parsing them, with a thread for each open query.
-use std::io;
+//! Copies DNS messages between containers and name servers, with a thread for each open query.
+use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use hickory_proto::op::Message;
 use model::networks::Subnet;
+
+use super::upstreams::{Upstreams, failure};
+use crate::lock;
 
 /// Timeout for a server, before the next one is tried. Most clients retry after five seconds.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -18,12 +22,16 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// descriptors that a process has by default.
 const MAX_QUERIES: usize = 700;
 const MAX_CONNECTIONS: usize = 128;
+/// Time between two polls of the cluster's servers.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause after an error that may persist.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Relay {
     clients: Subnet,
     servers: Vec<SocketAddr>,
+    /// None if all queries go to `servers`.
+    upstreams: Option<Mutex<Upstreams>>,
     udp: UdpSocket,
     queries: Arc<AtomicUsize>,
     connections: Arc<AtomicUsize>,
@@ -39,20 +47,58 @@ impl Drop for Permit {
 }
 
 impl Relay {
-    /// Serves both sockets until the process exits.
+    /// Serves both sockets until the process exits. `splits`: the servers get only the queries for their zones.
     pub(super) fn start(
         udp: UdpSocket,
         tcp: TcpListener,
         clients: Subnet,
         servers: Vec<SocketAddr>,
+        splits: bool,
     ) -> io::Result<Arc<Self>> {
-        let relay =
-            Arc::new(Self { clients, servers, udp, queries: Arc::default(), connections: Arc::default() });
+        let upstreams = splits.then(|| Mutex::new(Upstreams::new(servers.clone())));
+        let relay = Arc::new(Self {
+            clients,
+            servers,
+            upstreams,
+            udp,
+            queries: Arc::default(),
+            connections: Arc::default(),
+        });
         let own = relay.clone();
         thread::Builder::new().spawn(move || own.receive_queries())?;
         let own = relay.clone();
         thread::Builder::new().spawn(move || own.accept_connections(&tcp))?;
+        let own = relay.clone();
+        thread::Builder::new().spawn(move || own.poll_upstreams())?;
         Ok(relay)
+    }
+
+    fn poll_upstreams(&self) {
+        let Some(upstreams) = &self.upstreams else { return };
+        loop {
+            let mut next = lock(upstreams).clone();
+            next.refresh();
+            *lock(upstreams) = next;
+            thread::park_timeout(POLL_INTERVAL);
+        }
+    }
+
+    /// The response of the first server that has a usable one.
+    fn resolve(&self, query: &[u8], ask: fn(SocketAddr, &[u8]) -> io::Result<Vec<u8>>) -> Option<Vec<u8>> {
+        let Some(upstreams) = &self.upstreams else {
+            return self.servers.iter().find_map(|server| ask(*server, query).ok());
+        };
+        let message = Message::from_vec(query).ok()?;
+        let servers = lock(upstreams).choose(&message);
+        let mut rejection = None;
+        for response in servers.into_iter().filter_map(|server| ask(server, query).ok()) {
+            // After SERVFAIL or REFUSED, another server may know the name.
+            if response.get(3).is_some_and(|flags| !matches!(flags & 0x0f, 2 | 5)) {
+                return Some(response);
+            }
+            rejection = Some(response);
+        }
+        rejection.or_else(|| failure(message))
     }
 
     /// Whether no query or connection is open.
@@ -91,8 +137,7 @@ impl Relay {
             let own = self.clone();
             let query = packet[..length].to_vec();
             self.serve(client, &self.queries, MAX_QUERIES, move || {
-                if let Some(answer) = own.servers.iter().find_map(|server| query_server(*server, &query).ok())
-                {
+                if let Some(answer) = own.resolve(&query, query_server) {
                     // Fails if the client is gone.
                     let _ = own.udp.send_to(&answer, client);
                 }
@@ -113,6 +158,14 @@ impl Relay {
     }
 
     fn relay_connection(&self, client: &TcpStream) -> io::Result<()> {
+        if self.upstreams.is_some() {
+            client.set_read_timeout(Some(CONNECTION_TIMEOUT))?;
+            client.set_write_timeout(Some(CONNECTION_TIMEOUT))?;
+            while let Some(response) = self.resolve(&read_message(client)?, query_by_tcp) {
+                write_message(client, &response)?;
+            }
+            return Ok(());
+        }
         let connect = |server| TcpStream::connect_timeout(server, SERVER_TIMEOUT).ok();
         let Some(server) = self.servers.iter().find_map(connect) else { return Ok(()) };
         for stream in [client, &server] {
@@ -143,7 +196,28 @@ pub(crate) fn connect_udp(server: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-fn query_server(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+fn read_message(mut stream: &TcpStream) -> io::Result<Vec<u8>> {
+    let mut length = [0; 2];
+    stream.read_exact(&mut length)?;
+    let mut message = vec![0; usize::from(u16::from_be_bytes(length))];
+    stream.read_exact(&mut message)?;
+    Ok(message)
+}
+
+fn write_message(mut stream: &TcpStream, message: &[u8]) -> io::Result<()> {
+    let length = u16::try_from(message.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes()[..], message].concat())
+}
+
+fn query_by_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    let stream = TcpStream::connect_timeout(&server, SERVER_TIMEOUT)?;
+    stream.set_read_timeout(Some(SERVER_TIMEOUT))?;
+    stream.set_write_timeout(Some(SERVER_TIMEOUT))?;
+    write_message(&stream, query)?;
+    read_message(&stream)
+}
+
+pub(crate) fn query_server(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let socket = connect_udp(server)?;
     socket.set_read_timeout(Some(SERVER_TIMEOUT))?;
     socket.send(query)?;

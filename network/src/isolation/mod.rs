@@ -238,7 +238,8 @@ impl Isolation {
     /// Passes on what the master has to know: this host's addresses and the teams of its isolated containers. Blocks.
     pub(crate) fn report_needs(&self, report: impl FnOnce(Option<link::IsolationNeeds>)) {
         let grants = self.grants();
-        let is_used = grants.policies.keys().any(|path| is_isolated(&grants, path));
+        let wants_hosts = self.config.settings.internal_clients.is_some();
+        let is_used = wants_hosts || grants.policies.keys().any(|path| is_isolated(&grants, path));
         let mut addresses = if is_used { serving::address::own_addresses() } else { BTreeSet::new() };
         // Addresses of the bridge network come and go, and other hosts block these ranges anyway.
         addresses.retain(|address| !self.config.settings.ranges.iter().any(|range| range.contains(*address)));
@@ -254,6 +255,7 @@ impl Isolation {
             addresses: addresses.iter().take(MAX_HOST_ADDRESSES).map(|address| address.to_bits()).collect(),
             teams: state.teams.iter().cloned().collect(),
             generation: state.generation,
+            wants_hosts,
         });
         // With the lock, so that older needs never follow newer ones.
         report(needs);

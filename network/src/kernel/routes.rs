@@ -49,9 +49,9 @@ impl Route {
         (self.table == LOCAL || self.protocol == PROTOCOL).then_some(self.to)
     }
 
-    /// Whether it reserves the range that begins at this address for the containers of an agent.
-    pub(crate) fn reserves(&self, first: Ipv4Addr) -> bool {
-        self.protocol == PROTOCOL && self.to.network() == first
+    /// The range that it reserves for the containers of an agent.
+    pub(crate) fn reserved(&self) -> Option<Subnet> {
+        (self.protocol == PROTOCOL && !self.is_for_vips()).then_some(self.to)
     }
 }
 
@@ -160,6 +160,16 @@ fn change_vip_route(
         }
     })?;
     Ok(())
+}
+
+/// Removes the routes of all agents, except those that go with a container's interface.
+pub(crate) fn remove_all(socket: &Netlink) -> Result<(), Errno> {
+    for range in all(socket)?.iter().filter_map(Route::reserved) {
+        // Without IPv6 this route doesn't exist.
+        let _ = release(socket, range, true);
+        release(socket, range, false)?;
+    }
+    remove_vip_routes(socket)
 }
 
 /// Releases a range.

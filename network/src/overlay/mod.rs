@@ -6,7 +6,7 @@ mod ipam;
 mod switch;
 mod vxlan;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -188,7 +188,7 @@ impl Overlay {
             return Ok(BTreeMap::new());
         }
         if self.config.address.is_none() {
-            let why = "overlay networks need IPv4; start the agent with --advertise_ip and an IPv4 address";
+            let why = "overlay networks need IPv4; give this host an IPv4 address, and name it in --ip";
             return Err(Error::Unavailable(why.to_owned()));
         }
         let mut changes = self.changes.subscribe();
@@ -224,14 +224,16 @@ impl Overlay {
 
     /// Lets only the agents in the same networks send VXLAN packets to this one. Blocks.
     fn restrict_vxlan(&self) -> Result<(), Error> {
-        let networks = self.networks();
         // Without networks, other programs may use the port.
-        if networks.is_empty() {
+        if self.networks().is_empty() {
             return Ok(());
         }
-        self.bridge.restrict_vxlan(
-            networks.iter().flat_map(|network| &network.peers).map(|peer| *peer.ip()).collect(),
-        )
+        self.bridge.restrict_vxlan(self.peers())
+    }
+
+    /// The other agents in this one's networks.
+    pub(crate) fn peers(&self) -> BTreeSet<Ipv4Addr> {
+        self.networks().iter().flat_map(|network| &network.peers).map(|peer| *peer.ip()).collect()
     }
 
     /// The networks that have devices on this host.

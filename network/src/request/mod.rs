@@ -20,6 +20,8 @@ pub struct Request<'a> {
     pub parent: Option<ContainerId>,
     /// Its networks and port mappings.
     pub info: Option<&'a v1::ContainerInfo>,
+    /// The labels of its task or executor, which may restrict its ports.
+    pub labels: Option<&'a v1::Labels>,
     /// Its resources, which must contain the mapped ports of the host.
     pub resources: &'a Resources,
     /// The path of its workload.

@@ -20,10 +20,11 @@ pub enum Error {
     OnlyV1 { root: PathBuf },
     /// A requested controller doesn't exist on this host.
     #[error(
-        "the cgroup controller {name} is not available {place}; leave it out of --isolation or {remedy}",
+        "the cgroup controller {name} is not available {place}; {remedy}add cgroup_enable={name} to the kernel's \
+         command line (on Raspberry Pi OS in /boot/firmware/cmdline.txt) and reboot, or leave it out of --isolation",
         name = controller.as_str(),
         place = if *hybrid { "among the mounted v1 hierarchies" } else { "in cgroup.controllers of the v2 root" },
-        remedy = if *hybrid { "mount it" } else { "make it available to v2 (boot with cgroup_no_v1=all)" }
+        remedy = if *hybrid { "mount it, " } else { "" }
     )]
     Missing {
         controller: Controller,

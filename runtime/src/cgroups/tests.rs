@@ -427,6 +427,6 @@ fn a_controller_that_the_host_lacks_is_reported() {
     let error = Cgroups::create(&layout, &root.name, &id, &Limits::default(), &Isolation::default(), &[])
         .unwrap_err();
     assert!(matches!(error, Error::Missing { controller: Controller::Cpu, .. }), "{error}");
-    assert!(error.to_string().contains("cgroup_no_v1=all"), "{error}");
+    assert!(error.to_string().contains("cgroup_enable=cpu"), "{error}");
     assert_eq!(root.left(), Vec::<PathBuf>::new());
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use cluster::{ClusterError, ClusterView, Membership};
+use cluster::{ClusterError, ClusterView, Membership, ServerAddress};
 use command_line::flags::Flags;
 use command_line::invocation::{CommandError, failed};
 use coordination::{Leader, LeaderDetector};
@@ -59,11 +59,21 @@ pub fn agent_config(
     values.set(flags.advertise_ip.name(), membership.address.to_string());
     values.set(flags.tls.server.client.ssl_dir.name(), membership.layout.tls().display().to_string());
     close_agent(values, membership)?;
+    for (flag, default) in
+        [(flags.host_check.name(), "true"), (flags.internal_port_clients.name(), "cluster")]
+    {
+        if values.given(flag).is_none_or(str::is_empty) {
+            values.set(flag, default);
+        }
+    }
     let mut config = agent::Config::from_flags(values)?;
+    config.networks.servers.set(cluster_services(&view.borrow()));
+    tokio::spawn(follow_servers(config.networks.servers.clone(), view.clone(), membership.external.clone()));
     config.has_host_id = true;
     // An agent outside the servers' network can't reach their DNS service, and keeps its host's resolvers.
     if flags.dns.text().is_none() && membership.external.is_empty() {
         let master = master.leader();
+        config.networks.splits_dns = true;
         config.networks.dns.set(dns_servers(&view.borrow(), master.borrow().as_ref()));
         tokio::spawn(follow_dns(config.networks.dns.clone(), view, master));
     }
@@ -86,8 +96,44 @@ fn close_agent(values: &mut FlagValues, membership: &Membership) -> Result<(), C
     Ok(())
 }
 
+fn cluster_services(view: &ClusterView) -> Vec<SocketAddr> {
+    view.addresses().into_iter().map(|server| SocketAddr::new(server, view.settings.ports.cluster)).collect()
+}
+
+/// Servers behind NAT connect to this host from their `external` addresses.
+async fn follow_servers(
+    servers: network::ServerList,
+    mut view: watch::Receiver<ClusterView>,
+    external: Vec<ServerAddress>,
+) {
+    loop {
+        let port = view.borrow_and_update().settings.ports.cluster;
+        let mut all = Vec::new();
+        for server in &external {
+            let found = tokio::net::lookup_host((server.host.clone(), server.port.unwrap_or(port))).await;
+            all.extend(found.into_iter().flatten());
+        }
+        all.extend(cluster_services(&view.borrow()));
+        servers.set(all);
+        if view.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Follows the addresses of the cluster's servers.
+pub fn server_addresses(mut view: watch::Receiver<ClusterView>) -> watch::Receiver<Vec<IpAddr>> {
+    let (sender, receiver) = watch::channel(view.borrow().addresses());
+    tokio::spawn(async move {
+        while view.changed().await.is_ok() {
+            sender.send_replace(view.borrow().addresses());
+        }
+    });
+    receiver
+}
+
 async fn follow_dns(
-    dns: network::DnsServers,
+    dns: network::ServerList,
     mut view: watch::Receiver<ClusterView>,
     mut master: watch::Receiver<Option<Leader>>,
 ) {

@@ -32,6 +32,8 @@ pub struct Config {
     pub listener: Option<SocketAddr>,
     /// Whether only agents and clients with private addresses get answers.
     pub is_internal: bool,
+    /// The hosts of `tepui server`, whose DNS servers must not forward to each other.
+    pub peers: Option<tokio::sync::watch::Receiver<Vec<std::net::IpAddr>>>,
     /// Settings of the HTTP API; none if it is off.
     pub http: Option<HttpSettings>,
     /// Whether the HTTP API offers the list of all names.
@@ -80,6 +82,7 @@ impl Config {
             client,
             listener: dns.then_some(listener),
             is_internal: false,
+            peers: None,
             http: http.then(|| http_settings(flags)).transpose()?,
             enumerates: flags.enumeration_on.get()?,
             rules: Rules {

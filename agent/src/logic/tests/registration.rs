@@ -157,7 +157,7 @@ fn agent_kills_its_tasks_before_unregistering() {
         send late TASK_DROPPED SOURCE_AGENT REASON_EXECUTOR_TERMINATED 'The agent is shutting down: the operator asked for it'
         write update t TASK_LOST
         destroy t
-        send t TASK_LOST SOURCE_AGENT REASON_AGENT_REMOVED 'The agent is leaving the cluster'
+        send t TASK_LOST SOURCE_AGENT REASON_AGENT_REMOVED 'Agent a1 removed: the agent unregistered'
         write acknowledged t
         write done t
         send unregister

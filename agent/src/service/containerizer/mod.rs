@@ -126,6 +126,10 @@ impl RuntimeContainerizer {
         })
     }
 
+    pub(crate) fn runtime(&self) -> Arc<Runtime> {
+        self.steps.runtime.clone()
+    }
+
     pub(crate) fn provisioner(&self) -> Arc<Provisioner> {
         self.steps.provisioner.clone()
     }
@@ -222,9 +226,10 @@ impl Containerizer for RuntimeContainerizer {
         let steps = self.steps.clone();
         let found = spawn_blocking(move || {
             let found = steps.runtime.recover().into_iter().filter_map(|container| {
-                // A network's own container belongs to no task.
+                // The containers of networks and of the host check belong to no task.
                 let id = ContainerId::new(container.id.as_str());
-                (!is_overlay_container(&id)).then(|| Some((id, state_of(&container.state)?)))?
+                (!is_overlay_container(&id) && id.as_str() != super::isolate::TRIAL_ID)
+                    .then(|| Some((id, state_of(&container.state)?)))?
             });
             let found: BTreeMap<_, _> = found.collect();
             steps.undo_unfinished(|container| found.contains_key(container));

@@ -48,6 +48,7 @@ pub(super) fn request<'a>(config: &Config, start: &'a Start) -> Request<'a> {
         container: start.container(),
         parent: start.launch.parent().map(|parent| parent.container().clone()),
         info: start.task.container.as_ref(),
+        labels: start.task.labels.as_ref(),
         resources: &start.launch.resources,
         path: &start.confinement.path,
         restrictions,

@@ -1,13 +1,14 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
+use model::endpoints::{INTERNAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
 use scheduling::container::{DockerSettings, container_info};
 use sdk::launch::labels;
 use wire::v1;
 use wire::v1::network_info::{IpAddress, PortMapping, Protocol};
 
-use super::environment::Port;
-use crate::logic::Launch;
-use crate::logic::spec::{BRIDGE_NAME, ContainerType, IP_ADDRESS, Network, NetworkMode};
+use super::environment::{Port, ports};
+use crate::logic::spec::{BRIDGE_NAME, ContainerType, IP_ADDRESS, Network, NetworkMode, exposes};
+use crate::logic::{Launch, PortRequest};
 
 /// The container without image and the SDK's options; `None` for an app without one.
 pub(super) fn container(
@@ -29,6 +30,26 @@ pub(super) fn container(
     let pull = container.docker.as_ref().is_some_and(|docker| docker.force_pull_image);
     let volumes = container.volumes.iter().filter_map(|volume| volume.to_wire(pull)).collect();
     Some(container_info(docker, volumes, networks(launch, container.r#type, ports)))
+}
+
+/// The labels that tell the agent which mapped ports are for ingress or VIPs: those without a `hostPort` are internal,
+/// and those with `hostPort` 0 are unpublished.
+pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
+    let spec = &launch.spec;
+    let mut internal = Vec::new();
+    let mut unpublished = Vec::new();
+    for (index, (port, request)) in ports(launch).iter().zip(spec.host_ports()).enumerate() {
+        if !port.on_host || spec.is_on_host_network() {
+            continue;
+        }
+        if port.is_hidden {
+            internal.push(port.number.to_string());
+        } else if request == PortRequest::Any && exposes(&spec.labels, port.labels, index) {
+            unpublished.push(port.number.to_string());
+        }
+    }
+    let all = [(INTERNAL_PORTS_LABEL, internal), (UNPUBLISHED_PORTS_LABEL, unpublished)].into_iter();
+    all.filter(|(_, ports)| !ports.is_empty()).map(|(key, ports)| (key.to_owned(), ports.join(","))).collect()
 }
 
 /// The mappings of a port: one for each protocol. Endpoints of pods may also name protocols that use TCP, such as

@@ -16,7 +16,7 @@ pub(super) struct Port<'a> {
     pub requested: u16,
     pub on_host: bool,
     /// The app requested no host port. It has one for VIPs and the gateway, which its tasks don't see.
-    is_hidden: bool,
+    pub is_hidden: bool,
     pub name: Option<&'a String>,
     pub protocols: Vec<&'a str>,
     pub labels: &'a BTreeMap<String, String>,

@@ -44,12 +44,14 @@ pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
         network_infos,
         ..v1::ContainerInfo::default()
     });
+    let mut own_labels = spec.labels.clone();
+    own_labels.extend(super::container::port_labels(launch));
     let executor = v1::ExecutorInfo {
         r#type: Some(v1::executor_info::Type::Default.into()),
         executor_id: v1::ExecutorId { value: id.executor_id() },
         container,
         resources: resources.to_wire(),
-        labels: labels(&spec.labels),
+        labels: labels(&own_labels),
         ..v1::ExecutorInfo::default()
     };
     LaunchInfo { executor: Some(executor), tasks }

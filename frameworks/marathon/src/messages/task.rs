@@ -8,7 +8,7 @@ use wire::v1;
 use wire::v1::discovery_info::Visibility;
 use wire::v1::health_check::{HttpCheckInfo, TcpCheckInfo, Type as CheckType};
 
-use super::container::container;
+use super::container::{container, port_labels};
 use super::environment::{Port, ports, variables};
 use crate::logic::Launch;
 use crate::logic::spec::{Fetch, HealthCheck, HealthProtocol, IpProtocol, Parameter};
@@ -60,6 +60,7 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
     let volumes = launch.spec.container.iter().flat_map(|container| &container.volumes);
     labels.extend(volumes.filter_map(|volume| Some(volume.file_mode?.label(&volume.container_path))));
     labels.extend(launch.volume_label.clone());
+    labels.extend(port_labels(launch));
     // Nothing would ever open a gate that the definition sets.
     labels.retain(|(key, _)| key != READINESS_GATE);
     if launch.instance.has_readiness_gate(&launch.spec) {

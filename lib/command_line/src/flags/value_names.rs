@@ -56,7 +56,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         | "resolvers" | "zk_hosts" => "ADDRESSES",
         "listener" | "gateway" | "address" => "IP",
         "subnet" | "virtual_addresses" => "CIDR",
-        "container_network_ranges" | "trusted_proxies" => "CIDR,…",
+        "container_network_ranges" | "internal_port_clients" | "trusted_proxies" => "CIDR,…",
         "range" | "user_namespace_ids" => "RANGE",
         "zk" | "acme_directory" | "oidc_issuer" => "URL",
         "rate_limit" => "COUNT/DURATION",

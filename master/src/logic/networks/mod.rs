@@ -7,6 +7,7 @@
 
 mod addresses;
 mod adoption;
+mod cluster_hosts;
 pub(super) mod isolation;
 pub(super) mod settings;
 mod table;
@@ -48,6 +49,7 @@ pub struct NetworkState {
     /// The reported needs of registered agents.
     pub needs: CowMap<AgentId, AgentNeeds>,
     pub(super) isolation: isolation::Isolation,
+    pub(super) hosts: cluster_hosts::ClusterHosts,
     queue: NetworkQueue,
 }
 

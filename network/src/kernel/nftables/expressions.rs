@@ -1,9 +1,9 @@
 //! The expressions of a rule: its conditions, and what it does with packets.
-use std::net::Ipv6Addr;
+use std::net::{Ipv6Addr, SocketAddrV4};
 
 use model::networks::Subnet;
 
-use super::{IPV4, IPV6, Verdict};
+use super::{Field, IPV4, IPV6, Verdict};
 use crate::kernel::links::DEVICES;
 use crate::kernel::netlink::Attributes;
 use crate::ports::Protocol;
@@ -35,6 +35,49 @@ impl Expressions<'_, '_> {
     /// Matches if the value in register 1 is an element of a set.
     fn lookup(&mut self, set: &str) -> &mut Self {
         self.push("lookup", |to| _ = to.text(1, set).big(2, 1))
+    }
+
+    /// Matches packets with a field in an inclusive range, or outside of it. A range of interface names is a prefix.
+    pub(crate) fn has(&mut self, field: Field, range: (u128, u128), is_negated: bool) -> &mut Self {
+        match field {
+            Field::Family => self.meta(15, 1),
+            Field::Protocol => self.meta(16, 1),
+            Field::Source4 => self.family(IPV4).payload(1, 12, 4, 1),
+            Field::Destination4 => self.family(IPV4).payload(1, 16, 4, 1),
+            Field::Source6 => self.family(IPV6).payload(1, 8, 16, 1),
+            Field::Destination6 => self.family(IPV6).payload(1, 24, 16, 1),
+            Field::Port => self.payload(2, 2, 2, 1),
+            Field::Interface => self.meta(6, 1),
+            Field::OutputInterface => self.meta(7, 1),
+        };
+        let first = field.bytes(range.0);
+        let last = field.bytes(range.1);
+        if first == last || matches!(field, Field::Interface | Field::OutputInterface) {
+            let common = first.iter().zip(&last).take_while(|(one, other)| one == other).count();
+            return self.compare(is_negated, &first[..common.max(1)]);
+        }
+        self.push("range", |to| {
+            to.big(1, 1).big(2, is_negated.into());
+            to.nest(3, |data| _ = data.bytes(1, &first)).nest(4, |data| _ = data.bytes(1, &last));
+        })
+    }
+
+    /// Matches packets to a /16 network. Only for IPv4 packets.
+    pub(crate) fn sent_to_prefix(&mut self, prefix: &[u8; 2]) -> &mut Self {
+        self.sent_to_range(Subnet::around([prefix[0], prefix[1], 0, 0].into(), 16))
+    }
+
+    /// Matches packets whose protocol and port are in a set.
+    pub(crate) fn sent_to_any_port(&mut self, set: &str) -> &mut Self {
+        self.meta(16, 1).payload(2, 2, 2, 9).lookup(set)
+    }
+
+    /// Redirects IPv4 packets (DNAT).
+    pub(crate) fn translate_to(&mut self, receiver: SocketAddrV4) {
+        for (register, value) in [(1, &receiver.ip().octets()[..]), (2, &receiver.port().to_be_bytes()[..])] {
+            self.push("immediate", |to| _ = to.big(1, register).nest(2, |data| _ = data.bytes(1, value)));
+        }
+        self.push("nat", |to| _ = to.big(1, 1).big(2, IPV4.into()).big(3, 1).big(5, 2));
     }
 
     /// Matches packets from a container.

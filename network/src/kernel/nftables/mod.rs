@@ -9,8 +9,10 @@ use super::netlink::{APPEND, Attributes, Batch, CREATE, Netlink, attributes, fin
 use crate::ports::{Protocol, Service};
 
 mod expressions;
+mod field;
 
 use expressions::Expressions;
+pub(crate) use field::Field;
 
 const SUBSYSTEM: u16 = 10 << 8;
 const NEW_TABLE: u16 = 0;
@@ -135,13 +137,36 @@ pub(crate) type Element = (Vec<u8>, Vec<u8>);
 
 /// The elements of a set. Empty if the set doesn't exist.
 pub(crate) fn elements(filter: &Netlink, family: u8, table: &str, set: &str) -> Result<Vec<Element>, Errno> {
+    read_set(filter, family, table, set, read_element)
+}
+
+/// The keys of a set, each with whether it ends an interval.
+pub(crate) fn keys(
+    filter: &Netlink,
+    family: u8,
+    table: &str,
+    set: &str,
+) -> Result<Vec<(Vec<u8>, bool)>, Errno> {
+    read_set(filter, family, table, set, |element| {
+        let is_end = find(element, 3).and_then(|flags| flags.last()).is_some_and(|flags| flags & 1 != 0);
+        Some((read_element(element)?.0, is_end))
+    })
+}
+
+fn read_set<T: Clone>(
+    filter: &Netlink,
+    family: u8,
+    table: &str,
+    set: &str,
+    read: fn(&[u8]) -> Option<T>,
+) -> Result<Vec<T>, Errno> {
     let found = filter.dump(
         SUBSYSTEM | GET_ELEMENT,
         &[family, 0, 0, 0],
         |to| _ = to.text(1, table).text(2, set),
         |message| {
             let list = find(message.get(4..)?, 3)?;
-            Some(attributes(list).filter_map(|(_, element)| read_element(element)).collect::<Vec<_>>())
+            Some(attributes(list).filter_map(|(_, element)| read(element)).collect::<Vec<_>>())
         },
     );
     match found {
@@ -222,12 +247,6 @@ impl<'a> Transaction<'a> {
         });
     }
 
-    /// Sets the chain's policy to drop.
-    #[cfg(test)]
-    pub(crate) fn drop_by_default(&mut self, chain: &str) {
-        self.message(NEW_CHAIN, CREATE, |to| _ = to.text(3, chain).big(5, 0));
-    }
-
     /// Removes the rules of a chain.
     pub(crate) fn flush(&mut self, chain: &str) {
         self.message(DELETE_RULE, 0, |rules| _ = rules.text(2, chain));
@@ -241,6 +260,23 @@ impl<'a> Transaction<'a> {
     /// Inserts a rule at the start of a chain.
     pub(crate) fn first_rule(&mut self, chain: &str, body: impl FnOnce(&mut Expressions<'_, '_>)) {
         self.place_rule(chain, CREATE, body);
+    }
+
+    /// Inserts a rule before the one with the handle `next`, or else at the end of the chain.
+    pub(crate) fn rule_before(
+        &mut self,
+        chain: &str,
+        next: Option<u64>,
+        body: impl FnOnce(&mut Expressions<'_, '_>),
+    ) {
+        let Some(next) = next else { return self.rule(chain, body) };
+        self.message(NEW_RULE, CREATE, |rule| {
+            rule.text(2, chain).bytes(6, &next.to_be_bytes()).nest(4, |list| body(&mut Expressions(list)));
+        });
+    }
+
+    pub(crate) fn delete_rule(&mut self, chain: &str, handle: u64) {
+        self.message(DELETE_RULE, 0, |rule| _ = rule.text(2, chain).bytes(3, &handle.to_be_bytes()));
     }
 
     fn place_rule(&mut self, chain: &str, flags: u16, body: impl FnOnce(&mut Expressions<'_, '_>)) {

@@ -191,6 +191,7 @@ impl<'a> Components<'a> {
         own.state_file.set(self.handle.layout().gateway().join("dns.state").display());
         let mut config = dns::Config::from_flags(&own, self.handle.client().clone())?;
         config.is_internal = true;
+        config.peers = Some(join::server_addresses(self.handle.view()));
         Ok(DnsPart { config, master: Some(self.handle.detector()) })
     }
 

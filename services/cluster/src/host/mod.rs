@@ -39,6 +39,12 @@ const CHECK_IN_TIMEOUT: Duration = Duration::from_secs(8);
 /// Chooses the address of this host: `--ip`, else that of the route to a server, that of the default route, or the
 /// only one.
 fn choose_address(given: Option<IpAddr>, servers: &[IpAddr]) -> Result<IpAddr, ClusterError> {
+    // A cluster that already runs on IPv6 can still grow and be restored.
+    let is_ipv6 = |ip: &IpAddr| ip.to_canonical().is_ipv6() && !ip.is_loopback();
+    let is_new = servers.iter().all(|server| server.is_ipv4() && !server.is_loopback());
+    if is_new && given.is_none_or(|ip| ip.is_unspecified() || is_ipv6(&ip)) && own_addresses().is_empty() {
+        return Err(ClusterError::NoIpv4);
+    }
     if let Some(address) = given.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_unspecified()) {
         return if is_local(address) { Ok(address) } else { Err(ClusterError::ForeignAddress(address)) };
     }

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Name;
+use model::problems::{Problem, Subject};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use super::host_resolvers::HostResolvers;
 use super::query_server::{read, write};
 use crate::config::Resolvers;
 use crate::logic::failure;
@@ -23,8 +25,7 @@ const NEXT_SERVER_DELAY: Duration = Duration::from_secs(1);
 const MAX_QUERIES: usize = 4096;
 /// Longest DNS message.
 const MAX_MESSAGE: usize = 65_535;
-/// Lists this host's own DNS servers. It is read again after [`RESOLV_CONF_TTL`].
-const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// Time after which the host's resolvers are read again.
 const RESOLV_CONF_TTL: Duration = Duration::from_secs(5);
 
 /// Forwards queries to the servers of their domain.
@@ -32,6 +33,8 @@ pub(super) struct Forwarder {
     resolvers: Resolvers,
     /// Address of this server itself.
     own: SocketAddr,
+    /// As in [`crate::Config`].
+    pub(super) peers: Option<watch::Receiver<Vec<IpAddr>>>,
     sets_truncated: bool,
     of_host: Mutex<(Option<Instant>, Arc<[SocketAddr]>)>,
     queries: Arc<Semaphore>,
@@ -47,7 +50,14 @@ impl Forwarder {
             }
         }
         let queries = Arc::new(Semaphore::new(MAX_QUERIES));
-        Forwarder { resolvers, own, sets_truncated, of_host: Mutex::new((None, [].into())), queries }
+        Forwarder {
+            resolvers,
+            own,
+            peers: None,
+            sets_truncated,
+            of_host: Mutex::new((None, [].into())),
+            queries,
+        }
     }
 
     /// Reserves room for one more query; none if too many are waiting.
@@ -77,11 +87,33 @@ impl Forwarder {
         }
         let mut known = self.of_host.lock().await;
         if known.0.is_none_or(|read_at| read_at.elapsed() >= RESOLV_CONF_TTL) {
-            let text = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
-            let servers = listed(&text).filter(|server| !is_self(self.own, *server)).collect();
+            let servers = self.host_resolvers().await.unwrap_or_default().into();
             *known = (Some(Instant::now()), servers);
         }
         known.1.clone()
+    }
+
+    async fn host_resolvers(&self) -> Option<Vec<SocketAddr>> {
+        let peers = self.peers.as_ref().map(|peers| peers.borrow().clone()).unwrap_or_default();
+        let is_of_cluster = |server: &SocketAddr| {
+            is_self(self.own, *server) || server.port() == self.own.port() && peers.contains(&server.ip())
+        };
+        // The file of systemd-resolved omits servers on other ports, and those for single domains of a link.
+        HostResolvers::read().await.choose(is_of_cluster, self.peers.is_some())
+    }
+
+    /// Reports a host that has no resolver but the cluster; never returns.
+    pub(super) async fn report_problems(self: Arc<Self>) {
+        loop {
+            let has_none = self.resolvers.others.is_none() && self.host_resolvers().await.is_none();
+            let cause =
+                "names outside the cluster are refused, because the host's only name server is the cluster's";
+            let remedy = "give the server --resolvers, or add an upstream name server to /etc/resolv.conf";
+            let problem =
+                has_none.then(|| Problem::warning("no_resolvers", Subject::this_host(), cause, remedy));
+            serving::problems::set("resolvers", problem);
+            tokio::time::sleep(RESOLV_CONF_TTL).await;
+        }
     }
 }
 
@@ -90,16 +122,6 @@ fn is_self(own: SocketAddr, server: SocketAddr) -> bool {
     let is_own_address =
         own.ip() == server.ip() || (own.ip().is_unspecified() && serving::address::is_own(server.ip()));
     own.port() == server.port() && is_own_address
-}
-
-/// The servers in a `resolv.conf`.
-fn listed(text: &str) -> impl Iterator<Item = SocketAddr> {
-    let server = |line: &str| {
-        let mut words = line.split_whitespace();
-        let address = (words.next() == Some("nameserver")).then(|| words.next())??;
-        crate::config::dns_server(address)
-    };
-    text.lines().filter_map(server)
 }
 
 /// The first response that is neither SERVFAIL nor REFUSED, or else any response.
@@ -258,13 +280,6 @@ mod tests {
             let answer = forward(vec![("consul.", vec![own])], vec![other], name).await;
             assert_eq!(answer.metadata.response_code, code, "{name}");
         }
-    }
-
-    #[test]
-    fn host_resolvers_are_parsed() {
-        let text = "# nameserver 10.0.0.9\nsearch a.example\n nameserver\t10.0.0.1 \r\nnameserver fd00::1\nnameserver\noptions x";
-        let servers: Vec<String> = listed(text).map(|server| server.to_string()).collect();
-        assert_eq!(servers, ["10.0.0.1:53", "[fd00::1]:53"]);
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod datagrams;
 mod event_loop;
 mod forwarder;
 mod host_names;
+mod host_resolvers;
 mod query_server;
 mod sockets;
 
@@ -102,11 +103,18 @@ impl NameServer {
             tracing::info!(address = %sockets.address, domain = config.rules.domain, "answering queries");
             let truncates = config.authority.sets_truncated;
             let forwarded = config.resolvers.zones.iter().map(|(domain, _)| domain);
-            let responder = Responder::new(config.authority.clone()).with_forwarded(forwarded);
+            let mut responder = Responder::new(config.authority.clone()).with_forwarded(forwarded.clone());
+            let mut forwarder = Forwarder::new(config.resolvers.clone(), sockets.address, truncates);
+            forwarder.peers.clone_from(&config.peers);
+            let forwarder = Arc::new(forwarder);
+            if config.peers.is_some() {
+                responder.list_zones(forwarded, config.resolvers.others.is_some());
+                parts.spawn(forwarder.clone().report_problems());
+            }
             let query_server = QueryServer {
                 is_internal: config.is_internal,
                 responder: Arc::new(responder),
-                forwarder: Arc::new(Forwarder::new(config.resolvers.clone(), sockets.address, truncates)),
+                forwarder,
                 directory,
                 counters: counters.clone(),
             };

@@ -94,6 +94,7 @@ impl Isolation {
 
 /// Handles the service's report of masters, ZooKeeper servers and gateways.
 pub(in crate::logic) fn on_servers(state: &mut State, mut servers: ClusterServers) {
+    state.networks.hosts.set_own(servers.own.clone());
     // A master that is down for a moment still has its host.
     servers.hosts.extend(state.networks.isolation.servers.take().into_iter().flat_map(|before| before.hosts));
     state.networks.isolation.servers = Some(servers);
@@ -102,6 +103,7 @@ pub(in crate::logic) fn on_servers(state: &mut State, mut servers: ClusterServer
 
 /// Handles an agent that has registered or was removed. Its subscription on an earlier link no longer counts.
 pub(in crate::logic) fn on_agent_changed(state: &mut State, agent: &AgentId) {
+    state.networks.hosts.on_agent_changed(agent);
     if let Some(active) = &mut state.networks.isolation.active {
         active.subscribers.remove(agent);
         active.touched.insert(Source::Agent(agent.clone()));
@@ -109,6 +111,8 @@ pub(in crate::logic) fn on_agent_changed(state: &mut State, agent: &AgentId) {
 }
 
 pub(super) fn on_needs(state: &mut State, agent: &AgentId) {
+    let wants_hosts = sources::stated_needs(state, agent).is_some_and(|needs| needs.wants_hosts);
+    state.networks.hosts.on_needs(agent, wants_hosts);
     if state.networks.isolation.active.is_none() {
         return;
     }
@@ -135,6 +139,9 @@ pub(in crate::logic) fn on_timer(state: &mut State) {
 
 /// Follows the policies, and sends agents what is due.
 pub(in crate::logic) fn finish_step(state: &mut State) {
+    if !state.has_stepped_down() {
+        super::cluster_hosts::finish_step(state);
+    }
     let mut policies = state.policy.grants.policies.values();
     if state.has_stepped_down() || policies.all(|policy| policy.allow.contains(&Rule::ClusterAccess)) {
         state.networks.isolation.active = None;

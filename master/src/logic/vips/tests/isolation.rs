@@ -30,6 +30,7 @@ impl Cluster {
     /// An agent states its teams, and the last byte of a second address.
     fn subscribe(&mut self, link: u64, teams: &[&str], second: u8) {
         let isolation = link::IsolationNeeds {
+            wants_hosts: false,
             addresses: [[10, 9, 0, u8::try_from(link % 100).unwrap()], [10, 8, 0, second]]
                 .map(u32::from_be_bytes)
                 .into(),

@@ -10,9 +10,10 @@ use hickory_proto::ProtoError;
 use hickory_proto::op::{
     Edns, Header, Message, MessageType, OpCode, Query, ResponseCode, emit_message_parts,
 };
-use hickory_proto::rr::rdata::{A, AAAA, NS, SOA, SRV};
+use hickory_proto::rr::rdata::{A, AAAA, NS, PTR, SOA, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinEncoder;
+use model::endpoints::DNS_ZONES_NAME;
 use model::random::SeededRng;
 
 use super::dcos_names;
@@ -70,11 +71,13 @@ pub struct Responder {
     authority: Authority,
     /// Zones below `thisdcos.directory`; none if others answer for them.
     dcos_zones: Vec<Name>,
+    /// The answer for [`DNS_ZONES_NAME`].
+    listed_zones: Vec<Name>,
 }
 
 impl Responder {
     pub fn new(authority: Authority) -> Responder {
-        Responder { authority, dcos_zones: dcos_names::zones().collect() }
+        Responder { authority, dcos_zones: dcos_names::zones().collect(), listed_zones: Vec::new() }
     }
 
     /// Leaves names of DC/OS to other servers if the operator has chosen some for these domains.
@@ -87,6 +90,18 @@ impl Responder {
             self.dcos_zones.clear();
         }
         self
+    }
+
+    /// Tells agents which queries to send: those for its own zones and the `forwarded` ones, or all.
+    pub fn list_zones<'a>(&mut self, forwarded: impl Iterator<Item = &'a Name>, wants_all: bool) {
+        let own = [self.authority.domain.clone()].into_iter().chain(dcos_names::zones());
+        self.listed_zones = own.chain(forwarded.cloned()).chain(wants_all.then(Name::root)).collect();
+    }
+
+    fn asks_for_zones(&self, query: &Query) -> bool {
+        query.query_type() == RecordType::PTR
+            && !self.listed_zones.is_empty()
+            && query.name().to_ascii() == DNS_ZONES_NAME
     }
 
     /// Decides what to do with a packet. Responses by TCP may be longer.
@@ -138,6 +153,12 @@ impl Responder {
             _ if request.version() > 0 => ResponseCode::BADVERS,
             _ if request.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
             [query] if !matches!(query.query_class(), DNSClass::IN | DNSClass::ANY) => ResponseCode::Refused,
+            [query] if self.asks_for_zones(query) => {
+                let record =
+                    |zone: &Name| Record::from_rdata(query.name().clone(), 0, RData::PTR(PTR(zone.clone())));
+                response.answers.extend(self.listed_zones.iter().map(record));
+                ResponseCode::NoError
+            }
             [query] => match self.zone_of(query.name()) {
                 None => return Outcome::Forward(query.name().clone()),
                 // Before a master has sent its state, it is unknown which names don't exist.

@@ -1,0 +1,180 @@
+//! The host check: runs a container with a limit, mounts an image and tries the network, all without a registry.
+//!
+//! It runs in the background from the agent's start. What fails is tried again, so a problem clears once it is fixed.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use atomic_file::{AtomicFile, Durability};
+use model::error_chain;
+use model::problems::{Problem, Subject};
+use network::{NetworkCheck, NetworkManager};
+use runtime::{ContainerId, ContainerSpec, Controller, LaunchError, Runtime, Stdin};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+use super::port::Background;
+use super::{Paths, isolate};
+use crate::config::Config;
+
+/// The result of the last check, in the runtime directory.
+const RESULT_FILE: &str = "host_check.json";
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const MEMORY_LIMIT: u64 = 64 << 20;
+/// The test container exits by itself if the agent is killed.
+const MAX_LIFETIME: Duration = Duration::from_secs(60);
+/// Mesos: the default ports of an agent.
+const TASK_PORTS: (u16, u16) = (31_000, 32_000);
+
+/// The problems that the agent of a runtime directory has found; none until a check has finished after `since`.
+pub fn host_check_result(runtime_dir: &Path, since: SystemTime) -> Option<Vec<Problem>> {
+    let path = runtime_dir.join(RESULT_FILE);
+    path.metadata().ok()?.modified().ok().filter(|written| *written >= since)?;
+    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+}
+
+/// Why the agent takes no new tasks.
+type Refusal = Option<String>;
+
+pub(super) struct HostCheck {
+    config: Config,
+    runtime: Arc<Runtime>,
+    network: Option<NetworkCheck>,
+    runs_containers: bool,
+    mounts_images: bool,
+}
+
+impl HostCheck {
+    /// None if nothing is to be checked. A host that lacks a feature always has to show that it can run a container.
+    pub(super) fn new(
+        config: &Config,
+        runtime: Arc<Runtime>,
+        network: Option<&NetworkManager>,
+    ) -> Option<HostCheck> {
+        if !config.checks_host && runtime.host().missing.is_empty() {
+            return None;
+        }
+        let network = network.filter(|_| config.checks_host);
+        let network = network.map(|network| NetworkCheck::new(network.clone(), task_ports(config)));
+        Some(HostCheck {
+            config: config.clone(),
+            runtime,
+            network,
+            runs_containers: false,
+            mounts_images: false,
+        })
+    }
+
+    /// Starts the checks. Returns the reason to refuse tasks, which is that of `disk` or of a check.
+    pub(super) fn start(self, mut disk: watch::Receiver<Refusal>) -> (watch::Receiver<Refusal>, Background) {
+        let (combined, receiver) = watch::channel(disk.borrow().clone());
+        let (sender, mut own) = watch::channel(None);
+        let checks = self.repeat(sender, disk.clone());
+        let combine = async move {
+            loop {
+                tokio::select! {
+                    Ok(()) = disk.changed() => {}
+                    Ok(()) = own.changed() => {}
+                    else => return,
+                }
+                let found = disk.borrow().clone().or_else(|| own.borrow().clone());
+                combined.send_if_modified(|known| std::mem::replace(known, found) != *known);
+            }
+        };
+        let task = Background::spawn(async move {
+            tokio::join!(checks, combine);
+        });
+        (receiver, task)
+    }
+
+    fn repeat(
+        self,
+        refusal: watch::Sender<Refusal>,
+        disk: watch::Receiver<Refusal>,
+    ) -> impl Future<Output = ()> {
+        let mut check = Box::new(self);
+        async move {
+            loop {
+                let refusal = refusal.clone();
+                let has_space = disk.borrow().is_none();
+                let checked = spawn_blocking(move || {
+                    check.run(&refusal, has_space);
+                    check
+                });
+                let Ok(same) = checked.await else { return };
+                check = same;
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        }
+    }
+
+    /// A full disk has its own problem, and would fail the trials of containers. Blocks.
+    fn run(&mut self, refusal: &watch::Sender<Refusal>, has_space: bool) {
+        let mut fatal = None;
+        if has_space && !self.runs_containers {
+            fatal = self.try_container().err().map(|why| {
+                let cause = format!("a test container fails: {why}");
+                Problem::critical("containers_fail", Subject::this_host(), cause, "")
+            });
+            self.runs_containers = fatal.is_none();
+            refusal.send_replace(fatal.as_ref().map(Problem::details));
+        }
+        let mut problems = Vec::new();
+        if has_space && self.runs_containers && !self.mounts_images {
+            let paths = Paths::new(&self.config.work_dir);
+            let tried = isolate::try_image(&self.config, &self.runtime, &paths);
+            self.mounts_images = tried.is_ok();
+            problems.extend(tried.err().map(|why| {
+                let remedy = "run `modprobe overlay`, and keep --work_dir on ext4, xfs or btrfs";
+                let cause = format!("a test container with an image fails: {why}");
+                Problem::critical("images_fail", Subject::this_host(), cause, remedy)
+            }));
+        }
+        problems.extend(self.network.iter_mut().flat_map(NetworkCheck::run));
+        // The master lists an agent that refuses tasks.
+        serving::problems::set("host check", problems.clone());
+        problems.extend(fatal);
+        let path = self.config.runtime_dir.join(RESULT_FILE);
+        let content = serde_json::json!(problems).to_string();
+        if let Err(error) = AtomicFile::new(&path).durability(Durability::None).write(content.as_bytes()) {
+            tracing::debug!("can't write {}: {error}", path.display());
+        }
+    }
+
+    /// Starts the host's shell in a container, and reads its memory limit back from the kernel.
+    fn try_container(&self) -> Result<(), String> {
+        let id = ContainerId::new(isolate::TRIAL_ID).expect("the name is a plain word");
+        let mut spec = ContainerSpec::new(id.clone(), vec!["/bin/sh".to_owned()]);
+        spec.stdin = Stdin::Pipe;
+        spec.max_completion = Some(MAX_LIFETIME);
+        spec.isolation = self.config.isolation.clone();
+        let limit = spec.isolation.controllers.contains(&Controller::Memory).then_some(MEMORY_LIMIT);
+        spec.limits.memory_limit_bytes = limit;
+        let started = self.runtime.launch(&spec).and_then(|mut keeper| keeper.wait_started());
+        let applied = self.runtime.statistics(&id).ok().and_then(|read| read.memory_limit_bytes);
+        if let Err(error) = self.runtime.destroy(&id) {
+            tracing::warn!("can't clean up after the host check: {}", error_chain(&error));
+        }
+        match started {
+            // A host may have no shell.
+            Err(LaunchError::Failed { failure, .. }) if failure.stage == runtime::Stage::Exec => Ok(()),
+            Err(LaunchError::Failed { failure, .. }) => Err(failure.message),
+            Err(error) => Err(error_chain(&error)),
+            Ok(_) if limit.is_some() && applied != limit => {
+                Err("its memory limit was not applied; check the host's memory cgroup".to_owned())
+            }
+            Ok(_) => Ok(()),
+        }
+    }
+}
+
+/// The range from which tasks usually get their ports.
+fn task_ports(config: &Config) -> Option<(u16, u16)> {
+    let ports = crate::resources::complete(&config.resources, &config.work_dir).ports();
+    if ports.numbers().any(|port| port == u64::from(TASK_PORTS.0)) {
+        return Some(TASK_PORTS);
+    }
+    let (first, last) = *ports.pairs().iter().max_by_key(|(first, last)| last - first)?;
+    u16::try_from(first).ok().zip(u16::try_from(last).ok())
+}

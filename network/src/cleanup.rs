@@ -1,0 +1,43 @@
+//! Removes everything that agents have added to the host's network, for `tepui uninstall`.
+
+use rustix::io::Errno;
+
+use crate::bridge::forwarding;
+use crate::error::{Error, lacks_nftables};
+use crate::kernel::links::{self, DEVICES};
+use crate::kernel::netlink::{Netlink, route_socket};
+use crate::kernel::nftables::{self, BRIDGE, INET, IPV4};
+use crate::kernel::routes;
+use crate::{firewall, nat, port_filter};
+
+/// Removes the devices, routes, nftables tables and firewall rules of all agents on this host, and turns off the
+/// forwarding that they have turned on. Agents and containers must have stopped; network namespaces end with them.
+pub fn clean_host() -> Result<(), Error> {
+    let socket = route_socket()?;
+    let is_own = |name: &&String| {
+        name.strip_prefix(DEVICES)
+            .is_some_and(|rest| rest.len() == 8 && u32::from_str_radix(rest, 16).is_ok())
+    };
+    for device in forwarding::names().map_err(Error::of("list the network devices"))?.iter().filter(is_own) {
+        links::remove(&socket, device).map_err(Error::of("remove a network device"))?;
+    }
+    // Before the rules that keep the host from routing are removed.
+    forwarding::turn_off().map_err(Error::of("turn off forwarding"))?;
+    routes::remove_all(&socket).map_err(Error::of("remove a route"))?;
+    match remove_rules() {
+        Err(errno) if lacks_nftables(errno) => Ok(()),
+        removed => removed.map_err(Error::of("remove firewall rules")),
+    }
+}
+
+fn remove_rules() -> Result<(), Errno> {
+    let filter = Netlink::netfilter()?;
+    for family in [INET, IPV4, BRIDGE] {
+        for table in nftables::tables(&filter, family)? {
+            if table.starts_with(nat::TABLES) || table.starts_with(port_filter::TABLES) {
+                nftables::delete_table(&filter, family, &table)?;
+            }
+        }
+    }
+    firewall::remove_exceptions(&filter)
+}

@@ -1,0 +1,102 @@
+//! Chooses the name servers for a query on a host of `tepui server`: the cluster's for its zones, and the host's own
+//! for all other names.
+//!
+//! The servers list their zones, which include those of `--zone_resolvers`, and the root with `--resolvers`.
+use std::net::SocketAddr;
+
+use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{Name, RData, RecordType};
+use model::endpoints::DNS_ZONES_NAME;
+
+use super::relay::query_server;
+
+/// The zones that only the cluster's servers know.
+const OWN_ZONES: [&str; 3] = ["mesos.", "thisdcos.directory.", "thisdcos.global."];
+
+#[derive(Clone, Debug)]
+pub(super) struct Upstreams {
+    cluster: Vec<SocketAddr>,
+    host: Vec<SocketAddr>,
+    zones: Vec<Name>,
+    /// Whether a server of the cluster has answered the last poll.
+    is_cluster_up: bool,
+}
+
+impl Upstreams {
+    pub(super) fn new(cluster: Vec<SocketAddr>) -> Upstreams {
+        Upstreams { cluster, host: super::host_resolvers(), zones: with_root(), is_cluster_up: true }
+    }
+
+    /// Polls the cluster's servers, and reads the host's again. Blocks for seconds if servers are down.
+    pub(super) fn refresh(&mut self) {
+        self.host = super::host_resolvers();
+        let answered = self.cluster.iter().enumerate().find_map(|(index, server)| {
+            Some((index, Message::from_vec(&query_server(*server, &zones_query()).ok()?).ok()?))
+        });
+        self.is_cluster_up = answered.is_some();
+        let Some((index, response)) = answered else { return };
+        self.cluster.rotate_left(index);
+        let listed = response.answers.iter().filter_map(|record| match &record.data {
+            RData::PTR(zone) => Some(zone.0.clone()),
+            _ => None,
+        });
+        let listed: Vec<Name> = listed.collect();
+        // Servers of earlier versions list none, and may have `--resolvers`.
+        self.zones = if listed.is_empty() || response.metadata.truncation { with_root() } else { listed };
+    }
+
+    /// The servers for a query, in order.
+    pub(super) fn choose(&self, query: &Message) -> Vec<SocketAddr> {
+        let is_in = |zone: &Name| query.queries.iter().any(|query| zone.zone_of(query.name()));
+        if self.zones.iter().any(|zone| if zone.is_root() { self.is_cluster_up } else { is_in(zone) }) {
+            return self.cluster.clone();
+        }
+        let others = self.cluster.iter().filter(|server| self.is_cluster_up && !self.host.contains(server));
+        let mut all: Vec<SocketAddr> = self.host.iter().chain(others).copied().collect();
+        // The host may list a server of the cluster first.
+        all.sort_by_key(|server| self.cluster.contains(server));
+        all
+    }
+}
+
+fn with_root() -> Vec<Name> {
+    OWN_ZONES.iter().filter_map(|zone| Name::from_ascii(zone).ok()).chain([Name::root()]).collect()
+}
+
+/// A query that the cluster's servers answer even without a master.
+pub(crate) fn zones_query() -> Vec<u8> {
+    let mut message = Message::new(1, MessageType::Query, OpCode::Query);
+    message.add_query(Query::query(Name::from_ascii(DNS_ZONES_NAME).expect("a valid name"), RecordType::PTR));
+    message.to_vec().expect("a valid message")
+}
+
+/// SERVFAIL, after which a client tries its next search domain without waiting.
+pub(super) fn failure(query: Message) -> Option<Vec<u8>> {
+    let mut response = Message::response(query.metadata.id, query.metadata.op_code);
+    response.metadata.response_code = ResponseCode::ServFail;
+    response.queries = query.queries;
+    response.to_vec().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outside_names_need_no_server_of_the_cluster() {
+        let [server, resolver] = [1, 2].map(|last| SocketAddr::from(([192, 0, 2, last], 53)));
+        for (zones, is_cluster_up, name, expected) in [
+            (["mesos.", "consul."], true, "DB.Marathon.MESOS.", &[server][..]),
+            (["mesos.", "consul."], false, "db.consul.", &[server]),
+            (["mesos.", "consul."], true, "mesos.example.", &[resolver, server]),
+            (["mesos.", "."], true, "a.example.", &[server]),
+            (["mesos.", "."], false, "a.example.", &[resolver]),
+        ] {
+            let zones = zones.map(|zone| Name::from_ascii(zone).unwrap()).to_vec();
+            let upstreams = Upstreams { cluster: vec![server], host: vec![resolver], zones, is_cluster_up };
+            let mut query = Message::new(1, MessageType::Query, OpCode::Query);
+            query.add_query(Query::query(Name::from_ascii(name).unwrap(), RecordType::A));
+            assert_eq!(upstreams.choose(&query), expected, "{name}");
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Finds firewalls that block the cluster's traffic, and the commands that open them. The agent opens no port of its
+//! host to other hosts.
+
+use std::fmt;
+use std::net::Ipv4Addr;
+
+use rustix::net::netdevice::index_to_name;
+
+use super::chain::{Chain, Outcome, Program};
+use crate::kernel::links::{self, DEVICES};
+use crate::kernel::netlink::Netlink;
+use crate::kernel::nftables::{Field, Hook, IPV4, IPV6};
+use crate::ports::Protocol;
+
+/// Most clients that one remedy names. The next one names the others.
+const MAX_COMMANDS: usize = 5;
+
+/// A firewall that is in the way.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Obstacle {
+    pub cause: String,
+    command: String,
+    program: Program,
+}
+
+/// Ports of a host that other hosts have to reach.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NeededPorts {
+    pub protocol: Protocol,
+    pub first: u16,
+    pub last: u16,
+    /// None for any host.
+    pub client: Option<Ipv4Addr>,
+    /// What fails without them.
+    pub effect: &'static str,
+}
+
+impl Obstacle {
+    pub(crate) fn remedy(&self) -> String {
+        let persistence = match self.program {
+            Program::Ufw | Program::Firewalld => "",
+            Program::Iptables => ", and add the same to the saved rules",
+            Program::Nftables => ", and add the same to /etc/nftables.conf",
+        };
+        format!("run `{}`{persistence}", self.command)
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. To let them pass, run: {}", self.cause, self.command)
+    }
+}
+
+impl NeededPorts {
+    pub(crate) fn vxlan(port: u16, client: Option<Ipv4Addr>) -> NeededPorts {
+        let effect = "overlay traffic can't reach this host";
+        NeededPorts { protocol: Protocol::Udp, first: port, last: port, client, effect }
+    }
+
+    fn range(self, separator: char) -> String {
+        let NeededPorts { first, last, .. } = self;
+        if first == last { first.to_string() } else { format!("{first}{separator}{last}") }
+    }
+
+    /// The commands for another host, whose firewall is unknown.
+    pub(crate) fn any_command(self) -> String {
+        let [ufw, firewalld, nftables] = [Program::Ufw, Program::Firewalld, Program::Nftables]
+            .map(|program| self.command(program, "inet filter input"));
+        format!("`{ufw}`, `{firewalld}` or `{nftables}`")
+    }
+
+    fn command(self, program: Program, place: &str) -> String {
+        let protocol = self.protocol.as_str();
+        let ports = self.range(if matches!(program, Program::Ufw | Program::Iptables) { ':' } else { '-' });
+        let from = |word: &str| self.client.map(|client| format!("{word} {client} ")).unwrap_or_default();
+        match (program, self.client) {
+            (Program::Ufw, None) => format!("ufw allow {ports}/{protocol}"),
+            (Program::Ufw, Some(client)) => {
+                format!("ufw prepend allow from {client} to any port {ports} proto {protocol}")
+            }
+            (Program::Firewalld, None) => {
+                format!("firewall-cmd --permanent --add-port={ports}/{protocol}; firewall-cmd --reload")
+            }
+            (Program::Firewalld, Some(client)) => format!(
+                "firewall-cmd --permanent --add-rich-rule='rule priority=-1 family=ipv4 source address={client} port \
+                 port={ports} protocol={protocol} accept'; firewall-cmd --reload"
+            ),
+            (Program::Iptables, _) => {
+                format!("iptables -I INPUT {}-p {protocol} --dport {ports} -j ACCEPT", from("-s"))
+            }
+            (Program::Nftables, _) => {
+                format!("nft insert rule {place} {}{protocol} dport {ports} accept", from("ip saddr"))
+            }
+        }
+    }
+}
+
+/// Reading them takes privileges that an agent needs only for containers with networks.
+fn read_chains(hook: Hook) -> Vec<Chain> {
+    let chains = Netlink::netfilter().and_then(|filter| Chain::read_all(&filter, hook));
+    chains
+        .inspect_err(|errno| tracing::debug!("can't read the host's firewalls: {errno}"))
+        .unwrap_or_default()
+}
+
+fn describe(chain: &Chain) -> String {
+    match chain.program() {
+        Program::Ufw => "the firewall (ufw)".to_owned(),
+        Program::Firewalld => "the firewall (firewalld)".to_owned(),
+        Program::Iptables | Program::Nftables => format!("the firewall (chain '{}')", chain.place()),
+    }
+}
+
+/// The firewalls that block these ports at an address of this host. Each has one obstacle for all clients.
+pub(crate) fn blocked_ports(address: Option<Ipv4Addr>, needed: &[NeededPorts]) -> Vec<Obstacle> {
+    let Some(first) = needed.first() else { return Vec::new() };
+    let device = address.filter(|address| !address.is_loopback()).and_then(|address| {
+        let socket = Netlink::route().ok()?;
+        index_to_name(&socket, links::interface_of(&socket, address).ok()??).ok()
+    });
+    let packet = |ports: &NeededPorts| {
+        let mut packet: Vec<(Field, u128)> = vec![
+            (Field::Family, IPV4.into()),
+            (Field::Interface, Field::Interface.pad(device.as_deref().unwrap_or_default().as_bytes(), 0)),
+            (Field::Protocol, ports.protocol.number().into()),
+            (Field::Port, ports.first.into()),
+        ];
+        packet.extend(address.map(|address| (Field::Destination4, u128::from(address.to_bits()))));
+        packet.extend(ports.client.map(|client| (Field::Source4, u128::from(client.to_bits()))));
+        packet
+    };
+    let obstacle = |chain: &Chain| {
+        let blocked = needed.iter().filter(|ports| chain.best_outcome(&packet(ports)) != Outcome::Accepted);
+        let commands: Vec<String> =
+            blocked.take(MAX_COMMANDS).map(|ports| ports.command(chain.program(), &chain.place())).collect();
+        let cause = format!(
+            "{} drops packets of the cluster's hosts to port {}/{}, so {}",
+            describe(chain),
+            first.range('-'),
+            first.protocol.as_str(),
+            first.effect
+        );
+        (!commands.is_empty()).then(|| Obstacle {
+            cause,
+            command: commands.join("; "),
+            program: chain.program(),
+        })
+    };
+    read_chains(Hook::Input).iter().filter_map(obstacle).collect()
+}
+
+/// The firewalls that drop forwarded packets of containers, except those that the agent opens itself.
+pub(crate) fn blocked_forwarding() -> Vec<Obstacle> {
+    let device = Field::Interface.pad(links::device_name(Ipv4Addr::UNSPECIFIED).as_bytes(), 0);
+    let mut chains = read_chains(Hook::Forward);
+    chains.retain(|chain| {
+        let family = if chain.family == IPV6 { IPV6 } else { IPV4 };
+        let packet = [(Field::Family, u128::from(family)), (Field::Interface, device)];
+        !chain.is_of_iptables() && chain.likely_outcome(&packet) != Outcome::Accepted
+    });
+    let obstacle = |chain: &Chain| {
+        let place = chain.place();
+        let command = match chain.program() {
+            Program::Firewalld => {
+                format!(
+                    "firewall-cmd --permanent --zone=trusted --add-interface={DEVICES}+; firewall-cmd --reload"
+                )
+            }
+            _ => format!(
+                "nft insert rule {place} iifname '{DEVICES}*' accept; nft insert rule {place} oifname '{DEVICES}*' accept"
+            ),
+        };
+        let cause = format!("{} drops the packets of containers", describe(chain));
+        Obstacle { cause, command, program: chain.program() }
+    };
+    chains.iter().map(obstacle).collect()
+}
+
+/// Instructions for the operator about forwarding, and about the VXLAN port if there is one; one line each.
+pub(crate) fn advice(address: Option<Ipv4Addr>, vxlan_port: Option<u16>) -> Vec<String> {
+    let vxlan = blocked_ports(address, vxlan_port.map(|port| NeededPorts::vxlan(port, None)).as_slice());
+    blocked_forwarding().iter().chain(&vxlan).map(ToString::to_string).collect()
+}

@@ -1,0 +1,256 @@
+//! Reads the filter chains of other programs, and predicts what they do with a new connection.
+
+use std::collections::BTreeMap;
+
+use rustix::io::Errno;
+
+use super::rule::{Action, Condition, Rule};
+use crate::kernel::links::DEVICES;
+use crate::kernel::netlink::{Netlink, find, text};
+use crate::kernel::nftables::{self, Field, GET_CHAIN, GET_RULE, Hook, INET, IPV4, IPV6};
+
+/// The kernel's limit of nested jumps.
+const MAX_DEPTH: usize = 16;
+
+/// A base chain of another program.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Chain {
+    pub family: u8,
+    pub table: String,
+    pub name: String,
+    drops_by_default: bool,
+    /// Its rules and those of the chains that it jumps to, by chain.
+    rules: BTreeMap<String, Vec<Rule>>,
+}
+
+/// A rule with a final verdict, and with the conditions of the jumps that lead to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Decision {
+    pub conditions: Vec<Condition>,
+    /// Whether it has further conditions, which aren't understood.
+    pub is_partial: bool,
+    pub outcome: Outcome,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Accepted,
+    /// By a rule that names the port or the client.
+    Denied,
+    DeniedByDefault,
+}
+
+/// The program whose commands change a chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Program {
+    Ufw,
+    Firewalld,
+    Iptables,
+    Nftables,
+}
+
+/// The known fields of a packet.
+pub(super) type Packet<'a> = &'a [(Field, u128)];
+
+impl Chain {
+    pub(super) fn read_all(filter: &Netlink, hook: Hook) -> Result<Vec<Chain>, Errno> {
+        const DROP: &[u8] = &[0; 4];
+        let read = |message: &[u8]| {
+            let attributes = message.get(4..)?;
+            let is_filter = find(find(attributes, 4)?, 1)? == (hook as u32).to_be_bytes()
+                && text(find(attributes, 7)?) == "filter"
+                && [INET, IPV4, IPV6].contains(&message[0]);
+            let chain = Chain {
+                family: message[0],
+                table: text(find(attributes, 1)?),
+                name: text(find(attributes, 3)?),
+                drops_by_default: find(attributes, 5) == Some(DROP),
+                rules: BTreeMap::new(),
+            };
+            (is_filter && !chain.table.starts_with(DEVICES)).then_some(chain)
+        };
+        let mut chains = filter.dump(GET_CHAIN, &[0; 4], |_| (), read)?;
+        chains.iter_mut().try_for_each(|chain| chain.read_rules(filter))?;
+        Ok(chains)
+    }
+
+    fn read_rules(&mut self, filter: &Netlink) -> Result<(), Errno> {
+        let mut unread = vec![self.name.clone()];
+        while let Some(name) = unread.pop() {
+            if self.rules.contains_key(&name) {
+                continue;
+            }
+            let messages = filter.dump(
+                GET_RULE,
+                &[self.family, 0, 0, 0],
+                |to| _ = to.text(1, &self.table).text(2, &name),
+                |message| Some(message.get(4..)?.to_vec()),
+            )?;
+            // A set that is gone has taken its rule along.
+            let read_set =
+                |set: &str| nftables::keys(filter, self.family, &self.table, set).unwrap_or_default();
+            let rules: Vec<Rule> =
+                messages.iter().map(|message| Rule::decode(self.family, message, &read_set)).collect();
+            for rule in &rules {
+                if let Some(Action::Jump(target)) = &rule.action {
+                    unread.push(target.clone());
+                }
+            }
+            self.rules.insert(name, rules);
+        }
+        Ok(())
+    }
+
+    /// The rules of the base chain itself.
+    pub(super) fn rules(&self) -> &[Rule] {
+        self.rules.get(&self.name).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Family, table and name, as commands of `nft` expect them.
+    pub(super) fn place(&self) -> String {
+        let family = match self.family {
+            INET => "inet",
+            IPV6 => "ip6",
+            _ => "ip",
+        };
+        format!("{family} {} {}", self.table, self.name)
+    }
+
+    pub(super) fn is_of_iptables(&self) -> bool {
+        self.family != INET && self.table == "filter" && ["INPUT", "FORWARD"].contains(&self.name.as_str())
+    }
+
+    pub(super) fn program(&self) -> Program {
+        let has = |start: &str| self.rules.keys().any(|name| name.starts_with(start));
+        // Older versions of firewalld use iptables.
+        if self.table == "firewalld" || has("INPUT_ZONES") {
+            Program::Firewalld
+        } else if has("ufw") {
+            Program::Ufw
+        } else if self.is_of_iptables() {
+            Program::Iptables
+        } else {
+            Program::Nftables
+        }
+    }
+
+    /// The index of the rule with which the default denial begins; none if the chain accepts by default.
+    pub(super) fn default_denial(&self) -> Option<usize> {
+        let rules = self.rules();
+        let last = rules.iter().position(|rule| self.denies_rest(rule, 0));
+        let last = last.or(self.drops_by_default.then_some(rules.len()))?;
+        // From there on, ufw logs packets as blocked.
+        let logs = |rule: &Rule| matches!(&rule.action, Some(Action::Jump(name)) if name.contains("-after-logging-"));
+        Some(rules[..last].iter().position(logs).unwrap_or(last))
+    }
+
+    fn denies_rest(&self, rule: &Rule, depth: usize) -> bool {
+        rule.is_unconditional()
+            && match &rule.action {
+                Some(Action::Deny) => true,
+                Some(Action::Jump(name)) if depth < MAX_DEPTH => {
+                    let rules = self.rules.get(name).into_iter().flatten();
+                    let mut reached = rules.take_while(|rule| rule.action != Some(Action::Return));
+                    reached.any(|rule| self.denies_rest(rule, depth + 1))
+                }
+                _ => false,
+            }
+    }
+
+    /// All verdicts in their order, ending with the policy.
+    pub(super) fn decisions(&self) -> Vec<Decision> {
+        let mut all = self.flatten(&self.name, 0);
+        if self.drops_by_default {
+            all.push(Decision {
+                conditions: Vec::new(),
+                is_partial: false,
+                outcome: Outcome::DeniedByDefault,
+            });
+        }
+        for decision in all.iter_mut().filter(|_| self.family != INET) {
+            decision.conditions.insert(0, Condition::equal(Field::Family, self.family.into()));
+        }
+        all
+    }
+
+    fn flatten(&self, name: &str, depth: usize) -> Vec<Decision> {
+        let mut all = Vec::new();
+        // The conditions under which no earlier rule has returned.
+        let mut reached = Rule::default();
+        for rule in self.rules.get(name).into_iter().flatten() {
+            let only = |outcome| vec![Decision { conditions: Vec::new(), is_partial: false, outcome }];
+            let inner = match &rule.action {
+                Some(Action::Accept) => only(Outcome::Accepted),
+                Some(Action::Deny) => only(Outcome::DeniedByDefault),
+                // ufw applies its policy early to some noisy ports, to keep them out of its log.
+                Some(Action::Jump(target)) if depth < MAX_DEPTH && !target.contains("-skip-to-policy-") => {
+                    self.flatten(target, depth + 1)
+                }
+                Some(Action::Return) if rule.is_unconditional() => break,
+                Some(Action::Return) => {
+                    match &rule.conditions[..] {
+                        [one] if !rule.is_partial => {
+                            reached.conditions.push(Condition { is_negated: !one.is_negated, ..one.clone() });
+                        }
+                        _ => reached.is_partial = true,
+                    }
+                    continue;
+                }
+                _ => continue,
+            };
+            // A jump by source to a chain that also accepts selects a zone, which has its own default.
+            let only_denies = inner.iter().all(|decision| decision.outcome != Outcome::Accepted);
+            let is_explicit = rule
+                .conditions
+                .iter()
+                .any(|one| one.field == Field::Port || only_denies && one.is_specific());
+            all.extend(inner.into_iter().map(|decision| Decision {
+                conditions:
+                    [&reached.conditions[..], &rule.conditions[..], &decision.conditions[..]].concat(),
+                is_partial: reached.is_partial || rule.is_partial || decision.is_partial,
+                outcome: match decision.outcome {
+                    Outcome::DeniedByDefault if is_explicit => Outcome::Denied,
+                    other => other,
+                },
+            }));
+        }
+        all
+    }
+
+    /// What happens to a packet at best: unknown conditions hold for rules that accept, but not for those that deny.
+    pub(super) fn best_outcome(&self, packet: Packet<'_>) -> Outcome {
+        self.first_outcome(|one| one.matches(packet).unwrap_or(one.outcome == Outcome::Accepted))
+    }
+
+    /// What happens to a packet if no unknown condition holds.
+    pub(super) fn likely_outcome(&self, packet: Packet<'_>) -> Outcome {
+        self.first_outcome(|one| one.matches(packet) == Some(true))
+    }
+
+    /// Whether a packet is denied for some value of its unknown fields. Rules that aren't understood don't count.
+    pub(super) fn may_deny(&self, packet: Packet<'_>) -> bool {
+        let applies = |one: &Decision| {
+            one.matches(packet).unwrap_or(one.outcome != Outcome::Accepted && !one.is_partial)
+        };
+        self.first_outcome(applies) != Outcome::Accepted
+    }
+
+    fn first_outcome(&self, applies: impl Fn(&Decision) -> bool) -> Outcome {
+        self.decisions().into_iter().find(applies).map_or(Outcome::Accepted, |decision| decision.outcome)
+    }
+}
+
+impl Decision {
+    /// None if that depends on something unknown.
+    pub(crate) fn matches(&self, packet: &[(Field, u128)]) -> Option<bool> {
+        let mut is_certain = !self.is_partial;
+        for condition in &self.conditions {
+            match packet.iter().find(|(field, _)| *field == condition.field) {
+                Some((_, value)) if !condition.matches(*value) => return Some(false),
+                Some(_) => {}
+                None => is_certain = false,
+            }
+        }
+        is_certain.then_some(true)
+    }
+}

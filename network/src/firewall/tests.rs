@@ -1,0 +1,1 @@
+//! Tests against rules that nft and iptables have written.

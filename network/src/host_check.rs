@@ -1,0 +1,255 @@
+//! The network's part of the host check: resolves a name and reaches peers from the bridge network, and looks for
+//! firewalls that block other hosts.
+//!
+//! The trial uses two bare network namespaces, which end with the agent. It is repeated only while it fails, or when the
+//! firewall's denials or the servers have changed.
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
+
+use model::problems::{Problem, Subject};
+use model::{ContainerId, error_chain};
+use runtime::{Network, NetworkNamespace};
+
+use crate::bridge::{BridgeRequest, TRIAL_IDS, VethNetwork};
+use crate::dns::relay::query_server;
+use crate::dns::upstreams::zones_query;
+use crate::dns::{DNS_PORT, redirect};
+use crate::error::{Context as _, Error};
+use crate::firewall::{self, Decision, NeededPorts, Obstacle};
+use crate::kernel::links::{self, DEVICES};
+use crate::kernel::netlink::Netlink;
+use crate::manager::{NetworkManager, Networks};
+use crate::ports::Protocol;
+
+/// Long enough for one retransmission.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// Checks the network of an agent's host, again and again.
+pub struct NetworkCheck {
+    manager: NetworkManager,
+    /// The first and last port that tasks get by default.
+    task_ports: Option<(u16, u16)>,
+    /// The circumstances of the last successful trial.
+    passed: Option<Circumstances>,
+}
+
+#[derive(PartialEq)]
+struct Circumstances {
+    denials: Vec<Decision>,
+    obstacles: Vec<Obstacle>,
+    has_legacy_rules: bool,
+    /// Whether a name server of the containers answers the host.
+    has_dns: bool,
+}
+
+impl NetworkCheck {
+    #[must_use]
+    pub fn new(manager: NetworkManager, task_ports: Option<(u16, u16)>) -> NetworkCheck {
+        NetworkCheck { manager, task_ports, passed: None }
+    }
+
+    /// Returns the current problems. Blocks, for seconds if packets are dropped.
+    pub fn run(&mut self) -> Vec<Problem> {
+        let networks = &*self.manager.0;
+        // The operator gives tasks no network.
+        if networks.config.isolation.network != Network::Host {
+            return Vec::new();
+        }
+        let mut problems = self.inspect_input();
+        let mut has_dns = false;
+        for server in networks.config.settings.dns.get() {
+            match query_server(server, &zones_query()) {
+                Ok(_) => has_dns = true,
+                Err(_) => problems.extend(blocked_server(networks, server)),
+            }
+        }
+        let legacy_tables = std::fs::read_to_string("/proc/thread-self/net/ip_tables_names");
+        let now = Circumstances {
+            denials: Netlink::netfilter()
+                .and_then(|filter| firewall::forward_denials(&filter))
+                .unwrap_or_default(),
+            obstacles: firewall::blocked_forwarding(),
+            has_legacy_rules: legacy_tables.is_ok_and(|names| names.contains("filter")),
+            has_dns,
+        };
+        if self.passed.as_ref() != Some(&now) {
+            let found = run_trial(networks, &now).unwrap_or_else(|error| {
+                let cause = format!("containers can't have their own network: {}", error_chain(&error));
+                vec![critical("container_network_failed", cause, "fix that; the check repeats by itself")]
+            });
+            self.passed = found.is_empty().then_some(now);
+            problems.extend(found);
+        }
+        problems
+    }
+
+    /// Evaluates the input rules for the packets that other hosts send.
+    fn inspect_input(&self) -> Vec<Problem> {
+        let networks = &*self.manager.0;
+        let settings = &networks.config.settings;
+        let Some(own) = networks.config.address else {
+            let cause = "its address is IPv6, but stacks, overlay networks, VIPs and the protection of internal \
+                         ports need IPv4";
+            return vec![Problem::warning(
+                "no_ipv4",
+                Subject::this_host(),
+                cause,
+                "give --ip an IPv4 address",
+            )];
+        };
+        let is_other = |address: &Ipv4Addr| !serving::address::is_own((*address).into());
+        let peers = networks.overlay.peers().into_iter().filter(is_other);
+        let vxlan: Vec<_> = peers.map(|peer| NeededPorts::vxlan(settings.vxlan_port, Some(peer))).collect();
+        let servers: Vec<_> =
+            settings.servers.ipv4().iter().map(|server| *server.ip()).filter(is_other).collect();
+        // The agent itself accepts VXLAN packets only from its peers, so a closed port may be opened to all.
+        let has_others = !vxlan.is_empty() || !servers.is_empty();
+        let from_any = has_others.then(|| NeededPorts::vxlan(settings.vxlan_port, None));
+        let mut overlay = firewall::blocked_ports(Some(own), from_any.as_slice());
+        if overlay.is_empty() {
+            overlay = firewall::blocked_ports(Some(own), &vxlan);
+        }
+        let tasks = servers.iter().filter_map(|server| {
+            let (first, last) = self.task_ports?;
+            let effect = "ingress can't reach tasks on the host's network";
+            Some(NeededPorts { protocol: Protocol::Tcp, first, last, client: Some(*server), effect })
+        });
+        let tasks = firewall::blocked_ports(Some(own), &tasks.collect::<Vec<_>>());
+        let warning = |kind: &str, found: &Obstacle| {
+            Problem::warning(kind, Subject::this_host(), &found.cause, found.remedy())
+        };
+        let overlay = overlay.iter().map(|found| match vxlan.is_empty() {
+            true => warning("firewall_blocks_overlay", found),
+            false => critical("firewall_blocks_overlay", &found.cause, &found.remedy()),
+        });
+        overlay.chain(tasks.iter().map(|found| warning("firewall_blocks_tasks", found))).collect()
+    }
+}
+
+fn critical(kind: &str, cause: impl std::fmt::Display, remedy: &str) -> Problem {
+    Problem::critical(kind, Subject::this_host(), cause, remedy)
+}
+
+fn is_reachable(server: SocketAddr) -> bool {
+    TcpStream::connect_timeout(&server, CONNECT_TIMEOUT).is_ok()
+}
+
+/// The problem of a server of the cluster that runs, but whose DNS port is filtered.
+fn blocked_server(networks: &Networks, dns: SocketAddr) -> Option<Problem> {
+    let server = networks.config.settings.servers.get().into_iter().find(|server| server.ip() == dns.ip())?;
+    // A server that is starting refuses the query.
+    let is_filtered =
+        || query_server(dns, &zones_query()).is_err_and(|error| error.kind() != ErrorKind::ConnectionRefused);
+    if serving::address::is_own(dns.ip()) || !is_reachable(server) || !is_filtered() {
+        return None;
+    }
+    let effect = "containers can't resolve the cluster's names there";
+    let client = networks.config.address;
+    let needed = NeededPorts { protocol: Protocol::Udp, first: dns.port(), last: dns.port(), client, effect };
+    let cause =
+        format!("the DNS server at {dns} doesn't answer, probably because of a firewall, so {effect}");
+    let remedy = format!("on {}, run {}, and the same for tcp", dns.ip(), needed.any_command());
+    Some(critical("dns_server_blocked", cause, &remedy))
+}
+
+/// A namespace in the bridge network.
+struct Member<'a> {
+    networks: &'a Networks,
+    id: ContainerId,
+    veth: VethNetwork,
+    namespace: NetworkNamespace,
+}
+
+impl<'a> Member<'a> {
+    fn connect(networks: &'a Networks, name: &str) -> Result<Member<'a>, Error> {
+        let namespace = NetworkNamespace::create().context("can't create a network namespace")?;
+        let id = ContainerId::new(name);
+        let veth = networks.bridge.connect(&id, BridgeRequest::default())?.network;
+        let member = Member { networks, id, veth, namespace };
+        member.veth.reconnect(&member.namespace, name).context("can't create a veth pair (module veth)")?;
+        Ok(member)
+    }
+
+    fn run<T: Send>(&self, act: impl FnOnce() -> T + Send) -> Result<T, Error> {
+        self.namespace.run(act).context("can't enter a network namespace")
+    }
+}
+
+impl Drop for Member<'_> {
+    fn drop(&mut self) {
+        // Otherwise the kernel removes it a little later.
+        let _ =
+            Netlink::route().and_then(|host| links::remove(&host, &links::device_name(self.veth.address)));
+        if let Err(error) = self.networks.bridge.disconnect(&self.id) {
+            tracing::warn!("can't clean up after the host check: {}", error_chain(&error));
+        }
+    }
+}
+
+fn run_trial(networks: &Networks, now: &Circumstances) -> Result<Vec<Problem>, Error> {
+    let mut servers = networks.config.settings.servers.ipv4().into_iter().map(SocketAddr::V4);
+    let server = servers.find(|server| !serving::address::is_own(server.ip()) && is_reachable(*server));
+    let is_shut_down = crate::lock(&networks.is_shut_down);
+    if *is_shut_down {
+        return Ok(Vec::new());
+    }
+    let client = Member::connect(networks, TRIAL_IDS[0])?;
+    let peer = Member::connect(networks, TRIAL_IDS[1])?;
+    let mut problems = Vec::new();
+    if now.has_dns {
+        problems.extend(try_dns(&client, now)?);
+    }
+    let neighbour = SocketAddr::from((peer.veth.address, 80));
+    let _listener =
+        peer.run(|| TcpListener::bind(neighbour))?.context("can't listen in a network namespace")?;
+    let missed = match server {
+        _ if !client.run(|| is_reachable(neighbour))? => "another container".to_owned(),
+        Some(server) if !client.run(|| is_reachable(server))? && is_reachable(server) => server.to_string(),
+        _ => return Ok(problems),
+    };
+    problems.extend(explain_forwarding(&format!("a test container can't reach {missed}"), now));
+    Ok(problems)
+}
+
+fn try_dns(client: &Member<'_>, now: &Circumstances) -> Result<Option<Problem>, Error> {
+    let gateway = client.veth.gateway;
+    if let Err(error) = client.networks.bridge.serve_dns(gateway) {
+        let remedy = "stop the program that uses that port (`ss -lntup` shows it)";
+        return Ok(Some(critical("container_dns_failed", error_chain(&error), remedy)));
+    }
+    // The forwarder may first wait for a server that is down.
+    if client.run(|| (0..3).any(|_| query_server((gateway, DNS_PORT).into(), &zones_query()).is_ok()))? {
+        return Ok(None);
+    }
+    let listener = *redirect::listener(gateway).ip();
+    let remedy = match now.obstacles.first() {
+        _ if now.has_legacy_rules => {
+            format!("run `iptables-legacy -I INPUT -i {DEVICES}+ -d {listener} -j ACCEPT`")
+        }
+        Some(obstacle) => obstacle.remedy(),
+        None => format!("let the firewall pass packets between the interfaces {DEVICES}* and {listener}"),
+    };
+    let cause = "a test container can't resolve names, probably because of a firewall";
+    Ok(Some(critical("container_dns_failed", cause, &remedy)))
+}
+
+fn explain_forwarding(symptom: &str, now: &Circumstances) -> Vec<Problem> {
+    const KIND: &str = "firewall_blocks_containers";
+    if !now.obstacles.is_empty() {
+        let problem =
+            |found: &Obstacle| critical(KIND, format!("{symptom}: {}", found.cause), &found.remedy());
+        return now.obstacles.iter().map(problem).collect();
+    }
+    let cause = format!("{symptom}, probably because of a firewall");
+    if now.has_legacy_rules {
+        let [from, to] =
+            ["-i", "-o"].map(|way| format!("iptables-legacy -I FORWARD {way} {DEVICES}+ -j ACCEPT"));
+        return vec![critical(KIND, cause, &format!("run `{from}; {to}`"))];
+    }
+    let remedy = format!(
+        "unless that is intended, remove the rule that denies forwarding from {DEVICES}* (`nft list ruleset` shows it)"
+    );
+    vec![Problem::warning(KIND, Subject::this_host(), cause, remedy)]
+}

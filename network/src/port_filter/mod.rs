@@ -1,0 +1,179 @@
+//! Decides which other hosts reach the mapped ports of containers.
+//!
+//! Packets to a mapped port are forwarded, so the host's input rules never see them. The agent therefore applies the
+//! operator's explicit denials itself. Ports that exist only for ingress or VIPs accept only the cluster's hosts, whose
+//! addresses come from the master. They are recorded, so a restarted agent writes the same rules without one.
+
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::{Arc, Mutex};
+
+use model::ContainerId;
+use model::endpoints::{INTERNAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+use wire::{link, v1};
+
+use crate::config::Config;
+use crate::error::Error;
+use crate::kernel::netlink::Netlink;
+use crate::kernel::nftables::{self, INET};
+use crate::ports::PortMapping;
+use crate::records::RecordDir;
+use crate::{firewall, lock};
+pub(crate) use table::Ports;
+use table::Rules;
+
+/// Name prefix of the tables of all agents on a host.
+pub(crate) const TABLES: &str = "tepui_ports-";
+/// File with the cluster's hosts. No container has such an id.
+const HOSTS_FILE: &str = "#hosts";
+
+/// The mapped ports of a container. Stored as JSON.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ContainerPorts {
+    mapped: Ports,
+    internal: Ports,
+    unpublished: Ports,
+}
+
+impl ContainerPorts {
+    /// None without ports. A label can restrict only the container's own ports.
+    pub(crate) fn new(ports: &[PortMapping], labels: Option<&v1::Labels>) -> Option<ContainerPorts> {
+        let mapped: Ports = ports.iter().map(|port| (port.protocol, port.host_port)).collect();
+        let listed = |key: &str| -> Ports {
+            let labels = labels.into_iter().flat_map(|all| &all.labels).filter(|label| label.key == key);
+            let words = labels.flat_map(|label| label.value().split(','));
+            let numbers: BTreeSet<u16> = words.filter_map(|word| word.trim().parse().ok()).collect();
+            mapped.iter().copied().filter(|(_, port)| numbers.contains(port)).collect()
+        };
+        let internal = listed(INTERNAL_PORTS_LABEL);
+        let unpublished = listed(UNPUBLISHED_PORTS_LABEL);
+        (!ports.is_empty()).then_some(ContainerPorts { mapped, internal, unpublished })
+    }
+}
+
+pub(crate) struct PortFilter {
+    config: Arc<Config>,
+    table: String,
+    records: RecordDir,
+    /// None until a master has sent them. Locked for microseconds only, since the event loop needs it, too.
+    hosts: Mutex<Option<BTreeSet<Ipv4Addr>>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    containers: BTreeMap<ContainerId, ContainerPorts>,
+    saved_hosts: Option<BTreeSet<Ipv4Addr>>,
+    /// The rules in the kernel, and the handle of their table.
+    written: Option<(Rules, Option<u64>)>,
+}
+
+impl PortFilter {
+    /// Restores the state of an earlier agent process.
+    pub(crate) fn new(config: Arc<Config>) -> PortFilter {
+        let records = RecordDir::new(config.runtime_dir.join("ports"));
+        let mut state = State::default();
+        for (name, content) in records.read_all() {
+            if name == HOSTS_FILE {
+                state.saved_hosts = serde_json::from_slice(&content).ok();
+            } else if let Ok(ports) = serde_json::from_slice(&content) {
+                state.containers.insert(ContainerId::new(name), ports);
+            }
+        }
+        // The name survives a reboot, so that a copy in a saved ruleset is replaced.
+        let inode = config.work_dir.metadata().map_or(0, |directory| directory.ino());
+        let hosts = Mutex::new(state.saved_hosts.clone());
+        PortFilter { config, table: format!("{TABLES}{inode:x}"), records, hosts, state: Mutex::new(state) }
+    }
+
+    /// Records the ports of a container, for the next [`maintain`](Self::maintain). Blocks.
+    pub(crate) fn add(&self, container: ContainerId, ports: ContainerPorts) -> Result<(), Error> {
+        let mut state = lock(&self.state);
+        self.records.write_json(container.as_str(), &ports)?;
+        state.containers.insert(container, ports);
+        Ok(())
+    }
+
+    /// Removes the record of a container. Returns whether there was one. Blocks.
+    pub(crate) fn remove(&self, container: &ContainerId) -> Result<bool, Error> {
+        let mut state = lock(&self.state);
+        if state.containers.contains_key(container) {
+            self.records.remove(container.as_str())?;
+            self.records.remove_empty();
+        }
+        Ok(state.containers.remove(container).is_some())
+    }
+
+    pub(crate) fn containers(&self) -> Vec<ContainerId> {
+        lock(&self.state).containers.keys().cloned().collect()
+    }
+
+    pub(crate) fn receive(&self, message: &link::ClusterHosts) {
+        let mut hosts = lock(&self.hosts);
+        let hosts = hosts.get_or_insert_default();
+        if message.replaces {
+            hosts.clear();
+        }
+        hosts.extend(message.added.iter().copied().map(Ipv4Addr::from_bits));
+        for address in &message.removed {
+            hosts.remove(&Ipv4Addr::from_bits(*address));
+        }
+    }
+
+    /// Writes what has changed, or what another program has removed. `mapped` adds the ports of containers that
+    /// earlier versions have started, and `local` the addresses of containers in CNI networks. Blocks.
+    pub(crate) fn maintain(&self, mapped: Ports, local: Vec<Ipv4Addr>) -> Result<(), Error> {
+        let mut state = lock(&self.state);
+        let hosts = lock(&self.hosts).clone();
+        let settings = &self.config.settings;
+        let mut rules = Rules { mapped, ..Rules::default() };
+        rules.mapped.extend(state.containers.values().flat_map(|ports| &ports.mapped));
+        // Masters of earlier versions send no hosts, and those of a cluster on IPv6 are unknown.
+        if let (Some(ranges), Some(hosts), Some(_)) =
+            (&settings.internal_clients, &hosts, self.config.address)
+        {
+            rules.internal.extend(state.containers.values().flat_map(|ports| &ports.internal));
+            rules.unpublished.extend(state.containers.values().flat_map(|ports| &ports.unpublished));
+            rules.ranges.clone_from(ranges);
+            rules.hosts.extend(hosts.iter().copied().chain(local));
+            rules.hosts.extend(settings.servers.ipv4().iter().map(|server| *server.ip()));
+        }
+        let has_ports = !rules.mapped.is_empty();
+        let written = self.write(&mut state, rules);
+        // An agent without mapped ports needs neither nftables nor the privilege for it.
+        if has_ports {
+            written.map_err(Error::of_nftables)?;
+        }
+        if state.saved_hosts != hosts {
+            self.records.write_json(HOSTS_FILE, &hosts)?;
+            state.saved_hosts = hosts;
+        }
+        Ok(())
+    }
+
+    fn write(&self, state: &mut State, mut rules: Rules) -> Result<(), Errno> {
+        let filter = Netlink::netfilter()?;
+        let before = state.written.take();
+        if !rules.mapped.is_empty() {
+            firewall::input_decisions(&filter)?.into_iter().for_each(|chain| rules.add_firewall(chain));
+        }
+        if rules.is_empty() {
+            return nftables::delete_table(&filter, INET, &self.table);
+        }
+        let present = nftables::table_handle(&filter, INET, &self.table)?;
+        let before =
+            before.filter(|(_, handle)| present.is_some() && *handle == present).map(|(rules, _)| rules);
+        if before.as_ref() != Some(&rules) {
+            rules.write(&filter, &self.table, before.as_ref())?;
+        }
+        state.written = Some((rules, nftables::table_handle(&filter, INET, &self.table)?));
+        Ok(())
+    }
+}

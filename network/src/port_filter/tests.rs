@@ -1,0 +1,1 @@
+//! Tests with a client in another network namespace.

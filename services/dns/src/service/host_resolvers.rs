@@ -1,0 +1,78 @@
+//! Finds the host's upstream resolvers. A host may itself query the cluster's DNS servers, directly or through
+//! systemd-resolved, and forwarding to any of these would loop.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+/// The host's own file, and those with the upstream servers of systemd-resolved and NetworkManager.
+const FILES: [&str; 3] =
+    ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", "/run/NetworkManager/no-stub-resolv.conf"];
+/// The addresses of systemd-resolved.
+const STUBS: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 0, 53), Ipv4Addr::new(127, 0, 0, 54)];
+
+/// The servers in each of [`FILES`].
+#[derive(Default)]
+pub(super) struct HostResolvers([Vec<SocketAddr>; 3]);
+
+impl HostResolvers {
+    pub(super) async fn read() -> HostResolvers {
+        let read = || FILES.map(|path| listed(&std::fs::read_to_string(path).unwrap_or_default()));
+        tokio::task::spawn_blocking(read).await.map(HostResolvers).unwrap_or_default()
+    }
+
+    /// The servers to forward to; none if the host queries only the cluster. Unless `skips_stub`, systemd-resolved
+    /// is used as long as it isn't known to query the cluster.
+    pub(super) fn choose(
+        &self,
+        is_of_cluster: impl Fn(&SocketAddr) -> bool,
+        skips_stub: bool,
+    ) -> Option<Vec<SocketAddr>> {
+        let [host, resolved, _] = &self.0;
+        let skips_stub = skips_stub && !resolved.is_empty() || resolved.iter().any(&is_of_cluster);
+        let is_stub = |server: &SocketAddr| STUBS.iter().any(|stub| server.ip() == *stub);
+        let loops = |server: &SocketAddr| is_of_cluster(server) || skips_stub && is_stub(server);
+        let mut usable =
+            self.0.iter().map(|all| all.iter().copied().filter(|one| !loops(one)).collect::<Vec<_>>());
+        usable.find(|servers| !servers.is_empty()).or_else(|| host.is_empty().then(Vec::new))
+    }
+}
+
+/// The servers in a `resolv.conf`.
+fn listed(text: &str) -> Vec<SocketAddr> {
+    let server = |line: &str| {
+        let mut words = line.split_whitespace();
+        let address = (words.next() == Some("nameserver")).then(|| words.next())??;
+        crate::config::dns_server(address)
+    };
+    text.lines().filter_map(server).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_resolvers_are_parsed() {
+        let text = "# nameserver 10.0.0.9\nsearch a.example\n nameserver\t10.0.0.1 \r\nnameserver fd00::1\nnameserver\noptions x";
+        let servers: Vec<String> = listed(text).iter().map(ToString::to_string).collect();
+        assert_eq!(servers, ["10.0.0.1:53", "[fd00::1]:53"]);
+    }
+
+    #[test]
+    fn resolvers_that_query_the_cluster_are_skipped() {
+        let [stub, own, router] =
+            [[127, 0, 0, 53], [10, 0, 0, 1], [10, 0, 0, 254]].map(|ip| SocketAddr::from((ip, 53)));
+        for (host, resolved, skips_stub, expected) in [
+            (stub, vec![router], false, Some(stub)),
+            (stub, vec![router], true, Some(router)),
+            (stub, vec![], true, Some(stub)),
+            (stub, vec![own, router], false, Some(router)),
+            (own, vec![router], false, Some(router)),
+            (stub, vec![own], false, None),
+            (own, vec![], false, None),
+        ] {
+            let chosen =
+                HostResolvers([vec![host], resolved, Vec::new()]).choose(|one| *one == own, skips_stub);
+            assert_eq!(chosen, expected.map(|server| vec![server]));
+        }
+    }
+}
