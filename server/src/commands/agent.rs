@@ -108,7 +108,7 @@ async fn serve_joined(
             ports::check_tcp(address, flags.port.name()).map_err(failed)?;
         }
         let former = Former { address: former.unwrap_or(address), stored_flags: Settings::new() };
-        return installer.start(address, former).await.map_err(failed);
+        return Box::pin(installer.start(address, former, Some(&flags))).await.map_err(failed);
     }
     Box::pin(serve(config, follower.detector(), follower.ended())).await
 }

@@ -12,6 +12,7 @@ pub mod uninstall;
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, anyhow};
 use clap::ArgMatches;
@@ -27,6 +28,8 @@ use systemd::systemctl;
 
 pub(super) use files::{Settings, Unit};
 pub(super) use systemd::report_started;
+
+const HOST_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 model::flags! {
     pub struct InstallFlag {
@@ -95,8 +98,14 @@ impl Installer {
         Ok(Some(Installer { unit, installation, running }))
     }
 
-    /// Writes the files, starts or restarts the service, and waits until it serves on `address`.
-    pub(super) async fn start(&self, address: SocketAddr, former: Former) -> anyhow::Result<()> {
+    /// Writes the files, starts or restarts the service, and waits until it serves on `address`. `agent` are the
+    /// flags of its agent, whose host check is reported.
+    pub(super) async fn start(
+        &self,
+        address: SocketAddr,
+        former: Former,
+        agent: Option<&agent::Flags>,
+    ) -> anyhow::Result<()> {
         let service = self.unit.service();
         let undo = self.installation.changes.apply()?;
         self.installation.notes.iter().for_each(print::note);
@@ -104,7 +113,8 @@ impl Installer {
             systemctl(&["daemon-reload"])?;
             systemd::restart(&service, address).await
         };
-        if let Err(error) = started.await {
+        let started = started.await;
+        if let Err(error) = &started {
             let outcome = match self.roll_back(undo, former).await {
                 Ok(()) if self.running.is_some() => "it runs with its former settings again".to_owned(),
                 Ok(()) => "the new settings were discarded".to_owned(),
@@ -113,6 +123,9 @@ impl Installer {
             return Err(anyhow!("{service} failed to start, and {outcome}: {error:#}"));
         }
         systemctl(&["enable", &service])?;
+        if let Some(flags) = agent {
+            report_host_check(flags, started?)?;
+        }
         let config = self.unit.config_dir();
         print::note(format_args!("{service} is running and starts at boot; its flags are in /{config}"));
         Ok(())
@@ -130,8 +143,24 @@ impl Installer {
         }
         undo.apply()?;
         systemctl(&["daemon-reload"])?;
-        systemd::restart(&service, former.address).await
+        systemd::restart(&service, former.address).await.map(drop)
     }
+}
+
+/// Problems don't fail the installation: the service repeats the check, and recovers once they are fixed.
+fn report_host_check(flags: &agent::Flags, since: SystemTime) -> anyhow::Result<()> {
+    if flags.host_check.is_given() && !flags.host_check.get()? {
+        return Ok(());
+    }
+    let dir = flags.runtime_dir.get()?;
+    let problems = runtime::wait_until(HOST_CHECK_TIMEOUT, || agent::host_check_result(&dir, since));
+    if problems.is_none() {
+        print::note("the host check has not finished; `tepui status` will show its result");
+    }
+    for problem in problems.unwrap_or_default() {
+        print::note(format_args!("the host check found a problem: {}", problem.details()));
+    }
+    Ok(())
 }
 
 /// The flags in the service's configuration directory. None if they are unreadable, which the new ones may repair.

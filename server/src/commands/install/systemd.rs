@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
 use tokio::net::TcpStream;
@@ -37,9 +37,11 @@ pub fn report_started() {
     }
 }
 
-/// Restarts a service, and waits until it has called [`report_started`] and listens on `address`.
-pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Result<()> {
+/// Restarts a service, and waits until it has called [`report_started`] and listens on `address`. Returns the time
+/// of its start.
+pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Result<SystemTime> {
     systemctl(&["restart", service])?;
+    let started_at = SystemTime::now();
     let start = Instant::now();
     let mut first_pid = None;
     while start.elapsed() < START_TIMEOUT {
@@ -55,7 +57,7 @@ pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Resul
         // The unit of an earlier version, to which a failed installation returns, takes no messages.
         let has_started = property("StatusText=") != Some("") || property("NotifyAccess=") == Some("none");
         if has_started && TcpStream::connect(address).await.is_ok() {
-            return Ok(());
+            return Ok(started_at);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -31,6 +31,8 @@ const DATA_DIR: &str = "/var/lib/tepui";
 const RUNTIME_DIR: &str = "/run/tepui";
 /// Time for containers outside of [`TASKS_SERVICE`] to exit after SIGTERM, as in that unit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time for keepers to exit after their containers.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 model::flags! {
     pub struct UninstallFlags {
@@ -87,6 +89,11 @@ fn uninstall(flags: &UninstallFlags, deletes_data: bool) -> anyhow::Result<()> {
         clean_up_after_agent(dir)?;
     }
     let _ = fs::remove_dir(RUNTIME_DIR);
+    runtime::wait_until(EXIT_TIMEOUT, || (!has_other_containers()).then_some(())).context(
+        "another agent, such as that of `tepui dev`, still needs the network setup; stop it, and repeat this \
+         command with its --runtime_dir",
+    )?;
+    network::clean_host()?;
     print::line("no services, containers or network setup of tepui are left on this host")?;
     for hint in work_dirs.iter().filter_map(|dir| removal_hint(dir)) {
         print::line(&hint)?;
@@ -154,6 +161,16 @@ fn clean_up_after_agent(runtime_dir: &Path) -> anyhow::Result<()> {
     stop_containers(&runtime)?;
     roots.iter().try_for_each(|root| runtime.host().layout.remove_root(root))?;
     remove_entries(runtime_dir, RUNTIME_DIR_ENTRIES)
+}
+
+/// Whether a keeper, or an agent that starts them, runs in this network namespace.
+fn has_other_containers() -> bool {
+    let own = fs::read_link("/proc/self/ns/net").ok();
+    fs::read_dir("/proc").into_iter().flatten().flatten().any(|process| {
+        let name = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
+        ["tepui-keeper", "tepui-zygote"].contains(&name.trim())
+            && fs::read_link(process.path().join("ns/net")).ok() == own
+    })
 }
 
 /// Gives each container the grace period of its task.

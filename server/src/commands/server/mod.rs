@@ -125,7 +125,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let own = running.map(|running| ports::in_use(&membership, running)).unwrap_or_default();
         ports::check(&membership, settings.ports, &values.values, &own)?;
         if let Some(installer) = &installer {
-            return install(installer, &mut membership, settings).await;
+            let agent = flags
+                .agent
+                .get()?
+                .then(|| agent::Flags::from(&AGENT.values(&values.values, settings.defaults)));
+            return Box::pin(install(installer, &mut membership, settings, agent.as_ref())).await;
         }
         if settings != membership.view.settings && membership.view.is_standalone() {
             change_settings(&mut membership, settings).await?;
@@ -140,6 +144,7 @@ async fn install(
     installer: &Installer,
     membership: &mut Membership,
     settings: Settings,
+    agent: Option<&agent::Flags>,
 ) -> Result<(), CommandError> {
     let gateway = SocketAddr::new(membership.address, settings.ports.gateway);
     let stored = membership.view.settings;
@@ -149,7 +154,7 @@ async fn install(
         stored_flags.insert(ServerFlags::default().defaults.name(), value.to_owned());
     }
     let former = Former { address: SocketAddr::new(membership.address, stored.ports.gateway), stored_flags };
-    installer.start(gateway, former).await.map_err(failed)?;
+    installer.start(gateway, former, agent).await.map_err(failed)?;
     // The service has stored them by now.
     membership.view.settings = settings;
     if !should_print_tokens(membership) {
