@@ -300,7 +300,8 @@ mod tests {
         let refused = |authenticator: &Authenticator, headers: &HeaderMap| {
             authenticator.authenticate("mesos-master-readonly", headers).unwrap_err().challenges
         };
-        let (both, basic) = (both(), Authenticator { logins: both().logins, key: None });
+        let (both, basic) =
+            (both(), Authenticator { logins: both().logins, key: None, ..Authenticator::default() });
         let nothing = HeaderMap::new();
         assert_eq!(refused(&basic, &nothing), r#"Basic realm="mesos-master-readonly""#);
         let plain = r#"Basic realm="mesos-master-readonly",Bearer realm="mesos-master-readonly""#;
