@@ -41,7 +41,9 @@ fn problems_of_workloads_and_hosts_are_listed_until_they_are_resolved() {
     let create = "tepui app create --mem=32 --wait=false";
     member.run(&format!("{create} --id=/shop/crash --cpus=0.1 --image=oci:{image} --command='exit 3'"));
     admin.run(&format!("{create} --id=big --cpus=500 --command='sleep 1000'"));
-    admin.run(&format!("{create} --id=deaf --cpus=0.1 --expose=deaf.example --command='sleep 1000'"));
+    admin.run(&format!(
+        "{create} --id=deaf --cpus=0.1 --ports=0 --expose=deaf.example --command='sleep 1000'"
+    ));
     admin.run("tepui job create --name=dump --schedule='0 0 1 1 *' --retries=0 --command='exit 4'");
     admin.try_run("tepui job run dump");
     let request = format!("curl -si -H Host:deaf.example {}", server.network.ip);

@@ -102,7 +102,7 @@ fn expiring_certificates(
     let problems = table.host_names().chain(console_names.iter().map(String::as_str)).filter_map(|name| {
         let cause = format!("it {}", certificates.of_name(name)?.validity.warning(now())?);
         let remedy = "renew its file in --certificates, or fix its ACME order";
-        Some(table.certificate_problem("certificate_expiring", name, &cause, remedy))
+        table.certificate_problem("certificate_expiring", name, &cause, remedy)
     });
     problems.collect()
 }

@@ -188,7 +188,7 @@ impl AcmeClient {
         let validity_of = |name: &str| certificates.of_name(name).map(|certificate| certificate.validity);
         self.failures
             .retain(|name, failure| names.contains(name.as_str()) && failure.validity == validity_of(name));
-        let problems = self.failures.iter().map(|(name, Failure { cause, remedy, .. })| {
+        let problems = self.failures.iter().filter_map(|(name, Failure { cause, remedy, .. })| {
             table.certificate_problem("certificate_order_failed", name, cause, remedy)
         });
         serving::problems::set("ACME orders", problems);

@@ -113,8 +113,13 @@ impl Claims {
         let mut table = RoutingTable { is_known: true, ..RoutingTable::default() };
         for (place, Owner { app, claim, .. }) in self.owners {
             let instances = Instances::new(claim.instances);
-            let route =
-                Arc::new(Route { app: app.name.clone(), workload: app, options: claim.options, instances });
+            let route = Arc::new(Route {
+                app: app.name.clone(),
+                workload: app,
+                has_tasks: claim.has_tasks,
+                options: claim.options,
+                instances,
+            });
             match place {
                 Place::Path(false, host, path) => table.http.add(host, path, route),
                 Place::Path(true, host, path) => table.https.add(host, path, route),

@@ -50,6 +50,7 @@ pub(super) struct Route {
     /// Name of the app, for the log.
     pub(super) app: String,
     pub(super) workload: Workload,
+    has_tasks: bool,
     pub(super) options: Arc<RouteOptions>,
     pub(super) instances: Instances,
 }
@@ -84,11 +85,19 @@ impl RoutingTable {
         self.https.exact.keys().map(String::as_str)
     }
 
-    /// A problem with the certificate of a host name, which the owner of its widest route sees too.
-    pub(super) fn certificate_problem(&self, kind: &str, host: &str, cause: &str, remedy: &str) -> Problem {
+    /// A problem with the certificate of a host name, which the owner of its widest route sees too. None if it has only
+    /// the routes that deleted apps leave behind for a while.
+    pub(super) fn certificate_problem(
+        &self,
+        kind: &str,
+        host: &str,
+        cause: &str,
+        remedy: &str,
+    ) -> Option<Problem> {
         let problem = Problem::warning(kind, Subject::new("certificate", host), cause, remedy);
-        let owner = self.https.exact.get(host).and_then(|routes| routes.last()?.1.workload.path.as_ref());
-        owner.into_iter().fold(problem, Problem::owned_by)
+        let Some(routes) = self.https.exact.get(host) else { return Some(problem) };
+        let (_, widest) = routes.iter().rfind(|(_, route)| route.has_tasks)?;
+        Some(widest.workload.path.iter().fold(problem, Problem::owned_by))
     }
 
     pub(super) fn len(&self) -> usize {
