@@ -31,3 +31,10 @@ pub(crate) fn exchange(client: &UdpSocket, to: SocketAddr, server: &UdpSocket) -
         client.recv_from(&mut [0]).ok().map(|_| sender.ip())
     })
 }
+
+/// Runs a script in the calling thread's namespace, requires success, and returns its output.
+pub(crate) fn shell(script: &str) -> String {
+    let done = std::process::Command::new("sh").args(["-ec", script]).output().unwrap();
+    assert!(done.status.success(), "{script}: {}", String::from_utf8_lossy(&done.stderr));
+    String::from_utf8(done.stdout).unwrap()
+}

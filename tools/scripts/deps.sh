@@ -27,6 +27,7 @@ kmod|/sbin/modprobe|its kernel modules
 e2fsprogs|/sbin/mke2fs|its disk
 iproute2|/sbin/ip|networks of test hosts
 nftables|/usr/sbin/nft|cuts their lines
+iptables|/usr/sbin/iptables-nft|writes rules as ufw and Docker do
 containernetworking-plugins|/usr/lib/cni/bridge|networks of containers by CNI
 bind9-dnsutils|/usr/bin/dig|asks the name server
 default-jre-headless|/usr/bin/java|runs ZooKeeper

@@ -3,12 +3,14 @@
 
 pub mod authentication;
 mod certificates;
+mod firewalls;
 mod host;
 mod joins;
 mod one_server;
 mod problems;
 mod recovery;
 mod remote;
+pub mod resolver;
 pub mod settings;
 pub mod shop;
 pub mod site;

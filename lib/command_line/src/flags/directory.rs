@@ -59,7 +59,8 @@ fn is_in_parts(path: &Path, name: &str) -> bool {
 /// Joins all files in a directory as `name:value;…`.
 fn joined(name: String, path: PathBuf) -> Result<Entry, DirError> {
     let parts = read(&path, true)?;
-    let parts: Vec<String> = parts.iter().map(|part| format!("{}:{}", part.name, part.value)).collect();
+    let parts: Vec<String> =
+        parts.iter().map(|part| format!("{}:{}", part.name, super::unquoted(&part.value))).collect();
     Ok(Entry { name, value: parts.join(";"), path })
 }
 

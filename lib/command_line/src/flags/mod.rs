@@ -425,7 +425,12 @@ fn content(flag: &Flag, text: &str) -> Result<(String, Option<PathBuf>), BadUsag
         value: text.to_owned(),
         source,
     });
-    Ok((clean(&read?).to_owned(), Some(path.into())))
+    let content = read?;
+    // Quotes may be part of a password.
+    let keeps_quotes =
+        flag.form == FlagType::Json || VERBATIM.contains(&flag.name) || SECRETS.contains(&flag.name);
+    let value = if keeps_quotes { clean(&content) } else { unquoted(clean(&content)) };
+    Ok((value.to_owned(), Some(path.into())))
 }
 
 /// Whether a value contains a password or another secret.

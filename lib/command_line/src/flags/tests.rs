@@ -226,7 +226,7 @@ fn a_directory_that_cannot_be_used_is_reported() {
 
 #[test]
 fn flag_value_can_be_read_from_a_file() {
-    let directory = directory(&[("r", "cpus:3\n")]);
+    let directory = directory(&[("r", "\"cpus:3\"\n")]);
     let url = format!("file://{}", directory.path().join("r").display());
     let mut case = Case::default();
     let variables: &'static str = Box::leak(url.clone().into_boxed_str());
@@ -234,7 +234,7 @@ fn flag_value_can_be_read_from_a_file() {
     assert_eq!(case.text("resources").as_deref(), Some("cpus:3"));
     assert_eq!(case.text("work_dir"), Some(url["file://".len()..].to_owned()));
     case.environment = BTreeMap::from([("MESOS_COMMAND", variables)]);
-    assert_eq!(case.text("command").as_deref(), Some("cpus:3"));
+    assert_eq!(case.text("command").as_deref(), Some("\"cpus:3\""));
     let missing = Case::arguments(&["--resources=file:///nonexistent"]).resolve().unwrap_err().to_string();
     assert!(missing.starts_with("--resources=file:///nonexistent: can't be read"), "{missing}");
 }

@@ -13,9 +13,8 @@ use integration::machine::{ADDRESSES, Forward, IPV6_ADDRESS, Machine, ROUTER_ADD
 use integration::{CommandOutput, FreshHost, Network, OrFail, Registry, needs, within};
 use serde_json::json;
 
-use super::stock_host::{
-    assert_only_public_ports_answer, assert_state, enable_firewall, kernel_state, start_resolver,
-};
+use super::stock_host::{assert_only_public_ports_answer, assert_state, enable_firewall, kernel_state};
+use crate::server::resolver::start_resolver;
 use crate::server::traffic::{Https, Traffic};
 
 /// The router's name, which only the laptop knows.

@@ -159,3 +159,29 @@ fn viewer_gateway_can_open_only_its_own_hosts_ports() {
     cluster.announce(addresses, Some(Ipv4Addr::LOCALHOST.into()));
     assert_eq!(cluster.told(), ["1: open 10.9.0.100:443, close 10.8.0.2:443, close 10.9.0.2:443"]);
 }
+
+#[test]
+fn agents_with_internal_ports_follow_the_clusters_hosts() {
+    let mut cluster = Cluster::new(2);
+    let told = |cluster: &mut Cluster| -> Vec<_> {
+        cluster.pass(SECOND);
+        take(&mut cluster.isolation)
+            .into_iter()
+            .map(|(link, message)| (link.0, message.hosts.unwrap()))
+            .collect()
+    };
+    let [first, second, other] = [[10, 9, 0, 1], [10, 9, 0, 2], [10, 8, 0, 2]].map(u32::from_be_bytes);
+    let isolation = Some(Box::new(link::IsolationNeeds { wants_hosts: true, ..Default::default() }));
+    let needs = Box::new(link::NetworkNeeds { isolation, ..Default::default() });
+    cluster.step(Event::NetworkNeeds { link: LinkId(1), needs });
+    cluster.subscribe(2, &[], 2);
+    let snapshot = link::ClusterHosts { added: vec![first, second], removed: Vec::new(), replaces: true };
+    let change = link::ClusterHosts { added: vec![other], ..Default::default() };
+    assert_eq!(told(&mut cluster), [(1, snapshot), (1, change)]);
+    let action = OperatorAction::MarkAgentGone { agent: agent_id(2) };
+    cluster.step(Event::Operator { call: CallId(1), caller: Caller::default(), action });
+    assert_eq!(
+        told(&mut cluster),
+        [(1, link::ClusterHosts { removed: vec![other, second], ..Default::default() })]
+    );
+}
