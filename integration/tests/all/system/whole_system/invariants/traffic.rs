@@ -59,7 +59,11 @@ pub(super) fn check_service_names(run: &Run, observed: &Observed) -> Check {
     let (App::Database, [database]) = (observed.app, &observed.reachable[..]) else { return Ok(()) };
     let web = run.observe(observed.since).into_iter().filter(|other| other.app == App::Web);
     web.flat_map(|web| web.reachable).try_for_each(|client| {
-        let found = Identity::fetch(&App::Web.request("GET", "/via/db"), client.address)
+        let found = run
+            .system
+            .server
+            .network
+            .run(|| Identity::fetch(&App::Web.request("GET", "/via/db"), client.address))
             .map(|identity| identity.task);
         compare(
             &format!("`db` on {}", run.system.hostnames[client.agent]),
