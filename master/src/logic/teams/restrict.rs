@@ -35,7 +35,12 @@ pub(in crate::logic) fn restrict(
     }
     let name = network_name(state, draft, path);
     let changes = network::create(state, &name, None)?;
-    draft.policies.insert(path.clone(), WorkloadPolicy { networks: vec![name], ..WorkloadPolicy::default() });
+    // Its holders may subscribe in this role, and a later quota covers it.
+    let role = Some(path.as_str()[1..].to_owned());
+    let role = role.filter(|role| model::Role::new(role).is_ok() && state.settings.sharing.allows(role));
+    draft
+        .policies
+        .insert(path.clone(), WorkloadPolicy { networks: vec![name], role, ..WorkloadPolicy::default() });
     draft.unrestricted.retain(|exempt| !path.covers(exempt));
     Ok(changes)
 }
