@@ -18,8 +18,9 @@ use super::watch::OperatorEvent;
 use super::{agent_removal, maintenance, offers, pings, problems, reregistration, vips};
 
 /// Consequence of being marked gone, and what the operator can do.
-pub(super) const GONE_HINT: &str = "it kills its tasks and exits. To register it as a new agent, remove meta/slaves/latest from \
-                         its --work_dir";
+pub(super) const GONE_HINT: &str = "it kills its tasks and exits. A host that `tepui agents remove` has removed from \
+     `tepui server` returns with --join and a new token; for any other, remove meta/slaves/latest from its --work_dir. \
+     Either keeps its volumes";
 /// Why an agent on a machine that is down is shut down.
 pub(super) const MACHINE_DOWN: &str = "The machine of this agent is down for maintenance: the agent kills its tasks and \
                                        exits. It can register again after POST /machine/up at the master";

@@ -211,6 +211,7 @@ impl File {
             }
             Ok(done)
         };
+        let reserved = (commit && self.has_reserve).then(|| reserved_room::allocated_bytes(&self.path));
         let outcome = all();
         if matches!(&outcome, Err(redb::Error::Io(cause)) if matches!(cause.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
         {
@@ -218,9 +219,8 @@ impl File {
             *database = None;
         }
         // A commit may shrink the file, which frees its reserve. Some file systems can't reserve blocks.
-        if commit
-            && self.has_reserve
-            && let Err(error) = reserved_room::reserve(&self.path)
+        if let Some(before) = reserved
+            && let Err(error) = reserved_room::reserve(&self.path, before)
         {
             tracing::debug!(path = %self.path.display(), %error, "failed to reserve room");
         }

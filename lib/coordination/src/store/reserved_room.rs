@@ -9,17 +9,25 @@ use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 
 /// Bytes by which a store can grow on a full disk.
 const ROOM: u64 = 2 << 20;
-/// Free bytes that are left to the small files which a server writes at its start.
-const SPARED: u64 = 1 << 20;
+/// Free bytes that are left to the small files of a server.
+const SPARED: u64 = 256 << 10;
+/// Number of stores that share the last free space.
+const STORES: u64 = 4;
+
+/// The bytes that a file takes on disk.
+pub(super) fn allocated_bytes(path: &Path) -> u64 {
+    path.metadata().map_or(0, |metadata| metadata.blocks() * 512)
+}
 
 /// Allocates the file's holes and [`ROOM`] beyond its end, as far as there is space. Its length doesn't change.
-pub(super) fn reserve(path: &Path) -> io::Result<()> {
+/// It takes back all that it has freed since it had `before` bytes.
+pub(super) fn reserve(path: &Path, before: u64) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let metadata = file.metadata()?;
-    let allocated = metadata.blocks() * 512;
+    let allocated = allocated_bytes(path);
     let disk = fstatvfs(&file)?;
     let available = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(SPARED);
-    let wanted = (metadata.len() + ROOM).min(allocated.saturating_add(available));
+    let wanted = (metadata.len() + ROOM).min(before.max(allocated + available / STORES));
     if wanted > allocated {
         fallocate(&file, FallocateFlags::KEEP_SIZE, 0, wanted)?;
     }

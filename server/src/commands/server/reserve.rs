@@ -73,11 +73,11 @@ impl Reserve {
         self.measure().is_ok_and(|space| space.is_full())
     }
 
-    /// Deletes files until there is room to work, or only `kept` are left.
-    fn release(&self, kept: u64) -> io::Result<()> {
+    /// Deletes files until `room` bytes are free, or only `kept` are left.
+    fn release(&self, room: u64, kept: u64) -> io::Result<()> {
         for path in self.paths().filter(|path| path.exists()) {
             let space = self.measure()?;
-            if space.free >= WORKING_ROOM || space.files <= kept {
+            if space.free >= room || space.files <= kept {
                 break;
             }
             fs::remove_file(path)?;
@@ -88,7 +88,7 @@ impl Reserve {
     fn adjust(&self) -> io::Result<()> {
         let space = self.measure()?;
         if space.is_full() {
-            return self.release(FILES_FOR_STARTS);
+            return self.release(WORKING_ROOM, FILES_FOR_STARTS);
         }
         for path in self.paths().filter(|path| !path.exists()) {
             fs::create_dir_all(&self.0)?;
@@ -98,9 +98,11 @@ impl Reserve {
     }
 }
 
+/// A store gives up its own reserve when it is closed, so a start needs room for that too.
 pub(super) fn make_room_for_start(layout: &Layout) {
+    let reserve = Reserve::of(layout);
     // The first write reports what is wrong with the directory.
-    let _ = Reserve::of(layout).release(0);
+    let _ = reserve.measure().and_then(|space| reserve.release(WORKING_ROOM + space.file_size, 0));
 }
 
 /// Maintains the reserve, and reports a full disk.
