@@ -80,7 +80,12 @@ impl State {
                 self.volumes = Default::default();
                 self.on_subscribed(now, framework, out);
             }
-            Event::Volumes(update) => self.volumes.apply(*update),
+            Event::Volumes(update) => {
+                self.volumes.apply(*update);
+                if self.waiting.values().any(|waiting| waiting.mismatch == Some(offers::Mismatch::Volumes)) {
+                    self.offer_demand.increase();
+                }
+            }
             Event::Disconnected => self.disconnected = self.disconnected.or(Some(now)),
             Event::Offers(offers) => {
                 // Time has passed since the last step: windows may have closed.

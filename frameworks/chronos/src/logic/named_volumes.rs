@@ -29,7 +29,7 @@ impl View {
     pub fn volume_obstacle(&self, name: &JobName, spec: &Spec) -> Option<String> {
         match self.volumes.place(&demand(&self.volumes, self.settings.role_of(spec), name, spec)) {
             Ok(placement) if placement.only.is_none() => None,
-            Ok(placement) => Some(format!("its named volumes are on {placement}, which offers no resources")),
+            Ok(placement) => Some(format!("it needs room on {placement}, which has its named volumes")),
             Err(obstacle) => Some(obstacle.to_string()),
         }
     }
