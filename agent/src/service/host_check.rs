@@ -115,7 +115,7 @@ impl HostCheck {
         if has_space && !self.runs_containers {
             fatal = self.try_container().err().map(|why| {
                 let cause = format!("a test container fails: {why}");
-                Problem::critical("containers_fail", Subject::this_host(), cause, "")
+                Problem::critical("agent_not_ready", Subject::this_host(), cause, "")
             });
             self.runs_containers = fatal.is_none();
             refusal.send_replace(fatal.as_ref().map(Problem::details));

@@ -67,7 +67,9 @@ impl Chain {
                 drops_by_default: find(attributes, 5) == Some(DROP),
                 rules: BTreeMap::new(),
             };
-            (is_filter && !chain.table.starts_with(DEVICES)).then_some(chain)
+            // firewalld has that table only during a reload.
+            (is_filter && !chain.table.starts_with(DEVICES) && chain.table != "firewalld_policy_drop")
+                .then_some(chain)
         };
         let mut chains = filter.dump(GET_CHAIN, &[0; 4], |_| (), read)?;
         chains.iter_mut().try_for_each(|chain| chain.read_rules(filter))?;

@@ -45,6 +45,8 @@ enum Loaded {
     /// The conntrack state, with the bits that are compared.
     State(u32),
     Status,
+    /// The source port, which may be followed by the destination port.
+    Ports,
     InterfaceIndex,
     Unknown,
 }
@@ -164,6 +166,7 @@ impl Decoder<'_> {
                 (1, IPV4, 16) => Field::Destination4,
                 (1, IPV6, 8) => Field::Source6,
                 (1, IPV6, 24) => Field::Destination6,
+                (2, _, 0) => return Some(Loaded::Ports),
                 (2, _, 2) => Field::Port,
                 _ => return None,
             },
@@ -188,6 +191,15 @@ impl Decoder<'_> {
                     self.family = *bytes.first()?;
                 }
                 self.require(field, vec![range], matches!(operator, 1 | 2 | 4));
+            }
+            // nft and iptables merge the comparisons of adjacent fields.
+            Loaded::Field(Field::Source4, _) if operator == 0 => {
+                self.rule.conditions.push(Condition::prefix(Field::Source4, &bytes[..4]));
+                self.rule.conditions.push(Condition::prefix(Field::Destination4, &bytes[4..]));
+            }
+            Loaded::Ports if operator == 0 && bytes.len() == 4 => {
+                self.rule.conditions.push(Condition::prefix(Field::Port, &bytes[2..]));
+                self.rule.is_partial = true;
             }
             Loaded::State(bits) => self.can_match &= (NEW & bits == native(bytes)?) == (operator == 0),
             Loaded::Status => self.can_match &= (native(bytes)? == 0) == (operator == 0),

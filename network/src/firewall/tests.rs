@@ -26,6 +26,8 @@ fn blocked_ports_are_found_until_the_advised_command_has_run() {
             (nft("ip saddr 192.0.2.8/29 udp dport 4789 accept"), false),
             (iptables("-s 192.0.2.0/24 -p udp -m multiport --dports 53,4700:4800 -j ACCEPT"), true),
             (iptables("-p udp -m multiport --dports 1:53,4800 -j ACCEPT"), false),
+            (iptables("-p udp --sport 67 --dport 68 -j ACCEPT"), false),
+            (nft("ip saddr 192.0.2.8 ip daddr 192.0.2.1 accept"), false),
             (iptables("-p udp ! --dport 4789 -j ACCEPT"), false),
             ("ip6tables-nft -P INPUT DROP".to_owned(), true),
         ] {

@@ -54,7 +54,7 @@ fn printed_commands_fix_a_firewall_and_internal_ports_stay_closed() {
         "container": {"type": "MESOS", "portMappings": mappings}, "networks": [{"mode": "container", "name": "blue"}],
     });
     std::fs::write(site.user.path("app.json"), app.to_string()).or_fail("app.json");
-    site.user.run("tepui app create --file=app.json");
+    site.user.run("tepui app create app.json");
     let leader = server.network.ip.to_string();
     site.wait_for(&format!("curl -H Host:web.example {leader}"), |page| {
         page.stdout.contains(&leader) && page.stdout.contains("192.0.2.7")
@@ -88,4 +88,16 @@ fn ipv6_only_host_is_refused_with_the_reason() {
         let error = host.try_run(line).expect(1).stderr;
         assert!(error.contains("no IPv4 address"), "{error}");
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn agent_that_cannot_start_a_container_takes_no_tasks() {
+    let site = Site::new();
+    let mut server = site.host(1);
+    // That is a file in every hierarchy, so no cgroup can be created.
+    let printed = start_first_server(&mut server, "tepui server --agent --cgroups_root=cgroup.procs");
+    site.user.run(&printed.login);
+    let status = site.wait_for("tepui status", |output| output.stdout.contains("a test container fails"));
+    assert!(status.code == 1 && status.stdout.contains("gets no new tasks"), "{}", status.stdout);
 }
