@@ -123,6 +123,7 @@ api::responses! {
         changed: Option<f64>,
         changed_by: String,
         key_id: String,
+        locked: bool,
         problem: Option<String>,
     }
 

@@ -111,6 +111,7 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord) -> Response<Body> {
             "path": path.as_str(),
             "changed": secret.changed.as_secs_f64(),
             "changed_by": secret.changed_by,
+            "locked": secret.orphan_problem(path, grants).is_some(),
             "key_id": secret.sealed.key_id,
             "problem": view.secrets.problem(secret).or_else(|| secret.orphan_problem(path, grants)),
         })

@@ -67,6 +67,10 @@ impl Admission<'_> {
         if let Some(own) = self.find_in(team, name) {
             return own;
         }
+        // Without teams, names stay unique across the cluster.
+        if self.grants.team_records.is_empty() {
+            return name.clone();
+        }
         let is_foreign = match self.view.jobs.get(name) {
             // A client that may edit both groups moves the job.
             Some(job) => !self.may(Action::EditApp, name, job),

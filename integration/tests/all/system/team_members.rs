@@ -31,7 +31,7 @@ fn teams_manage_their_own_members_jobs_and_secrets() {
         user.run(&format!("{job} --name=report --parents=backup --command=true"));
         user.run(&format!("tepui job run backup --context={name}"));
     }
-    site.wait_for("tepui job show report --context=anna", |output| output.stdout.contains("succe"));
+    site.wait_for("tepui job history report --context=anna", |output| output.stdout.contains("succe"));
     user.run("tepui job delete report --context=anna && tepui job show report --context=ben");
 
     let docker = |key, value| json!({"image": image, "parameters": [{"key": key, "value": value}]});
