@@ -97,7 +97,7 @@ async fn users(api: &TokenApi, tokens: &[Token]) -> anyhow::Result<Vec<User>> {
 fn describe_unknown(name: &str, users: &[User]) -> Option<String> {
     let names = || users.iter().map(|user| user.name.as_str());
     let hint = model::text::nearest(name, names()).map(|near| format!(" (did you mean {near}?)"));
-    let text = format!("'{name}' has no grants or listed tokens{}", hint.unwrap_or_default());
+    let text = format!("'{name}' has no grants or tokens that you can see{}", hint.unwrap_or_default());
     names().all(|known| known != name).then(|| visible(&text))
 }
 
@@ -153,7 +153,11 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let change = json!(AccessChange::RemoveUser { name: name.to_owned() });
         api.send::<Value>(&json_request(&format!("/access?force={force}"), &change)).await?;
         api.revoke_invitations(name).await?;
-        let ended = api.ended_since(&before).await;
+        let mut ended = api.ended_since(&before).await;
+        // These were suspended earlier, as when the user left a team.
+        let earlier =
+            before.iter().filter(|token| token.is_suspended() && token.maker.as_deref() == Some(name));
+        ended.suspended.extend(earlier.filter(|token| !token.is_of(name)).cloned());
         let mut lines = vec![visible(&format!("{name}: removed"))];
         lines.extend(adopted.iter().map(|token| token.line("taken over")).chain(ended.lines()));
         if name.contains('@') {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use authority::{CiToken, CreatedToken, DAY, JoinToken, NewToken, ServerAddress, TokenKind, User};
 use clap::{Arg, ArgMatches, Command};
 use client::json_request;
-use command_line::cluster_api::ClusterApi;
+use command_line::cluster_api::{ClusterApi, Forbidden};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, run_async, usage};
 use command_line::print::{self, visible};
@@ -69,7 +69,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
     run_async(async {
-        let response: Value = api.post(JOIN_TOKENS, &new).await?;
+        let response: Value = match api.post(JOIN_TOKENS, &new).await {
+            Err(error)
+                if error.is::<Forbidden>() && new.user.as_ref().is_some_and(|user| user.path.is_root()) =>
+            {
+                anyhow::bail!("{error}; as the admin of a team, give --role=edit --path=/TEAM")
+            }
+            response => response?,
+        };
         if let Some(warning) = response["warning"].as_str() {
             print::note(format_args!("warning: {}", visible(warning)));
         }

@@ -27,7 +27,7 @@ pub(super) fn is_recovering(state: &State) -> bool {
 /// Adopts an agent's copy of the grants if the master has lost its own.
 pub(super) fn on_copy(state: &mut State, link: LinkId, copy: AccessRecord) {
     if state.agents.on_link(link).is_some() {
-        super::restored_tokens::adopt_revocations(state, &copy);
+        super::tokens::adopt_revocations(state, &copy);
     }
     let Some(agent) = state.agents.on_link(link) else { return };
     let own = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants);

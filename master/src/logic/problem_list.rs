@@ -8,7 +8,8 @@ impl State {
     /// Runs on the event loop, so no source may visit all tasks.
     pub fn problems(&self) -> Vec<Problem> {
         let sources: &[fn(&State) -> Vec<Problem>] = &[
-            super::restored_tokens::problems,
+            super::tokens::restored,
+            super::tokens::suspended,
             super::agent_problems::of_agents,
             super::agent_problems::of_hosts,
             super::agent_problems::of_drains,

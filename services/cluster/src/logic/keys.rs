@@ -104,6 +104,8 @@ impl State {
             (RotatedKey::Ca, Phase::Overlap) => keys.authorities.reverse(),
             (RotatedKey::Ca, _) => {
                 keys.retired.extend(keys.authorities.pop().as_deref().and_then(authority::fingerprint));
+                // These have the fingerprint of the retired CA.
+                self.ledger.tokens.retain(|token| token.info.origin.created >= rotation.since);
             }
         }
         self.set_rotation(Rotation { phase, since: now, confirmed: Vec::new(), ..rotation });

@@ -1,5 +1,7 @@
-//! Logins and CI tokens after a restore. The backup lacks later revocations, so those that agents still know are adopted.
-//! No agent may have seen the last ones, so the remaining tokens are reported until an admin decides.
+//! Logins and CI tokens that need an admin's attention.
+//!
+//! A restored backup lacks later revocations, so those that agents still know are adopted. The agents may have missed
+//! the last ones, so the remaining tokens are reported until an admin decides.
 
 use std::sync::Arc;
 
@@ -29,7 +31,24 @@ pub(super) fn adopt_revocations(state: &mut State, copy: &AccessRecord) {
     state.persist(RegistryOperation::SetGrants(grants.clone()), PendingWrite::Grants { grants, call: None });
 }
 
-pub(super) fn problems(state: &State) -> Vec<Problem> {
+/// A pipeline stops when the maker of its token leaves a team, which is easy to overlook.
+pub(super) fn suspended(state: &State) -> Vec<Problem> {
+    let record = &state.policy.grants;
+    let now = state.now.micros().unsigned_abs() / 1_000_000;
+    let problems = record.tokens.current(now).filter_map(|(id, token)| {
+        record.limits_of(token, now).filter(Vec::is_empty)?;
+        let cause =
+            format!("it is suspended, because its maker {} has lost access", token.maker.as_ref()?.name);
+        let remedy = format!("run `tepui token adopt {id}` or `tepui token revoke {id}`");
+        Some(
+            Problem::warning("token_suspended", Subject::new("token", &token.name), cause, remedy)
+                .owned_by(token.path()),
+        )
+    });
+    problems.collect()
+}
+
+pub(super) fn restored(state: &State) -> Vec<Problem> {
     let tokens = &state.policy.grants.tokens;
     if !tokens.needs_review() {
         return Vec::new();
