@@ -56,6 +56,16 @@ impl State {
             }
             return;
         }
+        // An instance of a restored backup that this leader never saw running was replaced long ago.
+        if status.state == TaskState::Gone
+            && instance.tasks[task].confirmed_session == 0
+            && self.precedes_restore(id)
+        {
+            if !is_over {
+                self.stop(now, id, out);
+            }
+            return;
+        }
         self.note_failure(now, id, &instance, end, failed, out);
         let app = self.apps.get(&id.app);
         let is_current = app.is_some_and(|app| app.record.is_up_to_date(instance.record.config));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use integration::{FreshHost, OrFail, TestCommand, eventually};
 
 use super::Run;
-use super::cluster::{ADD_DEFAULT_ROUTE, kill_service, wait_for_exit};
+use super::cluster::{ADD_DEFAULT_ROUTE, MASTER_PORT, kill_service, wait_for_exit};
 use super::plan::{Disk, Target};
 use super::workloads::{App, DATABASE_VOLUME};
 
@@ -119,10 +119,10 @@ impl Run {
             );
         }
         let mount_point = volumes.join(&part);
-        let probe = self.launch_on_paused_agent(agent);
+        let probe = self.delay_launch(agent);
         let detached = self.system.take_disk(agent, &part);
         fs::create_dir(&mount_point).or_fail("the mount point");
-        self.system.agents[agent].run("kill -CONT $(cat service.pid)");
+        self.system.agents[agent].network.shell("nft delete table ip delay");
         let probe = probe.wait();
         assert!(
             probe.code != 0 && probe.stderr.contains(DATABASE_VOLUME),
@@ -139,11 +139,14 @@ impl Run {
     }
 
     /// Sends a task with the database's volume on its way. From then on, only the agent can refuse it.
-    fn launch_on_paused_agent(&self, agent: usize) -> TestCommand {
-        self.system.agents[agent].run("kill -STOP $(cat service.pid)");
+    fn delay_launch(&self, agent: usize) -> TestCommand {
+        self.system.agents[agent].network.shell(&format!(
+            "nft 'add table ip delay; add chain ip delay input {{ type filter hook input priority 0; }}; \
+             add rule ip delay input tcp sport {MASTER_PORT} drop'"
+        ));
         let image = self.system.image_dir();
         let probe = self.system.member.spawn(&format!(
-            "tepui run --name=probe --cpus=0.01 --mem=32 -v {DATABASE_VOLUME}:/data oci:{} true",
+            "tepui run --name=probe --cpus=0.01 --mem=32 -v data:/data oci:{} true",
             image.display()
         ));
         eventually("the master has launched the task", || {

@@ -49,7 +49,7 @@ impl Run {
         self.follow_remedies("instances_adopted", "tepui app restart", "--no-wait");
         // It starts only on its own volume.
         self.create_app(&newer, "test -e");
-        self.system.admin().run(&format!("tepui app scale {newer} 0"));
+        self.system.admin().run(&format!("tepui app scale {newer} 0 --force --no-wait"));
         self.expected.is_restored = false;
         self.converge();
         self.back_up();
@@ -58,8 +58,8 @@ impl Run {
     /// Creates an app that applies a command to a file in its persistent volume, and waits until that has succeeded.
     fn create_app(&self, name: &str, command: &str) {
         self.system.admin().run(&format!(
-            "tepui app create --id={name} --cpus=0.01 --mem=32 --volume=data:/mnt,10MiB --label=TEPUI_DRAIN_DELAY=0 \
-             --label=TEPUI_READY_DELAY=0 --command='{command} /mnt/{name} && touch /mnt/started && exec sleep 3600'"
+            "tepui app create --id={name} --cpus=0.01 --mem=32 --volume=data:/mnt,10MiB --no-wait \
+             --command='{command} /mnt/{name} && touch /mnt/started && exec sleep 3600'"
         ));
         eventually("the newer app uses its volume", || {
             let volumes = self.system.volume_directories();

@@ -31,8 +31,10 @@ pub(super) fn check_marathon(Run { system, expected, .. }: &Run, observed: &Obse
     if expected.isolated.is_some() || expected.is_master_isolated {
         return Ok(());
     }
-    let listed: BTreeSet<_> =
-        shown["tasks"].as_array().into_iter().flatten().map(|task| task["id"].as_str()).collect();
+    // Marathon also lists the last task of each unused persistent volume.
+    let running =
+        shown["tasks"].as_array().into_iter().flatten().filter(|task| task["state"] == "TASK_RUNNING");
+    let listed: BTreeSet<_> = running.map(|task| task["id"].as_str()).collect();
     let found = observed.serving.iter().map(|instance| Some(instance.identity.task.as_str()));
     compare("listed instances", &listed, &found.collect())?;
     if expected.is_restored {
