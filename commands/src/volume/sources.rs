@@ -11,7 +11,9 @@ use sdk::http::HttpRequest;
 use wire::query::encode;
 
 /// Without an answer, the sources are host paths.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// An agent that doesn't answer counts as allowing no host paths.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The absolute sources among values of `--volume` that are the paths of named volumes. A path that the volume's agent
 /// allows as a bind mount stays one.
@@ -44,7 +46,11 @@ async fn is_named(master: &Master, source: &str) -> Option<bool> {
     let list: VolumeList = serde_json::from_slice(&reply.body).ok()?;
     let agent = &list.volumes.first()?.record.agent_id;
     let flags = async { master.agent(agent).await.ok()?.get::<AgentFlags>("/flags").await.ok() };
-    let flags = if list.down.contains(agent) { None } else { flags.await };
+    let flags = if list.down.contains(agent) {
+        None
+    } else {
+        tokio::time::timeout(AGENT_TIMEOUT, flags).await.ok().flatten()
+    };
     let allowed = flags.map(|answer| answer.flags.host_path_volume_dirs).unwrap_or_default();
     let is_on_host = allowed
         .split(',')
