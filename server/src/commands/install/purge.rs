@@ -9,7 +9,7 @@ use cluster::Layout;
 // In these lists a final `*` matches any text. The entry by which a directory is recognized is removed last.
 const SERVER_ENTRIES: &str = "ensemble gateway keys reserve stores";
 const AGENT_ENTRIES: &str = "containers fetcher gpus images provisioner slaves volumes meta";
-const MEMBER_ENTRIES: &str = "executors.key former-* tls cluster.json";
+const MEMBER_ENTRIES: &str = "executors.key fenced former-* host.json tls cluster.json";
 pub(super) const RUNTIME_DIR_ENTRIES: &str = "cgroups_roots client_containers containers dns_forwarder.log* host_check* isolation named_networks networks ports work_dir";
 
 fn has_agent(dir: &Path) -> bool {
