@@ -137,6 +137,8 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
     run_async(Box::pin(async {
+        // An older master fails here with a clear message.
+        api.issued().await?;
         let before = api.list().await?;
         if let Some(text) = describe_unknown(name, &users(&api, &before).await?).filter(|_| !force) {
             anyhow::bail!("{text}; to revoke its logins from SSO or older versions, give --force");
