@@ -7,13 +7,16 @@ use std::{fs, io};
 
 use coordination::HostPort;
 
-use crate::logic::Settings;
 use crate::logic::configuration::MemberSettings;
 use crate::logic::log_line::Severity;
+use crate::logic::{Answer, Settings};
 use crate::service::data_dir::{DATA, DataDir, has_data};
 use crate::service::java::{self, JavaProcess};
+use crate::service::probe::Probe;
 use crate::service::supervisor::OPTIONS;
 use crate::{CertificateError, EnsembleError, EnsembleTls, Installation, Tunnel};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, thiserror::Error)]
 pub enum DataCopyError {
@@ -32,12 +35,12 @@ pub enum DataCopyError {
 /// The standalone server. Dropping it kills it.
 #[derive(Debug)]
 pub struct DataCopy {
-    process: JavaProcess,
+    _process: JavaProcess,
     tunnel: Tunnel,
 }
 
 impl DataCopy {
-    /// Copies `data_dir` into `scratch` and starts the server, which requires mTLS like a member. Blocks while it copies.
+    /// Copies `data_dir` into `scratch` and waits until the server has loaded it. It requires mTLS like a member.
     pub async fn start(
         data_dir: &Path,
         scratch: &Path,
@@ -75,18 +78,19 @@ impl DataCopy {
             &OPTIONS.map(str::to_owned),
             &configuration,
         );
-        let process = JavaProcess::start(command, Severity::Error).await?;
-        let target = move || Some(HostPort { host: client.ip().to_string(), port: client.port() });
-        Ok(DataCopy { process, tunnel: Tunnel::open(tls, target)? })
+        let mut process = JavaProcess::start(command, Severity::Error).await?;
+        let server = HostPort { host: client.ip().to_string(), port: client.port() };
+        let probe = Probe { tls: Some(tls.clone()) };
+        while !matches!(probe.status(&server).await, Some(Answer::Serving(_))) {
+            if let Ok(exit) = tokio::time::timeout(POLL_INTERVAL, process.ended()).await {
+                return Err(DataCopyError::Exited(exit.description));
+            }
+        }
+        Ok(DataCopy { _process: process, tunnel: Tunnel::open(tls, move || Some(server.clone()))? })
     }
 
-    /// The address for clients in this process. It answers once the data is loaded.
+    /// The address for clients in this process.
     pub fn address(&self) -> SocketAddr {
         self.tunnel.address()
-    }
-
-    /// Waits until the server fails.
-    pub async fn ended(&mut self) -> DataCopyError {
-        DataCopyError::Exited(self.process.ended().await.description)
     }
 }

@@ -28,7 +28,6 @@ pub use commands::backup::describe;
 
 /// Time for ZooKeeper to load a member's data.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(180);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 type Contents = BTreeMap<String, EncodedStore>;
 
@@ -135,19 +134,10 @@ async fn read_files(layout: &Layout, damage: Damage) -> anyhow::Result<Contents>
 async fn read_member(data_dir: &Path, keys: &Keys, flags: &ZooKeeperFlags) -> anyhow::Result<Contents> {
     let installation = Installation::find(flags.java.path().as_deref(), flags.zookeeper.path().as_deref())?;
     let scratch = tempfile::tempdir().context("failed to create a temporary directory; set TMPDIR")?;
-    let mut copy = DataCopy::start(data_dir, scratch.path(), keys.get(KeyFile::CaKey), &installation).await?;
-    let location = format!("{}{ROOT}", copy.address());
-    let read = async {
-        let url = url_of(&location, keys, Component::Cluster)?;
-        while Session::open(&url, SESSION_TIMEOUT).await.is_err() {
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-        read_zookeeper(&location, keys).await
-    };
-    tokio::select! {
-        stores = tokio::time::timeout(LOAD_TIMEOUT, read) => stores.context("ZooKeeper did not load its data in time")?,
-        error = copy.ended() => Err(error.into()),
-    }
+    let start = DataCopy::start(data_dir, scratch.path(), keys.get(KeyFile::CaKey), &installation);
+    let copy = tokio::time::timeout(LOAD_TIMEOUT, Box::pin(start)).await;
+    let copy = copy.context("ZooKeeper did not load its data in time")??;
+    read_zookeeper(&format!("{}{ROOT}", copy.address()), keys).await
 }
 
 /// `location` is `HOSTS/PATH`.

@@ -157,7 +157,13 @@ impl<'a> Control<'a> {
     async fn supervise<T>(&mut self, event: impl Future<Output = T>) -> Result<T, CommandError> {
         tokio::select! {
             value = event => Ok(value),
-            why = self.service.ended() => Err(failed(why)),
+            why = self.service.ended() => {
+                if why.is_removal() {
+                    // The master's thread must exit before the runtime does. The removal is the error to report.
+                    let _ = tokio::time::timeout(SESSION_TIMEOUT, Box::pin(self.plane.stop())).await;
+                }
+                Err(failed(why))
+            }
             ended = self.plane.ended() => {
                 Err(ended.err().unwrap_or_else(|| failed(anyhow!("a component stopped unexpectedly; restart this server"))))
             }

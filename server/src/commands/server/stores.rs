@@ -126,7 +126,9 @@ impl Stores {
             Source::Files(files) => Ok(Box::new(files.share(component))),
             Source::ZooKeeper(access) => {
                 let url = access.url(component).context("the cluster has no ZooKeeper ensemble")?;
-                let session = Session::open(&url, SESSION_TIMEOUT).await?;
+                let session = Session::open(&url, SESSION_TIMEOUT)
+                    .await
+                    .context("without a majority, stop a server and run `tepui backup` there as root")?;
                 Ok(Box::new(ZooKeeperStore::new(session, &component.node())))
             }
         }
