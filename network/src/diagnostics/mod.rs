@@ -81,7 +81,9 @@ impl NetworkManager {
         let tested = self.blocking(move |networks| {
             // Kept until the threads have finished, also if the client disconnects.
             let _permit = permit;
-            test(pid, namespace, &interfaces, probes, &networks.config)
+            let config = &networks.config;
+            let advice = || firewall::advice(config.address, Some(config.settings.vxlan_port));
+            test(pid, namespace, &interfaces, probes, advice)
         });
         tested.await?.context("The network can't be tested")
     }
@@ -148,7 +150,7 @@ fn test(
     namespace: Option<NetworkNamespace>,
     interfaces: &[Interface],
     probes: Vec<Probe>,
-    config: &crate::Config,
+    firewall_advice: impl Fn() -> Vec<String>,
 ) -> io::Result<ContainerNetwork> {
     let is_of_host = is_on_host_network(pid)?;
     let (kind, headline) = match interfaces {
@@ -165,11 +167,7 @@ fn test(
         findings
     };
     let findings = if is_here { make() } else { namespace.ok_or_else(not_running)?.run(make)? };
-    let advice = if findings.iter().any(Finding::is_lost) {
-        firewall::advice(config.address, Some(config.settings.vxlan_port))
-    } else {
-        Vec::new()
-    };
+    let advice = if findings.iter().any(Finding::is_lost) { firewall_advice() } else { Vec::new() };
     Ok(ContainerNetwork {
         kind: kind.to_owned(),
         headline: headline.to_owned(),
@@ -226,11 +224,11 @@ mod tests {
     #[test]
     fn a_container_in_the_network_of_its_host_is_recognised() {
         let probe = || Probe::untested("name", "web", "no test");
-        let network = test(std::process::id(), None, &[], vec![probe()], 4789).unwrap();
+        let network = test(std::process::id(), None, &[], vec![probe()], Default::default).unwrap();
         assert_eq!((network.kind.as_str(), network.tests.len()), ("host", 1));
         assert!(network.headline.contains("the network of its host"), "{}", network.headline);
         // No process has this id.
-        let why = test(u32::MAX, None, &[], vec![probe()], 4789).unwrap_err();
+        let why = test(u32::MAX, None, &[], vec![probe()], Default::default).unwrap_err();
         assert_eq!(why.to_string(), "the container is not running");
     }
 
