@@ -43,6 +43,7 @@ impl Run {
         let problems = self.system.problems().or_fail("the problems");
         let is_unknown = |one: &Problem| one.kind == "unknown_tasks" && one.subject.name.ends_with(&newer);
         assert!(problems.iter().any(is_unknown), "{problems:#?}");
+        self.follow_remedies("agent_down", "tepui agents remove", "");
         self.follow_remedies("volume_missing", "tepui volume forget", "");
         self.follow_remedies("restored_tokens", "tepui token keep", "");
         self.apply_expected();
