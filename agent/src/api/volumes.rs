@@ -30,6 +30,7 @@ pub(super) fn refusal(error: &NamedVolumeError) -> ErrorResponse {
 }
 
 pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, ErrorResponse> {
+    NamedVolumes::request_scan();
     let store = NamedVolumes::new(&api.context.paths);
     let all = blocking(move || store.list()).await?.map_err(|error| refusal(&error))?;
     let rights = api.context.policy.now().rights(caller.subject());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::bail;
 use client::{Master, Permissions, escape};
 use coordination::LeaderDetector;
+use model::named_volumes::named_source;
 use model::{Milli, Resource};
 use sdk::launch::TaskDescription;
 use security::access::{PATH_LABEL, Path, PathPolicy, Role, Rule};
@@ -35,6 +36,9 @@ pub(super) async fn apply_policy(
     options: &mut RunOptions,
     detector: &dyn LeaderDetector,
 ) -> anyhow::Result<()> {
+    if let Ok(Some(path)) = tokio::time::timeout(POLICY_TIMEOUT, path_of_volumes(options, detector)).await {
+        options.task.labels.push((PATH_LABEL.to_owned(), path.to_string()));
+    }
     let teams = tokio::time::timeout(POLICY_TIMEOUT, find_teams(options, detector)).await;
     let mut teams = teams.ok().flatten().unwrap_or_default();
     if let Some(labeled) = labeled_path(&options.task).filter(|_| !teams.is_empty()) {
@@ -61,6 +65,20 @@ pub(super) async fn apply_policy(
             bail!("you are in several teams; choose one with {}", choices.join(" or "))
         }
     }
+}
+
+/// The directory of the task's named volumes, if it can mount them only there, and the user may run tasks there.
+async fn path_of_volumes(options: &RunOptions, detector: &dyn LeaderDetector) -> Option<Path> {
+    let volumes = options.task.container.iter().flat_map(|container| &container.volumes);
+    let directories = volumes.filter_map(|volume| Some(named_source(volume)?.name.rsplit_once('/')?.0));
+    let path = Path::of(directories.max_by_key(|directory| directory.len())?);
+    let own = Path::of_role(options.role.as_str(), options.principal.as_deref());
+    if labeled_path(&options.task).is_some() || options.is_role_given || path.covers(&own) {
+        return None;
+    }
+    let leader = detector.leader().wait_for(Option::is_some).await.ok()?.clone()?;
+    let roles = ask(&Master::new(&options.http, leader.address), &path).await?.roles?;
+    roles.iter().any(|(role, at)| *role >= Role::Edit && at.covers(&path)).then_some(path)
 }
 
 fn flag_of(team: &Team) -> String {

@@ -1,6 +1,6 @@
 //! `tepui volume delete`: moves an unused named volume to its agent's trash.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use clap::{ArgMatches, Command};
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
@@ -45,13 +45,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             volume.state,
             volume.id
         );
+        named::await_copies(&master, &volume.volume).await?;
         let deleted = named::delete(&master, &volume.agent_id, &volume.volume).await;
         match &volume.record {
             // Its only launch has failed before it created anything.
             Some(record) if record.state == Presence::Creating && volume.users.is_empty() => {
                 named::forget(&master, record).await?;
             }
-            _ => deleted?,
+            _ if volume.users.is_empty() => deleted?,
+            _ => deleted.with_context(|| {
+                let users = Vec::from_iter(volume.users.iter().map(String::as_str)).join(", ");
+                format!("{name} is mounted by {}", visible(&users))
+            })?,
         }
         Ok(volume.clone())
     })?;

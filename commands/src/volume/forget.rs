@@ -34,6 +34,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 visible(&volume.volume)
             )
         })?;
+        named::await_copies(&master, &record.path).await?;
         named::forget(&master, record).await?;
         Ok(volume.clone())
     })?;

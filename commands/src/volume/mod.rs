@@ -301,11 +301,17 @@ async fn find<'a>(
     let parts = wanted.rsplit_once('@').filter(|_| volumes.iter().all(|one| one.volume != wanted));
     let name = parts.map_or(wanted, |(name, _)| name);
     let paths = paths_for(master, name).await;
+    let agent = match parts {
+        Some((_, host)) => {
+            crate::agents::find(master, host).await.map_or_else(|_| host.to_owned(), |agent| agent.id)
+        }
+        None => String::new(),
+    };
     let matches = |one: &&Volume| {
         let has_id = one.id.eq_ignore_ascii_case(name)
             || is_live_named(one) && named::id_of(&one.agent_id, &one.volume) == name;
         (has_id || one.volume == name || paths.contains(&one.volume))
-            && parts.is_none_or(|(_, host)| one.host.eq_ignore_ascii_case(host) || one.agent_id == host)
+            && parts.is_none_or(|(_, host)| one.host.eq_ignore_ascii_case(host) || one.agent_id == agent)
     };
     let mut found: Vec<&Volume> = volumes.iter().filter(matches).collect();
     if found.iter().copied().any(is_usable) {
@@ -313,7 +319,12 @@ async fn find<'a>(
     }
     match found[..] {
         [only] => Ok(only),
-        [] => bail!("there is no volume '{}'; see `tepui volume list`", visible(wanted)),
+        [] => match volumes.iter().find(|one| one.volume.ends_with(&format!("/{wanted}"))) {
+            Some(one) => {
+                bail!("there is no volume '{}'; did you mean {}?", visible(wanted), visible(&one.volume))
+            }
+            None => bail!("there is no volume '{}'; see `tepui volume list`", visible(wanted)),
+        },
         _ => bail!(
             "several volumes are named '{}'; give an ID from `tepui volume list`, or add @HOST or @AGENT_ID",
             visible(wanted)

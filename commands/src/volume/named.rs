@@ -130,6 +130,20 @@ pub(super) async fn await_report(
     wait_for(master, &page, |list| list.volumes.iter().any(is_there) == exists).await.map(drop)
 }
 
+/// Waits until the master knows the copies of a volume that were just made by hand. If the original were removed before
+/// that, the next launch would create an empty volume.
+pub(super) async fn await_copies(master: &Master, path: &str) -> anyhow::Result<()> {
+    for agents in master.agents().await?.chunks(MAX_PARALLEL) {
+        let requests =
+            agents.iter().map(|agent| tokio::time::timeout(REPORT_TIMEOUT, ask_agent(master, agent)));
+        let rows = join_all(requests).await.into_iter().flatten().flatten().flatten();
+        for row in rows.filter(|row| row.record.path == path) {
+            await_report(master, &row.record.agent_id, path, true).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Creates a volume unless the agent has it.
 pub(crate) async fn create(master: &Master, agent_id: &str, path: &str) -> anyhow::Result<()> {
     post(&master.agent(agent_id).await?, format!("/api/volumes?action=create&volume={}", encode(path)))

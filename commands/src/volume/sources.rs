@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::{AgentFlags, Master};
-use command_line::invocation::{CommandError, block_on};
+use command_line::invocation::{CommandError, block_on, usage};
 use command_line::print::{self, visible};
+use model::named_volumes::is_volume_id;
 use model::volumes::VolumeList;
 use sdk::http::HttpRequest;
 use wire::query::encode;
+
+use super::named::Records;
 
 /// Without an answer, the sources are host paths.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,22 +25,32 @@ pub(crate) fn named_paths(
     master: impl AsyncFnOnce() -> Option<Master>,
 ) -> Result<BTreeSet<String>, CommandError> {
     let sources = values.iter().filter_map(|value| Some(value.split_once(':')?.0.trim()));
-    let sources: Vec<&str> = sources.filter(|source| source.starts_with('/')).collect();
+    let sources: Vec<&str> =
+        sources.filter(|source| source.starts_with('/') || is_volume_id(source)).collect();
     if sources.is_empty() {
         return Ok(BTreeSet::new());
     }
     let lookup = Box::pin(async {
         let mut named = BTreeSet::new();
-        let master = master().await?;
+        let Some(master) = master().await else { return Ok(named) };
         for source in sources {
-            if is_named(&master, source).await == Some(true) {
+            if is_volume_id(source) {
+                // As a name it would get a new, empty volume.
+                let records = Records::fetch(&master).await.unwrap_or_default();
+                if let Some(record) = records.all().find(|record| record.id == source) {
+                    return Err(usage(format!(
+                        "--volume: {source} is an ID; write {}",
+                        visible(&record.path)
+                    )));
+                }
+            } else if is_named(&master, source).await == Some(true) {
                 named.insert(source.to_owned());
             }
         }
-        Some(named)
+        Ok::<_, CommandError>(named)
     });
     block_on(async {
-        Ok(tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.ok().flatten().unwrap_or_default())
+        tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.unwrap_or_else(|_| Ok(BTreeSet::new()))
     })
 }
 

@@ -128,6 +128,11 @@ impl NamedVolumes {
         Ok(volumes)
     }
 
+    /// Starts a scan, which finds volumes that were copied here by hand.
+    pub(crate) fn request_scan() {
+        CHANGES.send_replace(());
+    }
+
     fn deleted(&self) -> PathBuf {
         self.paths.work_dir().join("volumes/deleted")
     }

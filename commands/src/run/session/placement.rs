@@ -59,11 +59,14 @@ impl Run {
         self.volumes.as_ref().map_or_else(|| Ok(Placement::default()), |map| map.place(&self.volume_demand()))
     }
 
-    /// Tells which copy the task gets if a volume has several.
+    /// Tells if a volume is new, since its name may be mistyped, and which copy the task gets if there are several.
     pub(super) fn note_copies(&self, host: &str) {
-        for path in self.volume_demand().mounts.keys() {
-            if self.volumes.as_ref().is_some_and(|map| map.copies(path).len() > 1) {
-                self.note(&format!("several agents each have their own {path}; using that of {host}"));
+        let Some(map) = &self.volumes else { return };
+        for (path, creates) in self.volume_demand().mounts {
+            match map.copies(&path).len() {
+                0 if creates => self.note(&format!("creating the volume {path} on {host}")),
+                0 | 1 => {}
+                _ => self.note(&format!("several agents each have their own {path}; using that of {host}")),
             }
         }
     }

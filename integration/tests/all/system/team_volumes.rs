@@ -30,6 +30,7 @@ fn team_workloads_follow_their_named_volumes_and_never_start_empty() {
         run("shop", "data", "echo run >>/d/log").expect(0);
     }
     assert_eq!(run("shop", "data", "grep -c run /d/log").expect(0).stdout, "5\n");
+    assert_eq!(run("default", "/shop/data", "grep -c run /d/log").expect(0).stdout, "5\n");
     assert_eq!(run("blog", "data", "ls /d").expect(0).stdout, "");
     let refusal = run("blog", "shop/data", "true").expect(1).stderr;
     let why = "the volume /shop/data is for /shop and all below it, not for /blog";

@@ -33,13 +33,13 @@ fn missing(copy: &VolumeRecord) -> Problem {
     Problem::critical("volume_missing", Subject::new("volume", &copy.path), cause, copy.loss_remedy())
 }
 
-/// An unused copy that is a clone of another one, or has returned after another one was created in its place.
+/// An unused copy that is a clone of another one, or beside which workloads use a newly created one.
 fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
     if !copy.workloads.is_empty() {
         return None;
     }
     let is_rival = |other: &&VolumeRecord| {
-        let is_successor = copy.origin == Origin::Adopted && other.origin == Origin::Created;
+        let is_successor = other.origin == Origin::Created && !other.workloads.is_empty();
         other.agent_id != copy.agent_id && (other.id == copy.id || is_successor)
     };
     let other = copies.iter().find(is_rival)?;

@@ -76,9 +76,11 @@ impl View {
         }
     }
 
-    /// At most one problem for each app or pod.
+    /// At most one problem for each app or pod, and an outage if there are several and none serves.
     pub(super) fn app_problems(&self, now: Timestamp) -> Vec<Problem> {
         let mut problems = Vec::new();
+        let mut wanted = 0;
+        let mut has_failures = false;
         for (id, app, goal) in self.run_specs_below(&PathId::root()) {
             if self.is_held(id) {
                 continue;
@@ -88,7 +90,10 @@ impl View {
                 && !self.instances_of(id).any(|(_, instance)| instance.can_serve());
             let began = app.record.rollout.as_ref().map(|rollout| rollout.version.time());
             let is_overdue = began.is_some_and(|began| now.since(began) > DEPLOYMENT_TIME);
-            let (kind, prefix) = match problem_kind(self.app_state(now, id, app, goal)) {
+            let failure = problem_kind(self.app_state(now, id, app, goal));
+            wanted += usize::from(goal.count.number() != Some(0));
+            has_failures |= is_down && failure.is_some();
+            let (kind, prefix) = match failure {
                 _ if is_down => ("app_down", "down: "),
                 Some(kind) => (kind, ""),
                 None if is_overdue => ("deployment_stuck", "its deployment has not finished in 10 minutes: "),
@@ -101,6 +106,13 @@ impl View {
             };
             let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
             problems.push(Problem::warning(kind, subject, format!("{prefix}{cause}"), remedy).owned_by(id));
+        }
+        let down = problems.iter().filter(|problem| problem.kind == "app_down").count();
+        // Apps that are just starting are no outage.
+        if down > 1 && down == wanted && has_failures {
+            let cause = format!("all {down} apps are down");
+            let remedy = "look for a common cause in their warnings";
+            problems.push(Problem::critical("all_apps_down", Subject::cluster(), cause, remedy));
         }
         problems
     }
