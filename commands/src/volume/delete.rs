@@ -31,7 +31,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
-        let volume = find(&master, &all, volume_of(matches), |one| one.state != TRASHED).await?;
+        let volume = find(flags, &master, &all, volume_of(matches), |one| one.state != TRASHED).await?;
         let name = visible(&volume.volume);
         ensure!(volume.state != TRASHED, "{name} is in the trash; `tepui volume purge` deletes its data");
         ensure!(

@@ -24,7 +24,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
-        let volume = find(&master, &all, volume_of(matches), |one| {
+        let volume = find(flags, &master, &all, volume_of(matches), |one| {
             [MISSING, UNREACHABLE].contains(&one.state.as_str())
         })
         .await?;

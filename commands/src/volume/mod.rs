@@ -19,6 +19,7 @@ use anyhow::{Context as _, bail};
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 use clap::{Arg, ArgMatches, Command};
 use client::{AgentClient, Framework, Marathon, Master, Trash, TrashEntry, Volumes, parse};
+use command_line::flags::Flags;
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandResult, Invocation};
 use command_line::print::{self, visible};
@@ -293,6 +294,7 @@ async fn paths_for(master: &Master, name: &str) -> Vec<String> {
 /// The only volume with this id, persistence id or name, which `@HOST` may follow. Of several, those that the command
 /// can use count.
 async fn find<'a>(
+    flags: &Flags,
     master: &Master,
     volumes: &'a [Volume],
     wanted: &str,
@@ -303,7 +305,7 @@ async fn find<'a>(
     let paths = paths_for(master, name).await;
     let agent = match parts {
         Some((_, host)) => {
-            crate::agents::find(master, host).await.map_or_else(|_| host.to_owned(), |agent| agent.id)
+            crate::agents::find(flags, master, host).await.map_or_else(|_| host.to_owned(), |agent| agent.id)
         }
         None => String::new(),
     };

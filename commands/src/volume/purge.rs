@@ -28,7 +28,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
     let volume = with_master(flags, async |master| {
-        let volume = find(&master, &fetch_all(&master, &marathon).await?, volume_of(matches), |one| {
+        let volume = find(flags, &master, &fetch_all(&master, &marathon).await?, volume_of(matches), |one| {
             !is_live_named(one)
         })
         .await?

@@ -55,7 +55,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let instance = own.instance.text().map(str::trim);
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
-        let volume = find(&master, &all, volume_of(matches), |one| !is_live_named(one)).await?;
+        let volume = find(flags, &master, &all, volume_of(matches), |one| !is_live_named(one)).await?;
         match &app {
             _ if volume.kind == Kind::Named => {
                 let name = visible(&volume.volume);

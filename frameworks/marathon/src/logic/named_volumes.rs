@@ -29,14 +29,33 @@ pub(super) struct NamedVolumes {
 /// Where an app's named volumes let it run.
 pub(super) struct VolumePlaces {
     pub placement: Result<Placement, Obstacle>,
+    /// A volume that doesn't exist and may not be created. A launch would only fail, and count against its agent.
+    pub absent: Option<String>,
     /// The hosts of the volumes without a record, because the master is older or has lost its registry.
     pub last_hosts: VolumeHosts,
 }
 
 impl VolumePlaces {
     pub fn allows(&self, agent: &Agent) -> bool {
-        self.placement.as_ref().is_ok_and(|placement| placement.allows(agent.id.as_str()))
+        self.absent.is_none()
+            && self.placement.as_ref().is_ok_and(|placement| placement.allows(agent.id.as_str()))
             && self.last_hosts.values().all(|hosts| hosts.contains(&agent.host))
+    }
+
+    /// Why no agent will do, with the remedy.
+    pub fn obstacle(&self) -> Option<String> {
+        let absent = |path| {
+            format!(
+                "the volume {path} doesn't exist; if it is still in the trash, run `tepui volume restore {path}`, or \
+                 else start over with `tepui volume create {path} AGENT`"
+            )
+        };
+        self.placement.as_ref().err().map(Obstacle::to_string).or_else(|| self.absent.as_ref().map(absent))
+    }
+
+    /// Whether the app can't turn to other agents, so that it must also try those where launches fail.
+    pub fn is_bound(&self) -> bool {
+        self.has_at_most(usize::MAX)
     }
 
     /// Whether at most this many agents can run the app.
@@ -113,7 +132,10 @@ impl NamedVolumes {
         let demand = self.demand(settings, id, goal);
         let mut last_hosts = self.usable_last_hosts(id, &goal.spec, &demand);
         last_hosts.retain(|path, _| !self.known.is_tracked || self.known.map.copies(path).is_empty());
-        VolumePlaces { placement: self.known.map.place(&demand), last_hosts }
+        let mut required = demand.mounts.iter().filter(|(_, creates)| self.known.is_tracked && !**creates);
+        let absent =
+            required.find(|(path, _)| self.known.map.copies(path).is_empty()).map(|(path, _)| path.clone());
+        VolumePlaces { absent, placement: self.known.map.place(&demand), last_hosts }
     }
 }
 

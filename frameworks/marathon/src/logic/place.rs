@@ -334,7 +334,7 @@ impl State {
                 && places.allows(&candidate.offer.agent)
                 && candidate.free.mismatch(spec).is_none()
                 && mismatch(now, &settings, spec, spread, &candidate.offer).is_none()
-                && !avoided.has(&candidate.offer.agent.id, id)
+                && (places.is_bound() || !avoided.has(&candidate.offer.agent.id, id))
         };
         // A choice that depends on the values of all agents must compare all offers.
         let limit =

@@ -109,6 +109,17 @@ fn app_keeps_its_host_under_an_older_master_and_among_adopted_copies() {
 }
 
 #[test]
+fn app_waits_for_a_volume_that_it_may_not_create() {
+    let mut scheduler = Scheduler::new();
+    send_records(&mut scheduler, Presence::Present, &[]);
+    scheduler.put("/shop/db", app(&json!({"name": "data", "options": {"dvdi/create": "false"}})));
+    assert!(scheduler.offer(&SMALL_AND_LARGE).is_empty());
+    assert!(scheduler.view().problems(scheduler.now)[0].cause.contains("tepui volume restore /shop/data"));
+    send_records(&mut scheduler, Presence::Present, &[("a0", &[])]);
+    assert_eq!(agents(&scheduler.offer(&SMALL_AND_LARGE)), ["a0"]);
+}
+
+#[test]
 fn apps_find_the_volume_of_a_deleted_app_and_share_its_host() {
     for (id, name, constraints, expected) in [
         ("/shop/db", "data", json!([]), ["a0", "a0"]),

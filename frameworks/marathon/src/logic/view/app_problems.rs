@@ -118,6 +118,11 @@ impl View {
     }
 
     fn cause(&self, now: Timestamp, id: &PathId, app: &AppState, with_offers: bool) -> String {
+        let goal = app.record.active.as_ref().filter(|_| app.missing.is_some());
+        if let Some(obstacle) = goal.and_then(|goal| self.volumes.places(&self.settings, id, goal).obstacle())
+        {
+            return obstacle;
+        }
         let failure = app.last_failure.as_ref().filter(|_| app.restarts.is_recent(now));
         let Explanation { headline, rows, .. } = self.explanation(now, id, with_offers);
         let headline = if headline.starts_with(NOTHING_WAITS) { self.unready(id) } else { headline };

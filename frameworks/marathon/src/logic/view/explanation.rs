@@ -196,6 +196,9 @@ impl View {
     fn add_agents(&self, now: Timestamp, id: &PathId, spec: &Spec, explained: Explanation) -> Explanation {
         let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
         let places = goal.map(|goal| self.volumes.places(&self.settings, id, goal));
+        if let Some(obstacle) = places.as_ref().and_then(|places| places.obstacle()) {
+            return explained.with_remedy(format!("No agent fits, because {obstacle}."));
+        }
         let unrecorded = places.iter().flat_map(|places| &places.last_hosts);
         let explained = unrecorded.fold(explained, |explained, (path, hosts)| {
             let hosts = Vec::from_iter(hosts.iter().map(String::as_str)).join(", ");
@@ -204,9 +207,6 @@ impl View {
             ))
         });
         let explained = match places.map(|places| places.placement) {
-            Some(Err(obstacle)) => {
-                return explained.with_remedy(format!("No agent fits, because {obstacle}."));
-            }
             Some(Ok(placement)) if placement.only.is_some() => {
                 explained.with_remedy(format!("Its named volumes are on {placement}."))
             }

@@ -86,8 +86,10 @@ impl View {
         };
         let spread = Spread::new(&self.instances, &self.reservations, id, &app.record, goal);
         let avoided = self.failing_agents.avoided(now, &self.instances);
+        let places = self.volumes.places(&self.settings, id, goal);
         let why = |offer: &Offer| {
-            let is_avoided = || avoided.has(&offer.agent.id, id).then_some(Mismatch::LaunchesFail);
+            let is_avoided =
+                || (!places.is_bound() && avoided.has(&offer.agent.id, id)).then_some(Mismatch::LaunchesFail);
             // The unreserved resources of an offer to another role of this scheduler are offered to this one next.
             let role = self.settings.role_of(&goal.spec);
             let next =
@@ -96,7 +98,6 @@ impl View {
             mismatch(now, &self.settings, &goal.spec, &spread, next.as_ref().unwrap_or(offer))
                 .or_else(is_avoided)
         };
-        let places = self.volumes.places(&self.settings, id, goal);
         let unfit = |last: &LastOffer| {
             if !places.allows(&last.offer.agent) {
                 return Some(Unfit::LacksVolumes);
