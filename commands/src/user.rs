@@ -94,19 +94,23 @@ async fn users(api: &TokenApi, tokens: &[Token]) -> anyhow::Result<Vec<User>> {
     Ok(users.collect())
 }
 
-fn describe_unknown(name: &str, users: &[User]) -> Option<String> {
-    let names = || users.iter().map(|user| user.name.as_str());
-    let hint = model::text::nearest(name, names()).map(|near| format!(" (did you mean {near}?)"));
-    let text = format!("'{name}' has no grants or tokens that you can see{}", hint.unwrap_or_default());
-    names().all(|known| known != name).then(|| visible(&text))
-}
-
-/// A mistyped name must not look like a successful revocation.
-pub(crate) async fn warn_if_unknown(api: &TokenApi, name: &str, tokens: &[Token]) -> anyhow::Result<()> {
-    if let Some(text) = describe_unknown(name, &users(api, tokens).await?) {
-        print::note(format_args!("warning: {text}"));
+/// Checks a name before all its tokens are revoked. A mistyped one must not look like a success.
+pub(crate) async fn check_name(
+    api: &TokenApi,
+    name: &str,
+    tokens: &[Token],
+    force: bool,
+) -> anyhow::Result<()> {
+    api.refuse_team_admin().await?;
+    let users = users(api, tokens).await?;
+    if force || users.iter().any(|user| user.name == name) {
+        return Ok(());
     }
-    Ok(())
+    let near = model::text::nearest(&name.to_lowercase(), users.iter().map(|user| user.name.as_str()));
+    let hint = near.map(|near| format!(" (did you mean {near}?)")).unwrap_or_default();
+    anyhow::bail!(visible(&format!(
+        "'{name}' has no grants or tokens that you can see{hint}; to revoke its logins from SSO or older versions, give --force"
+    )))
 }
 
 fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
@@ -140,9 +144,7 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         // An older master fails here with a clear message.
         api.issued().await?;
         let before = api.list().await?;
-        if let Some(text) = describe_unknown(name, &users(&api, &before).await?).filter(|_| !force) {
-            anyhow::bail!("{text}; to revoke its logins from SSO or older versions, give --force");
-        }
+        check_name(&api, name, &before, force).await?;
         // Taking them over first keeps running pipelines from being interrupted. Suspended ones may be a thief's.
         let is_adopted = |token: &&Token| {
             let is_theirs = token.kind == "ci" && token.maker.as_deref() == Some(name);

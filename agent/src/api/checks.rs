@@ -221,7 +221,7 @@ impl Api {
         user: Option<&str>,
     ) -> Result<Permit, ErrorResponse> {
         let view = self.view(caller).await?;
-        let owner = view.owner_of(&view.resolve(id));
+        let owner = view.owner_of(&view.resolve(id), &self.context.policy.now().grants);
         let objects = match &owner {
             ContainerOwner::Executor(objects) => objects.as_slice(),
             ContainerOwner::Standalone | ContainerOwner::Unknown => &[Object::user("root", Path::root())],

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::resources::resources_of_operation;
-use model::{ContainerId, ExecutorId, FrameworkId, Resource, Role};
-use security::access::{AccessPolicy, Acls, Action, Object, Path, Restrictions, Rights, Subject, Violation};
+use model::{ContainerId, ExecutorId, FrameworkId, Resource, Role, Timestamp};
+use security::access::{
+    AccessPolicy, AccessRecord, Acls, Action, Object, Path, Restrictions, Rights, Subject, Violation,
+};
 use wire::v1;
 
 use super::containers::{Container, Owner, outer_id, root_of};
@@ -150,7 +152,7 @@ impl View {
     }
 
     /// The owner of a container, which may have exited. An unknown container has its parent's owner.
-    pub fn owner_of(&self, container: &ContainerId) -> ContainerOwner {
+    pub fn owner_of(&self, container: &ContainerId, grants: &AccessRecord) -> ContainerOwner {
         let outer: Vec<ContainerId> = std::iter::successors(Some(container.clone()), outer_id).collect();
         let known = outer.iter().find_map(|id| self.containers.get(id));
         let root = match known.map(|known| root_of(&self.containers, known)) {
@@ -166,7 +168,17 @@ impl View {
                     || framework.tasks_of(executor).any(|task| task.container.as_ref() == Some(root))
             };
             if let Some(executor) = framework.executors.values().chain(&framework.completed).find(is_owner) {
-                return ContainerOwner::Executor(framework.objects_of(executor, outer.last()));
+                let mut objects = framework.objects_of(executor, outer.last());
+                // A deleted team's sandboxes pass to the cluster, not to a later team with the same name.
+                let statuses = framework.tasks_of(executor).flat_map(|task| &task.statuses);
+                let started =
+                    statuses.filter_map(|status| status.timestamp).map(Timestamp::from_secs_f64).min();
+                for object in &mut objects {
+                    if started.is_some_and(|started| grants.is_of_deleted_team(&object.path, started)) {
+                        object.path = Path::root();
+                    }
+                }
+                return ContainerOwner::Executor(objects);
             }
         }
         ContainerOwner::Unknown

@@ -168,12 +168,13 @@ impl RunOptions {
         getrandom::fill(&mut seed).map_err(|error| failed(anyhow::anyhow!("no random bytes: {error}")))?;
         let image = own.image.text().or(positionals.image.as_deref());
         let image = image.map(|image| image.strip_prefix("docker://").unwrap_or(image).to_owned());
-        let hint = positionals.image.as_ref().map(|image| {
+        // A name with a tag or port is not a mistaken program.
+        let hint = positionals.image.as_ref().filter(|image| !image.contains(':')).map(|image| {
             let program = format!("{image} {}", positionals.argv.join(" "));
             format!("to run a program without an image: tepui run -- {}", program.trim_end())
         });
         let has_size = own.mem.is_given() || own.resources.text() != own.resources.default_text();
-        let usual_limits = if hint.is_some() && !has_size { IMAGE_LIMITS } else { "" };
+        let usual_limits = if positionals.image.is_some() && !has_size { IMAGE_LIMITS } else { "" };
         let as_docker = positionals.are_arguments;
         let positionals = positionals.with_entrypoint(own.docker.entrypoint.text(), image.is_some())?;
         let command = command(&own, positionals, image.is_some())?;

@@ -128,8 +128,10 @@ impl Team {
 
     fn summary(&self) -> String {
         let quota = if self.quota.is_empty() { "unlimited".to_owned() } else { amounts_text(&self.quota) };
+        let admins =
+            if self.admins.is_empty() { String::new() } else { format!("; admins {}", cell(&self.admins)) };
         visible(&format!(
-            "{}: members {}; quota {quota}; network {}; {}",
+            "{}: members {}{admins}; quota {quota}; network {}; {}",
             self.path,
             cell(&self.members),
             cell(&self.subnet),

@@ -1,17 +1,20 @@
 //! `tepui team update`: changes the members, quota or rules of a team.
 
 use clap::{ArgMatches, Command};
-use command_line::connection::{self, with_master};
+use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags, repeatable};
 use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
+use sdk::http::HttpRequest;
 use security::access::{Path, Subject, TeamChange, TeamSettings};
-use serde_json::json;
+use serde_json::{Value, json};
+use wire::query::encode;
 
 use super::settings::{self, Settings};
 use super::{Team, fetch_team, name_argument};
 use crate::policy::workloads::Workloads;
 use crate::policy::{fetch_grants, rules};
+use crate::token::api::TokenApi;
 
 model::flags! {
     pub struct UpdateFlags {
@@ -57,8 +60,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     }
     let as_json = flags.json()?;
     let path = Path::of(name);
+    let api = TokenApi::of_masters(Connection::new(flags).masters()?);
     let team = with_master(flags, async |master| {
-        let users = fetch_grants(&master).await?.team_users(name);
+        let before = fetch_grants(&master).await?;
+        let users = before.team_users(name);
+        let tokens = Box::pin(api.issued()).await.unwrap_or_default();
         let grants = settings.submit(&master, TeamChange::Update).await?;
         if settings.team.changes_rules() {
             Workloads::fetch(&master).await?.warn_about_violations(&grants, &path);
@@ -73,12 +79,31 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 print::note(visible(&format!("warning: {user} keeps access by the grant '{row}'")));
             }
         }
+        if tokens.iter().any(|token| token.kind == "ci") {
+            Box::pin(api.ended_since(&tokens)).await.lines().iter().for_each(print::note);
+        }
         // An admin who has left the team can't view it any more.
         if !grants.team_records.contains_key(name) {
             return Ok(None);
+        }
+        for user in before.team_admins(name).difference(&grants.team_admins(name)) {
+            print::note(visible(&format!("{user} is no longer an admin of {name}")));
+        }
+        for user in grants.team_users(name).difference(&users) {
+            Box::pin(warn_of_limited_login(&api, user, &path)).await;
         }
         fetch_team(&master, name).await.map(Some)
     })?;
     let text = team.as_ref().map_or_else(|| format!("{path}: you have left the team"), Team::summary);
     finish(print::result(as_json, &json!(team), &text))
+}
+
+async fn warn_of_limited_login(api: &TokenApi, user: &str, path: &Path) {
+    let request = HttpRequest::get(format!("/access/may?action=view&path={path}&name={}", encode(user)));
+    if api.send::<Value>(&request).await.is_ok_and(|answer| answer["needs_new_login"] == true) {
+        print::note(visible(&format!(
+            "warning: the login of {user} is limited to another path; for one that also works at {path}, a cluster \
+             admin must run `tepui token create user --name={user}`"
+        )));
+    }
 }

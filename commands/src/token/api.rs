@@ -13,6 +13,7 @@ use command_line::invocation::CommandError;
 use command_line::print::{self, TextTable, utc, visible};
 use http::{Method, StatusCode};
 use sdk::http::HttpRequest;
+use security::access::{Path, Role};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -127,10 +128,15 @@ pub struct TokenApi {
 }
 
 impl TokenApi {
+    /// A client for logins and CI tokens only.
+    pub fn of_masters(masters: Masters) -> TokenApi {
+        TokenApi { cluster: None, masters }
+    }
+
     pub fn connect(flags: &Flags) -> Result<TokenApi, CommandError> {
         let own: TokenApiFlags = flags.typed();
         if own.client.master.master.is_given() && !own.work_dir.is_given() && flags.context.is_none() {
-            return Ok(TokenApi { cluster: None, masters: Connection::new(flags).masters()? });
+            return Ok(TokenApi::of_masters(Connection::new(flags).masters()?));
         }
         let cluster = ClusterApi::connect(flags)?;
         Ok(TokenApi { masters: cluster.masters(), cluster: Some(cluster) })
@@ -153,6 +159,28 @@ impl TokenApi {
             status if status.is_client_error() => bail!("{message}"),
             status => bail!("{} at {}: {status} {message}", request.path, response.from),
         }
+    }
+
+    /// The paths of which the user is an admin, outermost first. Empty for root on a server, or if they are unknown.
+    pub async fn administered_paths(&self) -> Vec<Path> {
+        let answer: Value = self.send(&HttpRequest::get("/access/may")).await.unwrap_or_default();
+        let roles = Vec::<(Role, Path)>::deserialize(&answer["roles"]).unwrap_or_default();
+        let mut paths: Vec<Path> =
+            roles.into_iter().filter(|(role, _)| *role == Role::Admin).map(|(_, path)| path).collect();
+        paths.sort();
+        paths.dedup_by(|inner, outer| outer.covers(inner));
+        paths
+    }
+
+    /// Points the admin of a team to the commands that don't need an admin of the cluster.
+    pub async fn refuse_team_admin(&self) -> anyhow::Result<()> {
+        if self.administered_paths().await.first().is_some_and(|path| !path.is_root()) {
+            bail!(
+                "this needs the role admin for the whole cluster; as the admin of a team, use `tepui team update TEAM \
+                 --remove=NAME` or `tepui token revoke ID`"
+            );
+        }
+        Ok(())
     }
 
     pub async fn update(&self, update: Value) -> anyhow::Result<()> {

@@ -6,15 +6,16 @@ use std::time::Duration;
 use authority::{CiToken, CreatedToken, DAY, JoinToken, NewToken, ServerAddress, TokenKind, User};
 use clap::{Arg, ArgMatches, Command};
 use client::json_request;
-use command_line::cluster_api::{ClusterApi, Forbidden};
+use command_line::cluster_api::ClusterApi;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, run_async, usage};
-use command_line::print::{self, visible};
+use command_line::print;
 use model::time::format_duration;
 use security::access::{Path, Role};
 use serde_json::{Value, json};
 
 use super::api::{ISSUED_TOKENS, JOIN_TOKENS, TokenApi, TokenApiFlags};
+use super::holder::review;
 
 /// Default lifetime of a CI token in seconds.
 const CI_LIFETIME: u64 = 90 * DAY;
@@ -29,7 +30,7 @@ model::flags! {
         name: Option<String>,
         /// For a user or CI token: the role that it grants: view, edit or admin. A user who has grants needs none.
         role: Option<String>,
-        /// For a user or CI token: the path of that role. Default: /, the whole cluster.
+        /// For a user or CI token: the path of that role. Default: /, the whole cluster; for a team's admin, that team.
         path: Option<String>,
         /// HOST[:PORT] at which the token's holder reaches the cluster, such as a DNS name or a public address;
         /// comma-separated for several. Default: the servers' own addresses.
@@ -65,22 +66,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     }
     let kind: TokenKind =
         kind.parse().map_err(|_| usage("invalid kind of token: expected agent, server, user or ci"))?;
-    let new = new_token(&own, kind)?;
+    let mut new = new_token(&own, kind)?;
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
     run_async(async {
-        let response: Value = match api.post(JOIN_TOKENS, &new).await {
-            Err(error)
-                if error.is::<Forbidden>() && new.user.as_ref().is_some_and(|user| user.path.is_root()) =>
-            {
-                anyhow::bail!("{error}; as the admin of a team, give --role=edit --path=/TEAM")
-            }
-            response => response?,
-        };
-        if let Some(warning) = response["warning"].as_str() {
-            print::note(format_args!("warning: {}", visible(warning)));
+        if let Some(user) = &mut new.user {
+            Box::pin(review(&TokenApi::of_masters(api.masters()), user, own.path.is_given())).await;
         }
-        let mut created: CreatedToken = serde_json::from_value(response)?;
+        let mut created: CreatedToken = api.post(JOIN_TOKENS, &new).await?;
         if let Some(servers) = servers {
             let mut token: JoinToken = created.token.parse()?;
             token.set_servers(servers);
@@ -100,16 +93,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 /// Separate daemons have no common address, so their token is the plain JWT.
 fn create_for_ci(flags: &Flags, own: &CreateFlags, servers: Option<Vec<ServerAddress>>) -> CommandResult {
     own.uses.refuse("is only for agent and server tokens")?;
-    own.role.required()?;
-    let request = json!({
-        "name": own.name.required()?,
-        "role": own.role.parse(str::parse::<Role>)?,
-        "path": own.path.parse(Path::parse)?.unwrap_or_else(Path::root),
-        "valid_seconds": own.valid.get()?.map_or(CI_LIFETIME, |valid| valid.as_secs()),
-    });
+    let role = own.role.parse(str::parse::<Role>)?.ok_or_else(|| usage("give --role=view, edit or admin"))?;
+    let path = own.path.parse(Path::parse)?.unwrap_or_else(Path::root);
+    let mut user = User { name: own.name.required()?.to_owned(), role: Some(role), path };
+    let valid = own.valid.get()?.map_or(CI_LIFETIME, |valid| valid.as_secs());
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
     run_async(async {
+        Box::pin(review(&api, &mut user, own.path.is_given())).await;
+        let request = json!({ "name": user.name, "role": role, "path": user.path, "valid_seconds": valid });
         let mut created: Value = api.send(&json_request(ISSUED_TOKENS, &request)).await?;
         let jwt = created["token"].as_str().unwrap_or_default().to_owned();
         created["jwt"] = jwt.clone().into();

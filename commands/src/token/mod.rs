@@ -3,6 +3,7 @@
 mod adopt;
 pub(crate) mod api;
 mod create;
+mod holder;
 mod keep;
 mod list;
 mod revoke;

@@ -20,6 +20,9 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(Arg::new("id").value_name("ID").help("The id in `tepui token list`, or the token itself"))
         .arg(Arg::new("user").long("user").value_name("NAME").help(user))
         .arg(Arg::new("restored").long("restored").action(ArgAction::SetTrue).help(restored))
+        .arg(Arg::new("force").long("force").action(ArgAction::SetTrue).help(
+            "With --user: also accept a name without grants or listed tokens, such as a user from SSO.",
+        ))
         .group(ArgGroup::new("selector").args(["id", "user", "restored"]).required(true))
         .after_help("Tokens that were created with a revoked one are suspended; see `tepui token adopt`.")
 }
@@ -34,7 +37,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let summary = match (&id, user) {
             (Some(id), _) => return revoke_one(&api, id, &before, as_json).await,
             (None, Some(name)) => {
-                crate::user::warn_if_unknown(&api, name, &before).await?;
+                crate::user::check_name(&api, name, &before, matches.get_flag("force")).await?;
                 api.update(json!({ "revoke_user": { "name": name } })).await?;
                 api.revoke_invitations(name).await?;
                 format!("{name}: all logins and tokens revoked")

@@ -81,6 +81,7 @@ impl FromStr for CiToken {
             let (servers, rest) = text.strip_prefix(PREFIX)?.split_once('/')?;
             let (fingerprint, jwt) = rest.split_once('.').filter(|(hash, _)| hash.len() == PART_LENGTH)?;
             jwt::unverified_claims(jwt)?;
+            jwt.rsplit('.').next().filter(|signature| signature.len() == PART_LENGTH)?;
             let servers = ServerAddress::parse_list(servers).ok()?;
             Some(CiToken { servers, fingerprint: fingerprint.to_owned(), jwt: jwt.to_owned() })
         };
@@ -102,7 +103,7 @@ mod tests {
             format!("\u{feff}\"{}\n {}\"\r\n", &text[..70], &text[70..]).parse::<CiToken>().unwrap(),
             token
         );
-        for wrong in ["", &token.jwt, &text[..text.len() - 50], &text.replace("-ci@", "-user@")] {
+        for wrong in ["", &token.jwt, &text[..text.len() - 3], &text.replace("-ci@", "-user@")] {
             assert!(wrong.parse::<CiToken>().is_err(), "{wrong}");
         }
     }

@@ -76,7 +76,7 @@ pub async fn handle(
             super::teams::change(api, request, &caller).await?;
             json!(visible(&api.policy(), &caller))
         }
-        AccessPage::May if is_read(&method) => may(&api.policy(), &caller, &query)?,
+        AccessPage::May if is_read(&method) => may(&api.policy(), &caller, &query, super::tokens::now(api))?,
         AccessPage::Tokens => super::tokens::handle(api, request, &caller).await?,
         AccessPage::Grants => return Err(not_allowed(&method, "GET, POST")),
         AccessPage::May => return Err(not_allowed(&method, "GET")),
@@ -158,7 +158,7 @@ fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
 }
 
 /// The name and roles of the client, the workload policy at the path in the query, and the decision about its action.
-fn may(policy: &AccessPolicy, caller: &Caller, query: &Query) -> Result<Value, ErrorResponse> {
+fn may(policy: &AccessPolicy, caller: &Caller, query: &Query, now: u64) -> Result<Value, ErrorResponse> {
     let own = caller.subject();
     let roles = policy.rights(own.clone()).roles();
     let default_paths = policy.grants.default_paths(&own, &roles);
@@ -184,6 +184,12 @@ fn may(policy: &AccessPolicy, caller: &Caller, query: &Query) -> Result<Value, E
     };
     let Decision { allowed, reason } = allows(policy, &subject, action, &object);
     answer["allowed"] = allowed.into();
+    // The invitation of a team's admin yields a login that is limited to that team.
+    let logins =
+        policy.grants.tokens.current(now).filter(|(_, token)| Some(&token.name) == subject.name.as_ref());
+    if logins.map(|(_, token)| token.path().covers(&object.path)).max() == Some(false) {
+        answer["needs_new_login"] = true.into();
+    }
     answer["reason"] = policy.explain(reason, action, &object).into();
     Ok(answer)
 }

@@ -74,6 +74,13 @@ impl Admission<'_> {
         }
         if let Some(policy) = restrictions.map(|restrictions| restrictions.policy) {
             spec.role = policy.role.clone().or(spec.role.take());
+            // Like a team's apps, its jobs request no disk by default: 256 MB may exceed its whole quota. A job that
+            // already has that default keeps it.
+            if body["disk"].as_f64().map_or(body["disk"].is_null(), |disk| disk <= 0.0)
+                && self.view.jobs.get(name).is_none_or(|known| known.spec.task.disk != spec.task.disk)
+            {
+                spec.task.disk = Default::default();
+            }
             if let Some(network) = policy.networks.first() {
                 join_by_default(spec, network, body);
             }

@@ -16,7 +16,9 @@ fn teams_manage_their_own_members_jobs_and_secrets() {
     let line = format!("tepui server --agent --local_image_dirs={}", user.path("").display());
     user.run(&start_first_server(&mut server, &line).login);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
-    user.run("tepui team create shop --admins=anna && tepui team create bank --members=ben");
+    user.run(
+        "tepui team create shop --admins=anna && tepui team create bank --members=ben --quota=disk:100MiB",
+    );
     for (name, grant) in [("anna", ""), ("ben", ""), ("carl", "--role=edit --path=/shops")] {
         let token = format!("tepui token create user --name={name} {grant}");
         user.run(&format!("tepui login --join=$({token}) --context={name} && tepui context use default"));
@@ -51,4 +53,13 @@ fn teams_manage_their_own_members_jobs_and_secrets() {
     );
     user.run("tepui team show shop --context=ben && tepui team update shop --remove=ben --context=anna");
     user.try_run("tepui team show shop --context=ben").expect(1);
+
+    // A later team with the same name can't read the logs of the first.
+    user.run("tepui team create lab --members=carl");
+    user.run(&format!("tepui run --context=carl --role=lab --name=old {image} echo private"));
+    assert!(user.run("tepui logs old --context=carl").contains("private"));
+    site.wait_for("tepui team delete lab", |output| output.code == 0);
+    user.run("tepui team create lab --members=carl");
+    site.wait_for("tepui logs old --context=carl", |output| output.code == 1);
+    assert!(user.run("tepui logs old").contains("private"));
 }

@@ -65,7 +65,10 @@ pub fn login(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let request =
         HttpRequest::post(format!("/secrets{path}"), "application/octet-stream", config.into_bytes().into());
     commands::secret::send(flags, &HttpRequest { method: Method::PUT, ..request })?;
-    let text = format!("{registry}: credentials stored for {} as the secret {path}", path.folder());
+    let text = format!(
+        "{registry}: credentials stored for {} as the secret {path}; the next pull checks them",
+        path.folder()
+    );
     finish(print::result(as_json, &json!({"set": path.as_str()}), &text))
 }
 
@@ -77,7 +80,10 @@ pub fn logout(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         flags,
         &HttpRequest { method: Method::DELETE, ..HttpRequest::get(format!("/secrets{path}")) },
     )?;
-    let text = format!("{registry}: credentials removed for {}", path.folder());
+    let text = format!(
+        "{registry}: credentials removed for {}; workloads that need them can start no new tasks",
+        path.folder()
+    );
     finish(print::result(as_json, &json!({"deleted": path.as_str()}), &text))
 }
 

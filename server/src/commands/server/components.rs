@@ -221,6 +221,7 @@ impl<'a> Components<'a> {
         }
         let server = ClusterServer {
             masters: self.handle.detector(),
+            stored_grants: self.handle.stored_grants(),
             service: SocketAddr::new(self.handle.address(), ports.cluster),
             marathon_port: ports.marathon,
             chronos_port: ports.chronos,

@@ -15,6 +15,7 @@ mod handle;
 mod host_api;
 mod keys;
 mod login;
+mod stored_grants;
 mod token_api;
 mod upkeep;
 
@@ -22,6 +23,7 @@ use std::sync::Arc;
 
 use axum::{Extension, Router};
 use coordination::LeaderDetector as _;
+use security::access::AccessPolicy;
 use serving::audit::AuditSettings;
 use serving::client_limits::RateLimits;
 use serving::{HttpFlags, HttpServer, HttpSettings};
@@ -70,13 +72,15 @@ impl Service {
             .with_state(handle.clone());
         let router = router.merge(config.routes).layer(Extension(handle.clone()));
         let grants = handle.0.grants.clone();
-        let policy = move || grants.current_access_policy().unwrap_or_default();
+        let stored = AccessPolicy { acls: None, grants: handle.stored_grants().unwrap_or_default() };
+        let policy = move || grants.current_access_policy().unwrap_or_else(|_| stored.clone());
         let http = HttpServer::start_with_policy(settings, router, policy)
             .map_err(|error| ClusterError::Server(error.into()))?;
         let mut upkeep = JoinSet::new();
         upkeep.spawn(upkeep::follow_peers(handle.clone()));
         upkeep.spawn(former_servers::watch(handle.clone()));
         upkeep.spawn(upkeep::follow_revocations(handle.clone()));
+        upkeep.spawn(stored_grants::save_changes(handle.clone()));
         upkeep.spawn(keys::follow_rotations(handle.clone(), config.names.clone()));
         upkeep.spawn(upkeep::keep_certificate(handle.clone(), config.names));
         let files = handle.client().follow_files();

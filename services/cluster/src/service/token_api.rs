@@ -14,7 +14,7 @@ use serving::{ErrorResponse, Json, audit};
 
 use super::Handle;
 use crate::logic::Call;
-use crate::{ApiError, NewToken, Reason, Refusal, TokenInfo, User};
+use crate::{ApiError, CreatedToken, NewToken, Reason, Refusal, TokenInfo, User};
 
 /// Maximum number of open invitations that the admins of a team can create.
 const MAX_TEAM_INVITATIONS: usize = 50;
@@ -122,13 +122,12 @@ async fn create(
     Extension(guard): Extension<Arc<RequestGuard>>,
     headers: HeaderMap,
     Json(new): Json<NewToken>,
-) -> Response<Value> {
+) -> Response<CreatedToken> {
     let path = path_of(new.user.as_ref());
     let user = new.user.as_ref().map(|user| format!(" for {user}")).unwrap_or_default();
     audit::set_summary(format!("create {} token{user}", new.kind));
     require_admin(&handle, &caller, path.clone()).await?;
     let maker = maker(&handle, &caller, &guard, &headers).await?;
-    let mut warning = None;
     // Root on a server can also create invitations while there is no master.
     if let Some(user) = &new.user
         && let Ok(policy) = handle.policy().await
@@ -138,14 +137,11 @@ async fn create(
         if limit.map_err(|why| Reason::Conflict.because(why.to_string()))?.is_some() {
             check_room(&handle, &policy.grants, &path.top_level()).await?;
         }
-        warning = invitation.grant().filter(|grant| policy.grants.needs_policy(grant)).map(|_| {
-            format!("{path} belongs to no team, so the login will restrict it; see `tepui team list`")
-        });
     }
     let token = handle.create_token_of(maker, new).await?;
     audit::set_target([format!("{} token {}{user}", token.kind, token.id())]);
     tracing::info!(id = token.id(), kind = %token.kind, by = caller.name, "created a join token");
-    Ok(Json(json!({ "id": token.id(), "token": token.reveal(), "warning": warning })))
+    Ok(Json(CreatedToken { id: token.id(), token: token.reveal() }))
 }
 
 /// Keeps the admins of a team from using up the cluster's tokens.

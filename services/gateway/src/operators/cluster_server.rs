@@ -21,6 +21,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct ClusterServer {
     /// Detects the leading master. Its host runs Marathon and Chronos as well, which forward to their own leaders.
     pub masters: Arc<dyn LeaderDetector>,
+    /// Has the revocations until a master answers.
+    pub stored_grants: Option<Arc<security::access::AccessRecord>>,
     /// The cluster service behind `/cluster/`.
     pub service: SocketAddr,
     pub marathon_port: u16,

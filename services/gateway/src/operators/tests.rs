@@ -154,6 +154,7 @@ async fn a_server_gateway_reaches_the_cluster_service_and_the_schedulers_of_the_
     let master = start_master(None);
     let server = ClusterServer {
         masters: Arc::new(coordination::Standalone::at(master.to_string().parse().unwrap())),
+        stored_grants: None,
         service: named("cluster"),
         marathon_port: named("marathon").port(),
         chronos_port: named("chronos").port(),

@@ -89,7 +89,9 @@ impl Gateway {
         };
         let grants = GrantsCopy::default();
         let copy = grants.clone();
-        guard.authenticator().follow_record(move || Some(copy.current_access_policy().ok()?.grants));
+        let stored = config.cluster_server.as_ref().and_then(|server| server.stored_grants.clone());
+        let record = move || copy.current_access_policy().ok().map(|it| it.grants).or_else(|| stored.clone());
+        guard.authenticator().follow_record(record);
         let mut relay = None;
         if let Masters::Detected { leader, .. } = &masters {
             relay = Some(ChallengeRelay { client: config.client.clone(), leader: leader.clone() });

@@ -1,0 +1,44 @@
+//! The name, role and path of an invitation or CI token: defaults for a team's admin, and warnings about likely mistakes.
+
+use authority::User;
+use command_line::print::{self, visible};
+use sdk::http::HttpRequest;
+use security::access::{AccessRecord, Role};
+
+use super::api::TokenApi;
+
+/// Completes and checks a holder. It does nothing without a master; the server makes the decisions.
+pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) {
+    if !has_path
+        && let [team] = &api.administered_paths().await[..]
+        && !team.is_root()
+    {
+        user.path = team.clone();
+        user.role.get_or_insert(Role::Edit);
+        print::note(visible(&format!("the token is for {user}")));
+    }
+    if let Ok(record) = api.send(&HttpRequest::get("/access")).await
+        && let Some(warning) = warning(&record, user, has_path)
+    {
+        print::note(visible(&format!("warning: {warning}")));
+    }
+}
+
+fn warning(record: &AccessRecord, user: &User, has_path: bool) -> Option<String> {
+    let User { name, path, .. } = user;
+    let Some(grant) = user.invitation(Default::default()).grant() else {
+        let known = record.roles_by_name();
+        let near = model::text::nearest(name, known.keys().map(String::as_str));
+        let hint = near.map(|near| format!(" (did you mean {near}?)")).unwrap_or_default();
+        return (!known.contains_key(name)).then(|| format!("{name} has no grants yet{hint}"));
+    };
+    if !has_path && path.is_root() && !record.team_records.is_empty() {
+        return Some(format!(
+            "without --path, {name} gets the role {} for the whole cluster and all teams",
+            grant.role
+        ));
+    }
+    record
+        .needs_policy(&grant)
+        .then(|| format!("{path} belongs to no team, and will be restricted; see `tepui team list`"))
+}
