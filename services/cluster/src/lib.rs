@@ -41,7 +41,7 @@ use authority::{DAY, host_port, messages, token};
 pub use host::{
     Follower, HostOptions, change_settings, open_agent, open_server, replace_state, restore, state_entries,
 };
-pub use logic::stored_view;
+pub use logic::{record_own_backup, stored_view};
 pub use service::{Backend, Handle, Service, ServiceConfig};
 
 /// Name of the cluster's records in ZooKeeper.

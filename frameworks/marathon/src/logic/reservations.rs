@@ -135,12 +135,14 @@ pub struct ReservationState {
     pub(super) is_inherited: bool,
     /// The last offer of its volumes lacked other resources that the next instance needs.
     pub(super) lacks_room: bool,
+    /// When an offer of its agent to its role last lacked its overdue volumes.
+    pub(super) missed: Option<Timestamp>,
     pub(super) growth: Option<Growth>,
 }
 
 impl ReservationState {
     pub(super) fn new(record: Reservation, now: Timestamp, is_inherited: bool) -> ReservationState {
-        ReservationState { record, since: now, is_inherited, lacks_room: false, growth: None }
+        ReservationState { record, since: now, is_inherited, lacks_room: false, missed: None, growth: None }
     }
 }
 

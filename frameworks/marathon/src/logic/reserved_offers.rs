@@ -150,6 +150,9 @@ impl State {
             let record = &known.record;
             let Some(offered) = by_place.get(&(&record.agent.id, &record.role)) else { continue };
             let offered = offered.get(&id);
+            if let Some(state) = self.reservations.get_mut(&id) {
+                state.missed = offered.is_none().then_some(now);
+            }
             if record.released.is_some() {
                 if offered.is_none() {
                     self.forget_reservation(&id, out);

@@ -58,7 +58,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     command_line::process::forbid_core_files();
     let passphrase = Passphrase::obtain(&own.passphrase, Purpose::Decrypt)?;
     run_async(async {
-        let snapshot =
+        let mut snapshot =
             Snapshot::decode(&archive.decrypt(&passphrase).with_context(name)?).with_context(name)?;
         let summary = snapshot.summary().with_context(name)?;
         let mut json = summary.to_json();
@@ -71,6 +71,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
              the volumes. If the state is intact and only other servers are lost, run `tepui recover` instead",
             layout.root().display()
         );
+        let mut members = snapshot.store(Component::Cluster)?;
+        cluster::record_own_backup(&mut members.records, snapshot.millis.unsigned_abs() / 1000);
+        snapshot.stores.insert(Component::Cluster.name().to_owned(), members.into());
         let member = Box::pin(restore(&snapshot, &layout, &host)).await?;
         json["address"] = json!(member.address);
         let text = format!("restored {summary}\n{}", next_steps(&member));

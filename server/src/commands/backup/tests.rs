@@ -16,6 +16,9 @@ use super::schedule::{Series, outdated, time_until_due};
 use super::snapshot::Snapshot;
 use crate::commands::server::Component;
 
+/// A valid record of the registry that is not UTF-8.
+const GONE_AGENT: [u8; 3] = [0x18, 0xfe, 1];
+
 fn passphrase(text: &str) -> Passphrase {
     Passphrase::parse(text.as_bytes(), Purpose::Encrypt).unwrap()
 }
@@ -92,7 +95,8 @@ fn host(ip: Ipv4Addr) -> HostOptions {
 async fn snapshot_of_new_cluster(layout: &Layout) -> Snapshot {
     let member = cluster::open_server(layout, &host(Ipv4Addr::LOCALHOST), None).await.unwrap();
     let members = FileStore::open(&layout.cluster_store()).unwrap().read().await.unwrap().unwrap();
-    let other = StoreContents { epoch: 3, records: BTreeMap::from([("key".to_owned(), vec![0, 255])]) };
+    let other =
+        StoreContents { epoch: 3, records: BTreeMap::from([("key".to_owned(), GONE_AGENT.to_vec())]) };
     let stores = Component::ALL.map(|component| {
         let contents = if component == Component::Cluster { &members } else { &other };
         (component.name().to_owned(), contents.clone().into())
@@ -125,7 +129,7 @@ async fn a_restore_writes_everything_or_nothing() {
     assert_eq!(Keys::read(&new).unwrap().get(KeyFile::Secrets), snapshot.keys.get(KeyFile::Secrets));
     for component in [Component::Master, Component::Marathon, Component::Chronos] {
         let found = FileStore::open(&component.file(&new)).unwrap().read().await.unwrap().unwrap();
-        assert!(found.epoch > 10_000 && found.records["key"] == [0, 255]);
+        assert!(found.epoch > 10_000 && found.records["key"] == GONE_AGENT);
         assert_eq!(found.records.contains_key(RestorePoint::KEY), component != Component::Master);
     }
 }

@@ -117,6 +117,14 @@ pub fn stored_view(records: &BTreeMap<String, Vec<u8>>) -> Option<ClusterView> {
     serde_json::from_slice(records.get(VIEW_KEY)?).ok()
 }
 
+/// Makes the records of a backup name it as the last one. The cluster has learned of it only after they were read.
+pub fn record_own_backup(records: &mut BTreeMap<String, Vec<u8>>, time: u64) {
+    let Some(mut view) = stored_view(records) else { return };
+    view.last_backup =
+        view.addresses().into_iter().next().map(|server| Backup { time, server, interval: None });
+    records.extend(serde_json::to_vec(&view).ok().map(|json| (VIEW_KEY.to_owned(), json)));
+}
+
 #[derive(Debug)]
 pub(crate) struct State {
     view: ClusterView,

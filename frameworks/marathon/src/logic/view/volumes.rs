@@ -42,7 +42,8 @@ impl Absence {
                  was wiped or changed"
             }
             Absence::NoVolumes => {
-                "the agent's offers lack the volumes; they were destroyed, or another task has them"
+                "the agent's offers lack the volumes; they were destroyed, or another task has them. If \
+                 `tepui volume list` shows them as trashed, run `tepui volume restore VOLUME APP`"
             }
         }
     }
@@ -194,6 +195,10 @@ impl View {
             }
             Some(last) if now.since(last.at) < timeout && known.lacks_room => Absence::NoRoom,
             _ if !is_overdue => Absence::OfferDue,
+            // The agent's last offer may have been for another role.
+            _ if known.missed.is_some_and(|at| at > since + timeout && now.since(at) < timeout) => {
+                Absence::NoVolumes
+            }
             Some(last) if now.since(last.at) < timeout => match last.offer.role == reservation.role {
                 true if last.at > since + timeout => Absence::NoVolumes,
                 true => Absence::OfferDue,

@@ -122,6 +122,10 @@ impl Run {
         let probe = self.delay_launch(agent);
         let detached = self.system.take_disk(agent, &part);
         fs::create_dir(&mount_point).or_fail("the mount point");
+        if let Disk::OneVolume = disk {
+            // Only the id tells this from the volume.
+            fs::create_dir(mount_point.join("data")).or_fail("an empty data directory");
+        }
         self.system.agents[agent].network.shell("nft delete table ip delay");
         let probe = probe.wait();
         assert!(
