@@ -14,6 +14,8 @@ use command_line::invocation::{
 use command_line::print::{self, TextTable, utc};
 use serde_json::json;
 
+use crate::token::api::TokenApi;
+
 /// How long a command waits for the servers. The rotation continues without it.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -156,8 +158,28 @@ fn rotate(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!(info), &format!("{key}: rotated; {}", state(&info))))
 }
 
+/// Names the tokens that are older than the new key. A failure must not delay the retirement of a leaked key.
+fn name_affected(flags: &Flags, key: RotatedKey) -> Result<(), CommandError> {
+    let api = ClusterApi::connect(flags)?;
+    block_on(Box::pin(async {
+        let keys: Vec<KeyInfo> = api.get(KEYS_PATH).await.unwrap_or_default();
+        let since =
+            keys.iter().find(|info| info.key == key).and_then(|info| Some(info.rotation.as_ref()?.since));
+        let tokens = TokenApi::of_masters(api.masters()).issued().await.unwrap_or_default();
+        for token in tokens.iter().filter(|token| token.created < since && !token.is_current) {
+            if token.kind == "ci" {
+                print::note(token.line("stops working"));
+            } else if key == RotatedKey::Token {
+                print::note(token.line("stops working, unless it was used during the overlap"));
+            }
+        }
+        Ok(())
+    }))
+}
+
 fn retire(flags: &Flags, key: RotatedKey) -> CommandResult {
     let as_json = flags.json()?;
+    name_affected(flags, key)?;
     let info = change(flags, KeyRequest::Finish { key }, |info| info.rotation.is_none())?;
     finish(print::result(as_json, &json!(info), &format!("{key}: rotated; the old key is retired")))
 }

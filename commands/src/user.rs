@@ -102,6 +102,11 @@ pub(crate) async fn check_name(
     force: bool,
 ) -> anyhow::Result<()> {
     api.refuse_team_admin().await?;
+    if !force && tokens.iter().any(|token| token.is_current && token.is_of(name)) {
+        anyhow::bail!(
+            "this would also revoke the login that you are using; use `tepui token revoke ID`, or give --force"
+        );
+    }
     let users = users(api, tokens).await?;
     if force || users.iter().any(|user| user.name == name) {
         return Ok(());

@@ -10,7 +10,7 @@ use model::networks::Subnet;
 use security::access::{AccessRecord, Grant, Path, Role, Subject, TeamChange};
 use serde_json::json;
 
-use super::definitions::{Schedulers, migration_warnings};
+use super::definitions::{Schedulers, migration_warnings, refuse_leftovers};
 use super::settings::{self, Settings};
 use super::{fetch_team, name_argument};
 use crate::policy::workloads::Workloads;
@@ -61,14 +61,25 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let subnet: Option<Subnet> = matches.get_one::<String>("subnet").map(parse).transpose()?;
     settings.team.subnet = subnet.map(|subnet| subnet.to_string());
     let as_json = flags.json()?;
+    let force = own.force.get()?;
     let schedulers = Schedulers::from_flags(flags)?;
     let team = with_master(flags, async |master| {
         let name = settings.team.name.as_str();
         let path = Path::of(name);
         let before = fetch_grants(&master).await?;
         let workloads = Workloads::fetch(&master).await?;
+        let exists = before.team_records.contains_key(name);
+        let is_namesake = !exists && before.was_team_deleted(&path);
+        if is_namesake && !force {
+            refuse_leftovers(&schedulers.definitions(&workloads, &path).await.unwrap_or_default())?;
+        }
         let grants = settings.submit(&master, TeamChange::Create).await?;
-        if before.policies.get(&path).is_none_or(|policy| policy.role.is_none()) {
+        if exists && before.team_users(name) != grants.team_users(name) {
+            print::note(format_args!(
+                "warning: the team {name} already existed; the new members can use its data"
+            ));
+        }
+        if !is_namesake && before.policies.get(&path).is_none_or(|policy| policy.role.is_none()) {
             let warnings = match schedulers.definitions(&workloads, &path).await {
                 Ok(older) => migration_warnings(name, &older),
                 Err(why) => {

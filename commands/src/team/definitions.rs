@@ -83,6 +83,17 @@ impl Schedulers<'_> {
     }
 }
 
+/// The apps and jobs of a deleted team would run in its namesake, with the new team's secrets.
+pub(super) fn refuse_leftovers(found: &[Definition]) -> anyhow::Result<()> {
+    let names: Vec<String> = found.iter().map(ToString::to_string).collect();
+    anyhow::ensure!(
+        names.is_empty(),
+        "a deleted team of this name has left {}; remove them, or give --force to let them run in the new team",
+        named(&names)
+    );
+    Ok(())
+}
+
 /// Advice for definitions that are older than their team, and so lack its role and network.
 pub(super) fn migration_warnings(team: &str, older: &[Definition]) -> Vec<String> {
     let names: Vec<String> = older.iter().map(ToString::to_string).collect();

@@ -94,7 +94,7 @@ async fn report_remains(master: &Master, workloads: &Workloads, path: &Path) {
     }
     if workloads.has_finished_tasks(path) {
         print::note(format_args!(
-            "the history and logs of finished tasks stay until garbage collection; a later team at {path} can read them"
+            "the history and logs of finished tasks stay until garbage collection; a later team at {path} sees only the history"
         ));
     }
 }

@@ -72,6 +72,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         for user in remove.difference(&users) {
             print::note(visible(&format!("warning: {user} is not a member of {name}")));
         }
+        if let Some(all) = &settings.team.members {
+            for user in (&users - all).difference(&grants.team_users(name)) {
+                print::note(visible(&format!("removed {user} from {name}")));
+            }
+        }
         let leavers = settings.team.members.as_ref().map_or_else(|| remove.clone(), |all| &users - all);
         for user in &leavers - &settings.team.admins.clone().unwrap_or_default() {
             let rows = grants.rows.iter().filter(|row| row.path.covers(&path) || path.covers(&row.path));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use authority::User;
+use authority::rotation::RotatedKey;
 use client::{Masters, json_request};
 use command_line::cluster_api::{ClusterApi, Forbidden};
 use command_line::connection::{Connection, MasterClientFlags};
@@ -38,6 +39,8 @@ pub struct Token {
     pub id: String,
     pub kind: String,
     pub until: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created: Option<u64>,
     pub uses: Option<u32>,
     #[serde(default)]
     pub used: u32,
@@ -194,7 +197,17 @@ impl TokenApi {
         struct Issued {
             tokens: Vec<Token>,
         }
-        Ok(self.send::<Issued>(&HttpRequest::get(ISSUED_TOKENS)).await?.tokens)
+        let mut tokens = self.send::<Issued>(&HttpRequest::get(ISSUED_TOKENS)).await?.tokens;
+        // A CI token also has the CA's fingerprint, which the master doesn't know.
+        if let Some(keys) = self.cluster.as_ref().map(|cluster| &cluster.view().keys) {
+            let state = if keys.rotation(RotatedKey::Ca).is_some() { "old-key" } else { "retired-key" };
+            for token in tokens.iter_mut().filter(|token| token.kind == "ci") {
+                if token.state.as_deref() == Some("valid") && token.created < Some(keys.ca_since) {
+                    token.state = Some(state.to_owned());
+                }
+            }
+        }
+        Ok(tokens)
     }
 
     /// None if the user manages no join tokens.

@@ -397,6 +397,8 @@ fn flags_in_the_documents_exist() {
         // Labels of apps, tasks and frameworks have the same prefix.
         let labels = ["deployment_", "moves_tasks", "port_variables", "pull_first", "service_ports"];
         let variables = variables.filter(|name| !labels.iter().any(|label| name.starts_with(label)));
+        // A CI token has no flag, which other users of the host could see.
+        let variables = variables.filter(|name| name != "token");
         for flag in named.flat_map(|(_, code)| flags_in(code)).chain(variables) {
             // The variable of `--chronos.slack_url` has an underscore for the dot.
             if !cache.any_command_has(&flag) && !cache.has("server", &flag.replacen('_', ".", 1)) {

@@ -48,7 +48,7 @@ pub enum ClusterError {
     Clock { server: String, own: u64, theirs: u64 },
     #[error(
         "the cluster doesn't accept these credentials, which may have expired or been revoked; run `tepui login --join=TOKEN` with a new \
-         token from `tepui token create user`, or `tepui login` for single sign-on"
+         token from `tepui token create user` (by an admin, or root on a server), or `tepui login` for single sign-on"
     )]
     Unauthenticated,
     /// The server's message names the limit and the time to wait.

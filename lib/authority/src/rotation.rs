@@ -82,6 +82,8 @@ pub struct KeyState {
     pub authorities: Vec<String>,
     /// The fingerprints of retired CAs, which the `--join` of hosts may still have.
     pub retired: Vec<String>,
+    /// Unix time since which the current CA signs. Older tokens have the fingerprint of another one.
+    pub ca_since: u64,
 }
 
 impl KeyState {

@@ -101,7 +101,10 @@ impl State {
         };
         match (rotation.key, phase) {
             (RotatedKey::Token, _) => {}
-            (RotatedKey::Ca, Phase::Overlap) => keys.authorities.reverse(),
+            (RotatedKey::Ca, Phase::Overlap) => {
+                keys.authorities.reverse();
+                keys.ca_since = now;
+            }
             (RotatedKey::Ca, _) => {
                 keys.retired.extend(keys.authorities.pop().as_deref().and_then(authority::fingerprint));
                 // These have the fingerprint of the retired CA.

@@ -131,7 +131,10 @@ pub(super) async fn follow_rotations(handle: Handle, names: Vec<String>) -> Clus
         let view = handle.0.view.current();
         serving::problems::set(
             "key rotation",
-            view.keys.rotations.iter().filter_map(|one| problem(one, &view)),
+            view.keys
+                .rotations
+                .iter()
+                .filter_map(|one| stall(one, &view).or_else(|| outdated_tokens(&handle, one))),
         );
         for Rotation { key, .. } in view.keys.rotations {
             if let Err(error) = Box::pin(step(&handle, &names, key)).await {
@@ -143,7 +146,24 @@ pub(super) async fn follow_rotations(handle: Handle, names: Vec<String>) -> Clus
     }
 }
 
-fn problem(rotation: &Rotation, view: &ClusterView) -> Option<Problem> {
+/// The CI tokens that will stop working at the end of an overlap.
+fn outdated_tokens(handle: &Handle, rotation: &Rotation) -> Option<Problem> {
+    let end = rotation.overlap_end()?;
+    let record = handle.0.grants.current_access_policy().ok()?.grants;
+    let tokens = record.tokens.current(end).map(|(_, token)| token);
+    let count =
+        tokens.filter(|token| token.kind == IssuedKind::Ci && token.created() < rotation.since).count();
+    (count > 0).then(|| {
+        Problem::warning(
+            "tokens_outdated",
+            Subject::new("key", rotation.key),
+            format!("CI tokens that stop working when its overlap ends: {count}"),
+            "replace and revoke those that `tepui token list` shows as old-key",
+        )
+    })
+}
+
+fn stall(rotation: &Rotation, view: &ClusterView) -> Option<Problem> {
     let awaited = awaited_addresses(rotation, view);
     (!awaited.is_empty() && now() > rotation.since + STALL_TIME).then(|| {
         Problem::warning(

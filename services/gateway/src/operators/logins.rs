@@ -239,6 +239,10 @@ impl Logins {
     /// Returns the `Authorization` header with valid credentials.
     async fn verify_password(&self, name: &str, secret: &str) -> Result<String, ErrorResponse> {
         audit::set_sign_in(Some(name), false);
+        if name.is_empty() && secret.trim().starts_with("tepui-") {
+            let why = "This token is for `tepui login --join`. Run that, and paste the output of `tepui context token`";
+            return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, why));
+        }
         if name.is_empty() {
             let why = "This token is not valid, or has expired. To use a password, also enter a name";
             return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, why));

@@ -189,6 +189,10 @@ impl Operators {
         if ticket.is_some() && !self.leads_to_service(route) {
             return Err(isolation::refusal(&request));
         }
+        // HTTP/2 has no Host header, with which the check below compares the origin.
+        if let Some(host) = uri.authority().and_then(|host| http::HeaderValue::from_str(host.as_str()).ok()) {
+            request.headers_mut().entry(http::header::HOST).or_insert(host);
+        }
         // The console's files are public, and the sandboxed page of a Marathon loads them.
         if route != Route::ConsoleFile {
             self.logins.guard.check_site(&request, self.logins.is_required, |_| false)?;
