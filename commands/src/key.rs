@@ -167,7 +167,9 @@ fn name_affected(flags: &Flags, key: RotatedKey) -> Result<(), CommandError> {
             keys.iter().find(|info| info.key == key).and_then(|info| Some(info.rotation.as_ref()?.since));
         let tokens = TokenApi::of_masters(api.masters()).issued().await.unwrap_or_default();
         for token in tokens.iter().filter(|token| token.created < since && !token.is_current) {
-            if token.kind == "ci" {
+            if token.kind == "ci" && key == RotatedKey::Ca {
+                print::note(token.line("stops working in TEPUI_TOKEN"));
+            } else if token.kind == "ci" {
                 print::note(token.line("stops working"));
             } else if key == RotatedKey::Token {
                 print::note(token.line("stops working, unless it was used during the overlap"));

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use authority::User;
-use authority::rotation::RotatedKey;
 use client::{Masters, json_request};
 use command_line::cluster_api::{ClusterApi, Forbidden};
 use command_line::connection::{Connection, MasterClientFlags};
@@ -200,10 +199,9 @@ impl TokenApi {
         let mut tokens = self.send::<Issued>(&HttpRequest::get(ISSUED_TOKENS)).await?.tokens;
         // A CI token also has the CA's fingerprint, which the master doesn't know.
         if let Some(keys) = self.cluster.as_ref().map(|cluster| &cluster.view().keys) {
-            let state = if keys.rotation(RotatedKey::Ca).is_some() { "old-key" } else { "retired-key" };
             for token in tokens.iter_mut().filter(|token| token.kind == "ci") {
                 if token.state.as_deref() == Some("valid") && token.created < Some(keys.ca_since) {
-                    token.state = Some(state.to_owned());
+                    token.state = Some("old-ca".to_owned());
                 }
             }
         }

@@ -88,7 +88,11 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String])
         match find(&path).or_else(|| find(&path.in_top_level_of(id.as_str())?)) {
             Some(secret) => Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?)),
             None if answer["partial"] == true || planned.contains(&one.source) => None,
-            None => Some(format!("there is no secret {path}; create it with `tepui secret set {path}`")),
+            // As the app names it: a member's plain name is in the team's path.
+            None => {
+                let name = if path.folder() == "/" { one.source.as_str() } else { path.as_str() };
+                Some(format!("there is no secret {path}; create it with `tepui secret set {name}`"))
+            }
         }
     })
 }

@@ -158,7 +158,7 @@ fn outdated_tokens(handle: &Handle, rotation: &Rotation) -> Option<Problem> {
             "tokens_outdated",
             Subject::new("key", rotation.key),
             format!("CI tokens that stop working when its overlap ends: {count}"),
-            "replace and revoke those that `tepui token list` shows as old-key",
+            "replace and revoke those that `tepui token list` shows as old-key or old-ca",
         )
     })
 }
