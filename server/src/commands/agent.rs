@@ -65,11 +65,18 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             "--install needs --join=TOKEN; for other clusters use the package's tepui-agent.service",
         ));
     }
-    let config = Config::from_flags(&flags.values)?;
-    let Some(master) = config.master.clone() else {
-        let what = "--master is required: host:port, or zk://host1:2181,…/path as for the masters; or give --join=TOKEN";
-        return Err(usage(what));
+    let no_master = || {
+        usage(format!(
+            "--master is required: host:port, or zk://host1:2181,…/path as for the masters; or give --join=TOKEN. If \
+             this host has joined before, {} is missing or damaged: check that its disk is mounted",
+            layout.membership().display()
+        ))
     };
+    if master.text().is_none() && !work_dir.is_given() {
+        return Err(no_master());
+    }
+    let config = Config::from_flags(&flags.values)?;
+    let master = config.master.clone().ok_or_else(no_master)?;
     block_on(async {
         let detector = master.detector(config.zk_session_timeout);
         Box::pin(serve(config, detector, std::future::pending())).await

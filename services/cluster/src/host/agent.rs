@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use authority::client::Servers;
-use authority::{HostKey, files};
+use authority::{CaError, HostKey, files};
 use model::error_chain;
 use security::tls::CERT_FILE;
 
@@ -23,7 +23,11 @@ pub async fn open_agent(
 ) -> Result<Membership, ClusterError> {
     files::create_dir(layout.root())?;
     let _lock = files::lock(layout.root())?;
-    let known = Membership::reopen(layout, HostKind::Agent)?;
+    let known = match Membership::reopen(layout, HostKind::Agent) {
+        // The key still identifies a host whose membership is damaged.
+        Err(ClusterError::Authority(CaError::Content { .. })) if token_text.is_some() => None,
+        known => known?,
+    };
     let Some(mut member) = known.filter(|_| layout.tls().join(CERT_FILE).exists()) else {
         let text = token_text.ok_or_else(|| ClusterError::NotJoined(layout.root().to_owned()))?;
         let token = JoinToken::read(text)?;

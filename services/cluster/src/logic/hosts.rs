@@ -32,8 +32,9 @@ fn address_taken(holder: &HostInfo<String>, by: HostKind) -> Refusal {
             format!("{address} is the address of the running server {name}; stop that one first, or give another --ip")
         }
         (HostKind::Agent, _) => format!(
-            "{address} is the address of the agent {name}; if this host replaces it, run {} and join with a new token. If that agent has a new \
-             address, restart it with a new token first",
+            "{address} is the address of the agent {name}. If this is that host, its work directory is missing: \
+             mount its disk. If that agent has a new address, restart it with a new token first. If it is lost with its \
+             volumes, run {} and join with a new token",
             remove_command(holder)
         ),
     })
