@@ -27,6 +27,8 @@ pub fn summary(queued: &Queued) -> Option<String> {
     let words = reasons.map(|one| {
         let name = one.reason.as_str();
         match Mismatch::from_name(name) {
+            // Marathon's API has one name for both.
+            Some(Mismatch::Constraint(_)) => "it doesn't meet the app's constraints, or lacks its volumes",
             Some(mismatch) => mismatch.text(),
             None if name == KEPT_FOR_GPUS => KEPT_FOR_GPUS_TEXT,
             None => name,
