@@ -76,7 +76,7 @@ impl Steps {
     /// Runs all steps. After a failure only the sandbox is left.
     pub(super) async fn run(self: &Arc<Self>, start: Start) -> Result<Started, LaunchFailure> {
         self.check(&start)?;
-        super::team_disk::admit(&self.team_disks, &start)?;
+        super::team_disk::admit(&self.team_disks, &self.paths, &start)?;
         let start = Arc::new(start);
         let mut last_begun = None;
         let begin = |step| {

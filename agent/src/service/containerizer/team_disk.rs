@@ -6,14 +6,19 @@ use super::start::Start;
 use super::volumes::WantedNamedVolumes;
 use crate::logic::{LaunchFailure, Program};
 use crate::service::disk::{DISK_REMEDY, TeamDisks, bounded_team};
+use crate::service::paths::Paths;
+use crate::service::volume_dirs::VolumeDir;
 
-/// Has the container's sandbox monitored. Beyond the limit, a container that can write to a volume is refused: it would
-/// add data at each restart, before it is stopped.
-pub(super) fn admit(disks: &TeamDisks, start: &Start) -> Result<(), LaunchFailure> {
+/// Has the container's sandbox monitored. Beyond the limit, a container that can write to the offending volume
+/// is refused: it would add data at each restart, before it is stopped.
+pub(super) fn admit(disks: &TeamDisks, paths: &Paths, start: &Start) -> Result<(), LaunchFailure> {
     let Some(team) = bounded_team(&start.confinement.path, start.confinement.restrictions()) else {
         return Ok(());
     };
-    if let Some(excess) = disks.excess(&team).filter(|_| can_grow_volumes(start)) {
+    let named = WantedNamedVolumes::of(start).unwrap_or_default().writable_directories(paths);
+    let persistent = start.launch.resources.volumes().filter(|volume| !volume.is_on_mount_disk());
+    let volumes = persistent.filter_map(|volume| Some(VolumeDir::of(paths, volume).ok()?.path)).chain(named);
+    if let Some(excess) = disks.excess(&team, volumes).filter(|_| can_grow_files(start)) {
         return Err(failed(format!("{excess}; {DISK_REMEDY}")));
     }
     if matches!(start.launch.program, Program::Task(_) | Program::Executor(_) | Program::Shared(_)) {
@@ -22,9 +27,7 @@ pub(super) fn admit(disks: &TeamDisks, start: &Start) -> Result<(), LaunchFailur
     Ok(())
 }
 
-fn can_grow_volumes(start: &Start) -> bool {
-    let has_volumes = start.launch.resources.volumes().next().is_some()
-        || WantedNamedVolumes::of(start).is_ok_and(|named| named.has_writable());
+fn can_grow_files(start: &Start) -> bool {
     let limits = rlimits(&start.task).unwrap_or_default();
-    has_volumes && !limits.iter().any(|limit| limit.name == "RLIMIT_FSIZE" && limit.hard == 0)
+    !limits.iter().any(|limit| limit.name == "RLIMIT_FSIZE" && limit.hard == 0)
 }

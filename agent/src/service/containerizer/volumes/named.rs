@@ -62,8 +62,9 @@ impl WantedNamedVolumes {
         Ok(wanted)
     }
 
-    pub(in super::super) fn has_writable(&self) -> bool {
-        self.mounts.iter().any(|mount| !mount.read_only)
+    pub(in super::super) fn writable_directories(&self, paths: &Paths) -> Vec<PathBuf> {
+        let writable = self.claims.iter().zip(&self.mounts).filter(|(_, mount)| !mount.read_only);
+        writable.map(|(claim, _)| NamedVolumes::new(paths).directory(&claim.path)).collect()
     }
 
     pub(in super::super) fn is_empty(&self) -> bool {

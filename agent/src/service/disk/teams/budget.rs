@@ -1,7 +1,7 @@
 //! Decides whether a team uses too much of an agent's disk, and what is stopped for it. Does no I/O.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use model::ContainerId;
@@ -11,6 +11,8 @@ use wire::link::TeamDiskQuota;
 pub(super) const TOLERANCE: u64 = 1 << 20;
 /// Spare space below which a team may take only half of what is left.
 pub(super) const SCARCE: u64 = 4 << 30;
+/// Number of offenders from which no volume counts as quiet, since each has passed the limit further.
+const MAX_OFFENDERS: usize = 3;
 
 /// A measured sandbox or volume.
 pub(super) struct Item {
@@ -55,6 +57,8 @@ pub(super) struct Verdict {
     pub(super) room: Option<u64>,
     /// The limit that `used` exceeds.
     pub(super) exceeded: Option<Limit>,
+    /// While the limit is exceeded, the items that haven't caused it.
+    pub(super) quiet: BTreeSet<PathBuf>,
     /// Garbage to delete.
     pub(super) collect: Vec<PathBuf>,
     pub(super) stop: Vec<ContainerId>,
@@ -66,6 +70,8 @@ pub(super) struct Budget {
     marks: Option<BTreeMap<PathBuf, u64>>,
     /// The team's lowest usage since space became scarce. Only growth counts, so a large, quiet database is safe.
     baseline: Option<u64>,
+    /// The items that have grown beyond the limit since the team was last within it.
+    offenders: BTreeSet<PathBuf>,
 }
 
 impl Budget {
@@ -94,7 +100,15 @@ impl Budget {
             }
             if verdict.exceeded.is_some() {
                 verdict.stop.clone_from(&offender.writers);
+                self.offenders.insert(offender.directory.clone());
             }
+        }
+        let kept = items.iter().filter(|item| !item.is_garbage && verdict.exceeded.is_some());
+        let (offenders, quiet) =
+            kept.map(|item| item.directory.clone()).partition(|it| self.offenders.contains(it));
+        self.offenders = offenders;
+        if self.offenders.len() < MAX_OFFENDERS {
+            verdict.quiet = quiet;
         }
         Verdict { room: limit.map(|_| allowed.saturating_sub(total)), ..verdict }
     }
@@ -148,6 +162,7 @@ mod tests {
         assert_eq!(judge(&[("db", 62), ("noisy", 45)]).stop, [ContainerId::new("noisy")]);
         let verdict = judge(&[("db", 62), ("noisy", 45)]);
         assert!(verdict.exceeded.is_some() && verdict.stop.is_empty(), "{verdict:?}");
+        assert_eq!(verdict.quiet, BTreeSet::from(["db".into()]));
     }
 
     #[test]

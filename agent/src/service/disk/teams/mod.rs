@@ -8,7 +8,8 @@ mod budget;
 mod items;
 mod monitor;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -56,6 +57,8 @@ struct Team {
     room: Option<u64>,
     /// The message while the team exceeds its limit.
     excess: Option<String>,
+    /// The volumes that tasks may still mount meanwhile.
+    quiet: BTreeSet<PathBuf>,
     has_monitor: bool,
     /// Notified when the runs or the quota change.
     changed: Arc<Notify>,
@@ -90,9 +93,11 @@ impl TeamDisks {
         team.changed.notify_one();
     }
 
-    /// The message if a team exceeds its limit.
-    pub(crate) fn excess(&self, team: &Path) -> Option<String> {
-        lock(&self.teams).get(team)?.excess.clone()
+    /// The message if a team exceeds its limit, and one of these volumes has caused that or is new.
+    pub(crate) fn excess(&self, team: &Path, mut volumes: impl Iterator<Item = PathBuf>) -> Option<String> {
+        let teams = lock(&self.teams);
+        let team = teams.get(team)?;
+        team.excess.clone().filter(|_| volumes.any(|volume| !team.quiet.contains(&volume)))
     }
 
     /// The bytes that a team may still write; none without a limit.
@@ -106,6 +111,7 @@ impl TeamDisks {
         let Some(team) = teams.get_mut(team) else { return };
         team.used = verdict.used;
         team.room = verdict.room;
+        team.quiet.clone_from(&verdict.quiet);
         if std::mem::replace(&mut team.excess, excess) == team.excess {
             return;
         }
