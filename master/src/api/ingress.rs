@@ -27,6 +27,8 @@ pub async fn handle(
     caller: &Caller,
     connection: &ConnectionHandle,
 ) -> HttpResult {
+    // A server repeats this for its own gateway after every change of grants.
+    serving::audit::set_is_change(!caller.subject().is_server());
     api.need_leader(request.uri())?;
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "POST"));

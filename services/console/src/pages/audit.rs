@@ -1,10 +1,12 @@
 //! `/ui/audit`: the newest entries of the audit logs of the servers' components together, or those of one agent.
 
 use askama::Template;
+use axum::Extension;
 use axum::response::Response;
 use http::StatusCode;
 use model::overview::{AuditEntries, AuditEntry};
-use wire::query::encode;
+use serving::audit::AuditLog;
+use wire::query::{Query, encode};
 
 use super::{Chip, Pager, ROWS, Search, link};
 use crate::frame::{Frame, NavItem, error_page, page};
@@ -32,7 +34,7 @@ pub struct AuditPage {
     pager: Pager,
 }
 
-pub async fn show(request: PageRequest) -> Response {
+pub async fn show(own_log: Option<Extension<AuditLog>>, request: PageRequest) -> Response {
     let [text, state, agent] =
         ["q", "state", "agent"].map(|name| request.parameter(name).unwrap_or_default());
     let offset = request.parameter("offset").and_then(|offset| offset.parse().ok()).unwrap_or(0);
@@ -62,6 +64,13 @@ pub async fn show(request: PageRequest) -> Response {
             }
             Err(why) => frame.add_missing(&format!("The entries of {name} are missing"), &why),
         }
+    }
+    // The gateway has the sign-ins. The master has checked that this user may read audit logs.
+    if let Some(Extension(log)) = own_log.filter(|_| agent.is_empty() && request.cluster().is_some())
+        && let Ok(more) = log.search(&Query::parse(path.trim_start_matches("/audit?"))).await
+    {
+        found.entries.extend(more.entries.into_iter().filter(|entry| entry.server == "gateway"));
+        found.has_more |= more.has_more;
     }
     page(StatusCode::OK, &AuditPage::new(frame, found, [text, state, agent], offset))
 }

@@ -487,6 +487,7 @@ impl Operators {
         let pages = self.console.as_ref().ok_or_else(|| unavailable("This gateway has no web console"))?;
         user.sign(request.headers_mut());
         request.extensions_mut().insert(Caller::new(user.subject.name, connection.peer().ip()));
+        request.extensions_mut().insert(self.audit.clone());
         Ok(Box::pin(serving::answer_by(pages, &self.logins.guard, request, connection)).await)
     }
 }
