@@ -21,7 +21,7 @@ use security::access::{self, AccessRecord, TeamId};
 use serde::{Deserialize, Serialize};
 
 use super::checkpoint::{CheckpointError, Directories, failed, remove_tree, replace_bytes};
-use super::disk::is_short_of_space;
+use super::disk::{is_short_of_space, measure};
 use super::paths::Paths;
 use super::random::random;
 use super::volume_dirs::{DESTROYED, VolumeDir, rename};
@@ -32,6 +32,9 @@ const TRASH: &str = "volumes/trash";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an assigned entry waits for its CREATE, whatever the retention and the free space are.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// Maximum size of one entry, and of all entries, that stay although the disk is short of space.
+const MAX_SPARED_ENTRY: u64 = 1 << 20;
+const MAX_SPARED_TOTAL: u64 = 16 << 20;
 /// The free space that the trash leaves if `--min_free_disk` is off.
 const DEFAULT_MIN_FREE: MinFreeDisk = MinFreeDisk { percent: Some(5.0), bytes: Some(1 << 30) };
 
@@ -284,10 +287,11 @@ impl Trash {
 
     /// Deletes expired entries, and the oldest ones while their disk is short of space. Those that are being restored stay.
     fn sweep(&self, retention: Duration, is_short: impl Fn(&Path) -> bool) {
+        let mut spared = Spared::default();
         for entry in self.read_records() {
             let why = if now_secs() >= entry.destroyed + retention.as_secs_f64() {
                 "--volume_trash_retention has expired"
-            } else if entry.path.exists() && is_short(&entry.path) {
+            } else if entry.path.exists() && is_short(&entry.path) && !spared.admits(&entry.path) {
                 "its disk is short of space"
             } else {
                 continue;
@@ -313,6 +317,22 @@ impl Trash {
                 return;
             }
         }
+    }
+}
+
+/// The small entries that a sweep keeps on a full disk, because deleting them would free next to nothing.
+#[derive(Default)]
+struct Spared {
+    bytes: u64,
+}
+
+impl Spared {
+    fn admits(&mut self, data: &Path) -> bool {
+        let size = measure(data)
+            .ok()
+            .filter(|size| *size <= MAX_SPARED_ENTRY && self.bytes + size <= MAX_SPARED_TOTAL);
+        self.bytes += size.unwrap_or_default();
+        size.is_some()
     }
 }
 
@@ -401,6 +421,10 @@ mod tests {
     fn trash_entries_expire_and_the_oldest_are_evicted() {
         let (work, _, trash) = with_entries(&["a", "b", "c"]);
         let volumes = || trash.list().into_iter().map(|entry| entry.volume).collect::<Vec<_>>();
+        trash.sweep(DAY, |_| true);
+        for entry in trash.list() {
+            fs::write(entry.path.join("large"), vec![1; 2 << 20]).unwrap();
+        }
         trash.sweep(DAY, |_| false);
         assert_eq!(volumes(), ["a", "b", "c"]);
         trash.sweep(DAY, |_| volumes().len() > 2);

@@ -86,6 +86,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if !volumes.is_empty() {
             text += &format!("; the data of these volumes remains on its disk:{}", list(&volumes));
         }
+        if volumes.iter().any(|one| one.app.is_some()) {
+            text += "\nApps restart with empty persistent volumes; if the host joins again, `tepui volume restore` gets the old ones.";
+        }
         if volumes.iter().any(|one| one.volume.starts_with('/')) {
             text += "\nWorkloads wait for their named volumes; `tepui volume forget` lets them start over.";
         }

@@ -46,6 +46,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             volume.id
         );
         named::await_copies(&master, &volume.volume).await?;
+        let agent = crate::agents::find(flags, &master, &volume.agent_id).await;
+        if let Some(problem) = agent.ok().and_then(|agent| agent.problem) {
+            print::note(visible(&format!(
+                "warning: an agent that is short of space erases all but tiny volumes in its trash at once, and {} reports: {problem}",
+                volume.host
+            )));
+        }
         let deleted = named::delete(&master, &volume.agent_id, &volume.volume).await;
         match &volume.record {
             // Its only launch has failed before it created anything.

@@ -124,6 +124,8 @@ fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework
     let is_unknown =
         reservation.zip(known.reservations.as_ref()).is_some_and(|(id, all)| all.iter().all(|one| one != id));
     let state = match of_app {
+        // Its agent is back, which Marathon learns only from an offer.
+        Some((_, "lost")) => "replaced",
         Some((_, state)) => state,
         None if is_unknown && !is_of_other => ORPHANED,
         None if row.used_by.is_empty() => "unused",

@@ -93,7 +93,7 @@ pub(super) fn of_stranded_workloads(state: &State) -> Vec<Problem> {
         state.tasks.on(&agent.facts.id).map(move |task| {
             let (path, name) = workload_of(state, task);
             let cause = "the agent of one of its tasks doesn't answer";
-            let remedy = "have that host started, or wait until the task is replaced";
+            let remedy = "have that host started; only a task without volumes is replaced elsewhere";
             Problem::warning("task_cut_off", Subject::new("workload", name), cause, remedy)
                 .owned_by(path)
                 .seen_on(&agent.facts.info.hostname)

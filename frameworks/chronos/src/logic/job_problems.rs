@@ -43,7 +43,9 @@ impl View {
         };
         if self.waiting.get(name).is_some_and(|waiting| now.since(waiting.since) > ATTENTION_DELAY) {
             let remedy = format!("see `tepui job show {name}`");
-            Some(problem("job_waiting", "a run waits for an agent that fits", remedy))
+            let volumes =
+                self.volume_obstacle(name, &job.spec).map(|why| format!(": {why}")).unwrap_or_default();
+            Some(problem("job_waiting", &format!("a run waits for an agent that fits{volumes}"), remedy))
         } else if job.record.disabled {
             let is_by_failures =
                 (1..=job.record.errors_since_success).contains(&self.settings.disable_after_failures);

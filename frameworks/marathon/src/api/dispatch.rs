@@ -100,7 +100,7 @@ impl Api {
             ("GET", Route::GroupVersion(id, version)) => request.group_version(id, version),
 
             ("GET", Route::Overview) => Ok(request.overview()),
-            ("GET", Route::Problems) => Ok(request.problems()),
+            ("GET", Route::Problems) => Ok(request.problems(self.stray_volumes(request).await)),
             ("GET", Route::Addresses) => self.addresses(request).await,
             ("GET", Route::Queue) => Ok(request.queue()),
             ("DELETE", Route::Delay(id)) => request.reset_delay(id).await,

@@ -52,8 +52,8 @@ impl ApiRequest {
     }
 
     /// `GET /overview/problems`
-    pub(super) fn problems(&self) -> Response {
-        let problems = self.view().problems(self.now);
+    pub(super) fn problems(&self, mut problems: Vec<model::problems::Problem>) -> Response {
+        problems.extend(self.view().problems(self.now));
         ok(&json!(self.leader.event_loop.problem_list("marathon", problems, &self.rights)))
     }
 

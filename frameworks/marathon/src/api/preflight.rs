@@ -1,7 +1,7 @@
 //! Preflight checks: refuses a change that would kill instances whose successors are known to be unable to start.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct AgentState {
     pub host: String,
     pub is_deactivated: bool,
+    /// Why it takes no new tasks although it is connected, such as a full disk.
+    problem: Option<String>,
     /// Unreserved resources that no task uses.
     pub free: Resources,
     pub used: Resources,
@@ -47,10 +49,20 @@ impl AgentState {
         Some(AgentState {
             host: agent["hostname"].as_str()?.to_owned(),
             is_deactivated: agent["deactivated"] == true,
+            problem: agent["problem"].as_str().filter(|_| agent["active"] == true).map(str::to_owned),
             free,
             used,
             reserved: read_resources(by_role.into_iter().flat_map(|roles| roles.values())),
         })
+    }
+
+    /// Why an instance that is stopped here would get no successor.
+    fn refusal(&self) -> Option<String> {
+        let host = &self.host;
+        if self.is_deactivated {
+            return Some(format!("its agent on {host} is deactivated or drained; reactivate it first"));
+        }
+        Some(format!("its agent on {host} takes no new tasks: {}", self.problem.as_ref()?))
     }
 
     /// The resources of the reservation with this label.
@@ -203,6 +215,12 @@ impl Api {
                     .agent_obstacle(view, id, &target.spec, needs_more(&goal.spec, &target.spec), &mut room)
                     .await?;
             }
+            if obstacle.is_none() {
+                obstacle = match view.bound_agents(id, goal, target) {
+                    Ok(agents) => self.first_refusal(agents).await,
+                    Err(why) => Some(why.to_string()),
+                };
+            }
             // Definitions also differ in values that the logic assigns, such as service ports. Only a dry run is exact.
             if let Some(why) = obstacle
                 && DryRun::new(view, self.clock.now(), Change { force: true, ..change.clone() })?
@@ -216,6 +234,15 @@ impl Api {
             }
         }
         Ok(())
+    }
+
+    async fn first_refusal(&self, agents: BTreeSet<AgentId>) -> Option<String> {
+        for id in agents {
+            if let Some(why) = self.fetch_agent(&id).await.ok()?.and_then(|agent| agent.refusal()) {
+                return Some(why);
+            }
+        }
+        None
     }
 
     /// Why an agent with volumes of an app can't run an instance of its new definition.
@@ -248,10 +275,10 @@ impl Api {
                 }
                 continue;
             };
-            if agent.is_deactivated && view.instances.contains(&reservation.instance_id(id)) {
-                return Ok(Some(format!(
-                    "its agent on {host} is deactivated or drained; reactivate it first"
-                )));
+            if let Some(why) =
+                agent.refusal().filter(|_| view.instances.contains(&reservation.instance_id(id)))
+            {
+                return Ok(Some(why));
             }
             if grows {
                 let mut taken = agent.free.clone();

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::PathId;
 use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeUpdate, named_in_parameters};
-use model::{CowMap, Timestamp};
+use model::{AgentId, CowMap, Timestamp};
 use scheduling::container::Parameter;
 use scheduling::{Agent, ExternalVolume, KnownVolumes};
 
-use super::Effect;
 use super::records::RecordChange;
-use super::spec::{Constraint, Operator, Spec};
-use super::state::{Goal, Settings, State};
+use super::spec::{Constraint, Operator, SharedSpec, Spec};
+use super::state::{Goal, Settings, State, View};
+use super::{Effect, Target};
 
 /// Stored record of the hosts where an app has used each of its named volumes, by the volume's path.
 pub type VolumeHosts = BTreeMap<String, BTreeSet<String>>;
@@ -136,6 +136,27 @@ impl NamedVolumes {
         let absent =
             required.find(|(path, _)| self.known.map.copies(path).is_empty()).map(|(path, _)| path.clone());
         VolumePlaces { absent, placement: self.known.map.place(&demand), last_hosts }
+    }
+}
+
+impl View {
+    /// The agents with running instances of an app to which named volumes tie their successors. Fails if the volumes let
+    /// those run nowhere.
+    pub fn bound_agents(
+        &self,
+        id: &PathId,
+        goal: &Goal,
+        target: &Target,
+    ) -> Result<BTreeSet<AgentId>, Obstacle> {
+        let running = self.instances_of(id).filter(|(_, one)| one.has_started() && !one.is_unreachable());
+        let mut agents: BTreeSet<AgentId> = running.map(|(_, one)| one.record.agent.id.clone()).collect();
+        if !agents.is_empty() {
+            let next =
+                Goal { spec: SharedSpec::new(target.spec.clone()), count: target.count, ..goal.clone() };
+            let only = self.volumes.places(&self.settings, id, &next).placement?.only.unwrap_or_default();
+            agents.retain(|agent| only.contains_key(agent.as_str()));
+        }
+        Ok(agents)
     }
 }
 

@@ -47,6 +47,9 @@ fn team_workloads_follow_their_named_volumes_and_never_start_empty() {
     let volumes = user.run("tepui volume list");
     assert_eq!(volumes.matches("/shop/db").count(), 1, "{volumes}");
 
+    let elsewhere = r#"echo '{"constraints": [["hostname", "IS", "other"]]}' >move.json; tepui app update /shop/db move.json"#;
+    assert!(user.try_run(elsewhere).expect(1).stderr.contains("which the constraints exclude"));
+
     let pod = serde_json::json!({"id": "/shop/pod", "volumes": [{"name": "d", "external": {"name": "data"}}],
         "containers": [{"name": "c", "resources": {"cpus": 0.1, "mem": 32}, "image": {"kind": "DOCKER", "id": image},
             "exec": {"command": {"shell": "echo pod >>/d/log; exec sleep 1000"}}, "volumeMounts": [{"name": "d", "mountPath": "/d"}]}]});

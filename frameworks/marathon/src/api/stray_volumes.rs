@@ -1,0 +1,53 @@
+//! The problems about persistent volumes that have data but no app. Offers show them only by chance, so the master is
+//! asked.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
+use model::overview::{Reservation, Reservations};
+use model::problems::{Problem, Subject};
+
+use super::server::{Api, ApiRequest};
+
+/// The other problems must not wait for a master that is down.
+const MASTER_TIMEOUT: Duration = Duration::from_millis(500);
+
+fn label<'a>(row: &'a Reservation, key: &str) -> Option<&'a str> {
+    row.labels.iter().find_map(|label| label.strip_prefix(key)?.strip_prefix('='))
+}
+
+impl Api {
+    pub(super) async fn stray_volumes(&self, request: &ApiRequest) -> Vec<Problem> {
+        let page = "/overview/reservations?q=disk&limit=1000";
+        let listed: Reservations = self.context.master.get(page, MASTER_TIMEOUT).await.unwrap_or_default();
+        // Read afterwards, since a record exists before its volume does.
+        let view = request.leader.event_loop.view();
+        let is_lost: BTreeMap<String, bool> = (view.reservations.iter())
+            .map(|(id, one)| (one.record.label(id).name(), one.record.lost && one.record.released.is_none()))
+            .collect();
+        let problem = |row: &Reservation| {
+            let volume = row.volume.as_ref().filter(|_| row.used_by.is_empty())?;
+            if label(row, FRAMEWORK_LABEL)? != view.framework.as_ref()?.as_str() {
+                return None;
+            }
+            let Reservation { id, hostname, .. } = row;
+            let restore = format!("attach it with `tepui volume restore {id} APP`");
+            let subject = Subject::new("volume", volume);
+            let problem = match is_lost.get(label(row, RESERVATION_LABEL)?) {
+                Some(false) => return None,
+                Some(true) => {
+                    let cause = format!("it is back on {hostname}, but its app has given it up");
+                    Problem::warning("volume_orphaned", subject, cause, restore)
+                }
+                None => {
+                    let cause = format!("it is on {hostname}, but belongs to no known app");
+                    let remedy = format!("{restore}, or delete it with `tepui volume purge {id}`");
+                    Problem::warning("volume_orphaned", subject, cause, remedy)
+                }
+            };
+            Some(problem.owned_by(&row.role))
+        };
+        listed.reservations.iter().filter_map(problem).collect()
+    }
+}
