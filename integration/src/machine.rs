@@ -98,6 +98,8 @@ fn build(scenario: &Scenario<'_>) -> PathBuf {
     for (name, fetch) in DOWNLOADS {
         check_status(script(fetch).arg(&shared));
         if !dir.join(name).exists() {
+            // The link dangles if the workspace was moved.
+            let _ = fs::remove_file(dir.join(name));
             symlink(shared.join(name), dir.join(name)).or_fail(name);
         }
     }
