@@ -150,8 +150,27 @@ fn blocked_server(networks: &Networks, dns: SocketAddr) -> Option<Problem> {
     let needed = NeededPorts { protocol: Protocol::Udp, first: dns.port(), last: dns.port(), client, effect };
     let cause =
         format!("the DNS server at {dns} doesn't answer, probably because of a firewall, so {effect}");
-    let remedy = format!("on {}, run {}, and the same for tcp", dns.ip(), needed.any_command());
+    let remedy = format!("on {}, run {}", dns.ip(), needed.any_command(&[Protocol::Udp, Protocol::Tcp]));
     Some(critical("dns_server_blocked", cause, &remedy))
+}
+
+/// The problem of a server that answers at `running`, but drops packets to its `master` port. Blocks for seconds.
+#[must_use]
+pub fn blocked_master(running: SocketAddr, master: u16, client: Option<Ipv4Addr>) -> Option<Problem> {
+    let address = SocketAddr::new(running.ip(), master);
+    let error = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).err()?;
+    if error.kind() == ErrorKind::ConnectionRefused || !is_reachable(running) {
+        return None;
+    }
+    let effect = "this agent can't register";
+    let needed = NeededPorts { protocol: Protocol::Tcp, first: master, last: master, client, effect };
+    let cause =
+        format!("the master at {address} doesn't answer, probably because of a firewall, so {effect}");
+    Some(critical(
+        "master_blocked",
+        cause,
+        &format!("on {}, run {}", running.ip(), needed.any_command(&[Protocol::Tcp])),
+    ))
 }
 
 /// A namespace in the bridge network.

@@ -64,7 +64,7 @@ pub use cleanup::clean_host;
 pub use config::{CniSettings, Config, Dns, NetworkDns, NetworkSettings, ServerList};
 pub use diagnostics::{Server, Target};
 pub use error::Error;
-pub use host_check::NetworkCheck;
+pub use host_check::{NetworkCheck, blocked_master};
 pub use isolation::EgressFilter;
 pub use manager::NetworkManager;
 pub use overlay::is_overlay_container;

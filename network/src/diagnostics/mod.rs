@@ -25,7 +25,7 @@ use crate::connections::Interface;
 use crate::error::{Context as _, Error};
 use crate::firewall;
 use crate::manager::NetworkManager;
-use crate::ports::PortMapping;
+use crate::ports::{PortMapping, Protocol};
 use probe::{Finding, Outcome, Probe, in_parallel, reach_host, reach_server};
 use proc_net::{Listeners, has_answered};
 pub use server::Server;
@@ -68,8 +68,15 @@ impl NetworkManager {
             probes.push(Probe::untested("host", format!("workload policy of {policy}"), ISOLATED));
         } else if !interfaces.is_empty() {
             probes.extend(probe_gateways(&interfaces, agent.map_or(0, |own| own.port())));
-            probes.push(probe_host(agent, *self.gateway().borrow()));
-            probes.push(probe_master(master).await);
+            let gateway = *self.gateway().borrow();
+            let master_address =
+                master.as_ref().and_then(|master| master.to_string().parse::<SocketAddr>().ok());
+            let closed = self.blocking(move |_| {
+                [agent, master_address].map(|at| at.is_some_and(|at| is_closed(at, gateway)))
+            });
+            let [is_agent_closed, is_master_closed] = closed.await?;
+            probes.push(probe_host(agent, gateway).unless_closed(is_agent_closed));
+            probes.push(probe_master(master).await.unless_closed(is_master_closed));
         }
         if let Some(server) = server {
             let resolv_conf = resolv_conf.await;
@@ -87,6 +94,19 @@ impl NetworkManager {
         });
         tested.await?.context("The network can't be tested")
     }
+}
+
+/// Whether this is a port of the host that its input rules close to the bridge network, which has this gateway.
+fn is_closed(address: SocketAddr, gateway: Option<Ipv4Addr>) -> bool {
+    let port = address.port();
+    let needed = firewall::NeededPorts {
+        protocol: Protocol::Tcp,
+        first: port,
+        last: port,
+        client: gateway,
+        effect: "",
+    };
+    serving::address::is_own(address.ip()) && !firewall::blocked_ports(None, &[needed]).is_empty()
 }
 
 /// Tests of the ways to all gateways.

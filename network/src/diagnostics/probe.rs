@@ -53,6 +53,17 @@ impl Probe {
         Probe::new(kind, target, move || Outcome::Untested(why.to_owned()))
     }
 
+    /// For a port that the host's firewall closes, as most do. Containers work without it.
+    pub(super) fn unless_closed(self, is_closed: bool) -> Probe {
+        let Probe { kind, target, act } = self;
+        Probe::new(kind, target, move || match act() {
+            Outcome::Lost(_) if is_closed => {
+                Outcome::Untested("the host's firewall closes this port to containers".to_owned())
+            }
+            outcome => outcome,
+        })
+    }
+
     pub(super) fn run(self) -> Finding {
         Finding::new(self.kind, self.target, (self.act)())
     }
@@ -84,7 +95,10 @@ impl Finding {
             Outcome::Failed { cause, remedy } => ("failed", cause, remedy),
             Outcome::Lost(symptom) if advice.is_empty() => {
                 let network = match self.kind {
-                    "name" => ". Containers in an overlay network are reached only from the same network",
+                    "name" => {
+                        ". Containers in an overlay network are reached only from the same network, and across hosts \
+                         only if both admit VXLAN; `tepui status` lists the firewalls that block it or DNS"
+                    }
                     _ => "",
                 };
                 let remedy = format!(

@@ -1,6 +1,7 @@
 //! Name resolution in containers with their own network: their `/etc/resolv.conf`, and the DNS forwarder.
 
 pub(crate) mod forwarder;
+mod last_answers;
 pub(crate) mod redirect;
 pub(crate) mod relay;
 pub(crate) mod upstreams;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use hickory_proto::op::Message;
 use model::networks::Subnet;
 
+use super::last_answers::LastAnswers;
 use super::upstreams::{Upstreams, failure};
 use crate::lock;
 
@@ -32,6 +33,7 @@ pub(super) struct Relay {
     servers: Vec<SocketAddr>,
     /// None if all queries go to `servers`.
     upstreams: Option<Mutex<Upstreams>>,
+    last_answers: Mutex<LastAnswers>,
     udp: UdpSocket,
     queries: Arc<AtomicUsize>,
     connections: Arc<AtomicUsize>,
@@ -60,6 +62,7 @@ impl Relay {
             clients,
             servers,
             upstreams,
+            last_answers: Mutex::default(),
             udp,
             queries: Arc::default(),
             connections: Arc::default(),
@@ -89,16 +92,25 @@ impl Relay {
             return self.servers.iter().find_map(|server| ask(*server, query).ok());
         };
         let message = Message::from_vec(query).ok()?;
+        let stale = || lock(&self.last_answers).answer(&message);
+        let is_cluster_up = lock(upstreams).is_cluster_up;
+        if !is_cluster_up && let Some(response) = stale() {
+            return Some(response);
+        }
+        let is_internal = lock(upstreams).is_internal(&message);
         let servers = lock(upstreams).choose(&message);
         let mut rejection = None;
         for response in servers.into_iter().filter_map(|server| ask(server, query).ok()) {
             // After SERVFAIL or REFUSED, another server may know the name.
             if response.get(3).is_some_and(|flags| !matches!(flags & 0x0f, 2 | 5)) {
+                if is_internal {
+                    lock(&self.last_answers).insert(&message, &response);
+                }
                 return Some(response);
             }
             rejection = Some(response);
         }
-        rejection.or_else(|| failure(message))
+        stale().or(rejection).or_else(|| failure(message))
     }
 
     /// Whether no query or connection is open.

@@ -19,7 +19,7 @@ pub(super) struct Upstreams {
     host: Vec<SocketAddr>,
     zones: Vec<Name>,
     /// Whether a server of the cluster has answered the last poll.
-    is_cluster_up: bool,
+    pub(super) is_cluster_up: bool,
 }
 
 impl Upstreams {
@@ -45,10 +45,15 @@ impl Upstreams {
         self.zones = if listed.is_empty() || response.metadata.truncation { with_root() } else { listed };
     }
 
+    /// Whether only the cluster's servers can answer.
+    pub(super) fn is_internal(&self, query: &Message) -> bool {
+        let mut zones = self.zones.iter().filter(|zone| !zone.is_root());
+        zones.any(|zone| query.queries.iter().any(|query| zone.zone_of(query.name())))
+    }
+
     /// The servers for a query, in order.
     pub(super) fn choose(&self, query: &Message) -> Vec<SocketAddr> {
-        let is_in = |zone: &Name| query.queries.iter().any(|query| zone.zone_of(query.name()));
-        if self.zones.iter().any(|zone| if zone.is_root() { self.is_cluster_up } else { is_in(zone) }) {
+        if self.is_internal(query) || self.is_cluster_up && self.zones.iter().any(Name::is_root) {
             return self.cluster.clone();
         }
         let others = self.cluster.iter().filter(|server| self.is_cluster_up && !self.host.contains(server));

@@ -64,9 +64,14 @@ impl NeededPorts {
     }
 
     /// The commands for another host, whose firewall is unknown.
-    pub(crate) fn any_command(self) -> String {
-        let [ufw, firewalld, nftables] = [Program::Ufw, Program::Firewalld, Program::Nftables]
-            .map(|program| self.command(program, "inet filter input"));
+    pub(crate) fn any_command(self, protocols: &[Protocol]) -> String {
+        let [ufw, firewalld, nftables] =
+            [Program::Ufw, Program::Firewalld, Program::Nftables].map(|program| {
+                let command = |&protocol: &Protocol| {
+                    NeededPorts { protocol, ..self }.command(program, "inet filter input")
+                };
+                protocols.iter().map(command).collect::<Vec<_>>().join("; ")
+            });
         format!("`{ufw}`, `{firewalld}` or `{nftables}`")
     }
 

@@ -1,6 +1,6 @@
 //! `tepui agent`: starts an agent.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -107,7 +107,10 @@ async fn serve_joined(
     let mut follower = Follower::start(&membership).map_err(failed)?;
     defaults::apply(membership.view.settings.defaults, agent::Flags::table(), &mut values);
     let config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
+    let member = membership.clone();
+    let checked = tokio::task::spawn_blocking(move || warn_of_blocked_masters(&member));
     if let Some(installer) = installer {
+        checked.await.map_err(failed)?;
         let address = SocketAddr::new(membership.address, flags.port.get()?);
         let former = installer.running.as_ref().and_then(|values| agent::Flags::from(values).port.get().ok());
         let former = former.map(|port| SocketAddr::new(membership.address, port));
@@ -118,6 +121,19 @@ async fn serve_joined(
         return Box::pin(installer.start(address, former, Some(&flags))).await.map_err(failed);
     }
     Box::pin(serve(config, follower.detector(), follower.ended())).await
+}
+
+/// This is only logged, since an agent's problems reach `tepui status` through a master.
+fn warn_of_blocked_masters(member: &Membership) {
+    let ports = member.view.settings.ports;
+    let own = if let IpAddr::V4(own) = member.address { Some(own) } else { None };
+    for server in member.view.addresses().into_iter().filter(|_| member.external.is_empty()) {
+        if let Some(problem) =
+            network::blocked_master(SocketAddr::new(server, ports.cluster), ports.master, own)
+        {
+            tracing::warn!("{}", problem.details());
+        }
+    }
 }
 
 /// `removal` is ready when the host is no longer a member of the cluster.

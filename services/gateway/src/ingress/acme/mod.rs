@@ -273,7 +273,9 @@ impl AcmeClient {
                 "check that the name resolves to the ingress, and that ports 80 and 443 are open"
             }
             OrderError::Limited(_) | OrderError::UnknownAccount => "wait",
-            OrderError::Server(_) => "check --acme_directory and the connection to it",
+            OrderError::Server(_) => {
+                "check --acme_directory and the connection to it; a private CA needs --acme_ca_file"
+            }
         };
         let next = Timestamp::ZERO + Duration::from_secs(now()) + pause;
         Some(Failure {
