@@ -140,7 +140,7 @@ fn changes(flag: &str, values: &[String]) -> Result<Vec<Change>, BadFlag> {
             "gpu" | "gpus" => "gpus",
             _ => name,
         };
-        if value.eq_ignore_ascii_case("none") {
+        if value.eq_ignore_ascii_case("none") || value.eq_ignore_ascii_case("unlimited") {
             return Ok(Change::Remove(name.to_owned()));
         }
         let (amount, expected) = match name {

@@ -23,13 +23,13 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let mut table = TextTable::new(&["TEAM", "MEMBERS", "QUOTA", "USED", "ALLOWED"]).with_whole_last_column();
     for team in &teams {
         let members = cell(&team.members);
-        table.row([
-            team.name.clone(),
-            members,
-            role::cell(&team.quota),
-            role::cell(&team.used),
-            cell(&team.policy.allow),
-        ]);
+        let stored = print::bytes(team.stored_bytes);
+        let used = match role::cell(&team.used) {
+            used if team.stored_bytes < 1 << 20 => used,
+            _ if team.used.is_empty() => format!("{stored} stored"),
+            used => format!("{used}, {stored} stored"),
+        };
+        table.row([team.name.clone(), members, role::cell(&team.quota), used, cell(&team.policy.allow)]);
     }
     finish(if as_json { print::json(&json!({"teams": teams})) } else { table.print() })
 }

@@ -10,7 +10,7 @@ mod settings;
 mod show;
 mod update;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
@@ -69,6 +69,8 @@ struct Team {
     quota: NamedAmounts,
     /// Used resources and unused reservations.
     used: NamedAmounts,
+    /// What its sandboxes, volumes and images take on all agents.
+    stored_bytes: u64,
     /// The subnet of its own network.
     subnet: Option<String>,
     policy: WorkloadPolicy,
@@ -91,7 +93,19 @@ async fn fetch_teams(master: &Master) -> anyhow::Result<Vec<Team>> {
     let grants = fetch_grants(master).await?;
     let roles = role::fetch_all(master).await?.roles;
     let networks: Networks = master.networks().await?;
-    Ok(grants.team_records.keys().map(|name| Team::new(name, &grants, &roles, &networks)).collect())
+    let stored = fetch_stored_bytes(master).await?;
+    let team = |name: &String| Team {
+        stored_bytes: stored.get(name).copied().unwrap_or_default(),
+        ..Team::new(name, &grants, &roles, &networks)
+    };
+    Ok(grants.team_records.keys().map(team).collect())
+}
+
+/// The bytes that each team stores; empty if the master is too old to know.
+async fn fetch_stored_bytes(master: &Master) -> anyhow::Result<BTreeMap<String, u64>> {
+    let answer = master.request(&sdk::http::HttpRequest::get("/access/teams")).await?;
+    let answer: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    Ok(serde_json::from_value(answer["stored_bytes"].clone()).unwrap_or_default())
 }
 
 async fn fetch_team(master: &Master, name: &str) -> anyhow::Result<Team> {
@@ -117,6 +131,7 @@ impl Team {
             members: grants.teams.get(name).cloned().unwrap_or_default(),
             quota: role.limit,
             used: role.consumed,
+            stored_bytes: 0,
             subnet: networks.networks.iter().find(|it| it.name == name).map(|it| it.subnet.clone()),
             policy: grants.restrictions_at(&path).map_or_else(
                 || WorkloadPolicy { allow: Rule::ALL.into(), ..WorkloadPolicy::default() },

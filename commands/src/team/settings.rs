@@ -62,6 +62,15 @@ impl Settings {
     ) -> anyhow::Result<AccessRecord> {
         if !self.force {
             self.quota.check(master, &Role::new(&self.team.name)?).await?;
+            if let Some(Some(limit)) = self.team.quota.get("disk")
+                && let Some(stored) = super::fetch_stored_bytes(master).await?.remove(&self.team.name)
+                && stored as f64 > limit * f64::from(1 << 20)
+            {
+                anyhow::bail!(
+                    "the team stores {}, so with this disk quota its tasks couldn't write or start; give --force to set it anyway",
+                    command_line::print::bytes(stored)
+                );
+            }
         }
         super::submit(master, &kind(self.team.clone()), self.force).await
     }

@@ -30,6 +30,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ("role", cell(&team.policy.role)),
         ("quota", role::cell(&team.quota)),
         ("used", role::cell(&team.used)),
+        ("stored", print::bytes(team.stored_bytes)),
         ("networks", cell(&team.policy.networks)),
         ("subnet", cell(&team.subnet)),
         ("policy", rules::summary(&team.policy)),

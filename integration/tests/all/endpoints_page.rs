@@ -129,7 +129,7 @@ const REQUESTS: &[(&str, &str)] = &[
     ),
     (
         "/access/teams",
-        "POST: `{create: SETTINGS}`, `{update: SETTINGS}` or `{delete: {name}}`, with `force`. SETTINGS has `name`, \
+        "GET: the bytes that each team stores. POST: `{create: SETTINGS}`, `{update: SETTINGS}` or `{delete: {name}}`, with `force`. SETTINGS has `name`, \
          `members`, `add`, `remove`, `admins`, `quota`, `clear_quota`, `allow`, `deny`, `subnet`, `adopt_secrets`",
     ),
     (

@@ -78,9 +78,14 @@ pub async fn handle(
         }
         AccessPage::May if is_read(&method) => may(&api.policy(), &caller, &query, super::tokens::now(api))?,
         AccessPage::Tokens => super::tokens::handle(api, request, &caller).await?,
-        AccessPage::Grants => return Err(not_allowed(&method, "GET, POST")),
+        AccessPage::Teams if is_read(&method) => {
+            let mut stored = api.handle.view().await.map_err(super::stopped)?.stored_by_team.clone();
+            let rights = api.policy().rights(caller.subject());
+            stored.retain(|team, _| rights.may(Action::ViewApp, &Object::at(Path::of(team))));
+            json!({ "stored_bytes": stored })
+        }
+        AccessPage::Grants | AccessPage::Teams => return Err(not_allowed(&method, "GET, POST")),
         AccessPage::May => return Err(not_allowed(&method, "GET")),
-        AccessPage::Teams => return Err(not_allowed(&method, "POST")),
     };
     Ok(json_response(&answer))
 }

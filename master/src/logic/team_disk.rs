@@ -45,6 +45,13 @@ impl TeamDisk {
     }
 }
 
+impl State {
+    /// The bytes that each team stores on all agents.
+    pub fn stored_by_team(&self) -> BTreeMap<String, u64> {
+        self.team_disk.totals.clone()
+    }
+}
+
 /// Stores a report, and answers with the quotas of its teams.
 pub(super) fn on_usage(state: &mut State, link: LinkId, usage: TeamDiskUsage) {
     let Some(agent) = state.agents.on_link(link).cloned() else { return };

@@ -26,6 +26,8 @@ use crate::logic::{
 #[derive(Clone, Debug, Default)]
 pub struct View {
     pub elected: Timestamp,
+    /// Bytes on all agents. Like the counters, it is not filtered for a client.
+    pub stored_by_team: std::collections::BTreeMap<String, u64>,
     pub agents: CowMap<AgentId, Agent>,
     pub recovered: CowMap<AgentId, v1::AgentInfo>,
     pub unreachable: CowMap<AgentId, LostAgent>,
@@ -64,6 +66,7 @@ impl View {
     pub fn of(state: &State) -> View {
         View {
             elected: state.elected,
+            stored_by_team: state.stored_by_team(),
             agents: state.agents.clone(),
             recovered: state.agents.recovered().clone(),
             unreachable: state.agents.unreachable().clone(),
@@ -126,6 +129,7 @@ impl View {
             volumes,
             virtual_ports,
             counters: _,
+            stored_by_team: _,
             refusals: _,
             operator_subscribers: _,
             queued_writes: _,
