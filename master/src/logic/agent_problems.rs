@@ -43,7 +43,9 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
 
 fn agent_down(id: &AgentId, host: &str, why: &AgentProblem) -> Problem {
     let subject = Subject::new("agent", if host.is_empty() { id.as_str() } else { host });
-    let remedy = format!("start it, or if it is lost, run `tepui agents remove {id}`");
+    let remedy = format!(
+        "start it (with a new join token if its own or the server's address has changed), or if it is lost, run `tepui agents remove {id}`"
+    );
     Problem::critical("agent_down", subject, &why.text, remedy).on_agent(id)
 }
 

@@ -72,6 +72,7 @@ fn one_server_survives_a_full_disk_damaged_stores_and_new_addresses() {
     }
     assert_fails(&server, &format!("tepui restore saved {PASSPHRASE}"), "give --replace");
     server.run(&format!("tepui restore saved {PASSPHRASE} --replace"));
+    server.run("grep -q /shop/password /var/lib/tepui/server/stores/master/audit.log");
 
     stop(&agent);
     change_address(&mut server);
@@ -109,13 +110,21 @@ fn a_server_adopts_separate_daemons_with_their_tasks() {
     assert_fails(&host, adopt, "stop it");
     stop(&host);
     assert!(host.run(adopt).starts_with("adopted 1 app, 1 job"));
-    site.user.run(&start_first_server(&mut host, "tepui server --agent").login);
+    site.user.run(&start_first_server(&mut host, &daemon("tepui server --agent")).login);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
     let shop = Shop::find(&site, &host);
     shop.assert_undisturbed(&host);
     assert_eq!(host.run(task), before);
     assert!(!site.user.run("tepui access list").contains("everyone"));
     shop.assert_restarts_with_its_data(&host);
+
+    // Even without its store and without a backup, Marathon recognizes its task.
+    stop(&host);
+    host.run("truncate -s 0 /var/lib/tepui/server/stores/marathon/marathon.redb");
+    assert_fails(&host, "tepui recover", "--skip_damaged");
+    host.run("tepui recover --skip_damaged");
+    host.start("tepui server --agent");
+    site.wait_for("tepui status --json", |output| output.stdout.contains("unknown_tasks"));
 }
 
 mod system {

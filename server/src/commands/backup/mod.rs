@@ -2,6 +2,7 @@
 
 pub mod adopt;
 mod api;
+pub mod framework_ids;
 pub mod recover;
 pub mod restore;
 mod schedule;

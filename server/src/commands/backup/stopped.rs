@@ -113,16 +113,22 @@ async fn read_files(layout: &Layout, damage: Damage) -> anyhow::Result<Contents>
         let contents = match FileStore::open_existing(&component.file(layout)) {
             Err(lost @ FencedStoreError::Lost { .. }) => {
                 let refusal = format!("{lost}; run `tepui restore BACKUP --replace`");
-                ensure!(component != Component::Cluster, refusal);
+                let Some(empty) = super::framework_ids::empty_store(layout, component) else {
+                    bail!(refusal)
+                };
+                let records = match component {
+                    Component::Marathon => "apps and pods",
+                    Component::Chronos => "jobs",
+                    _ => "secrets, quotas, networks, grants and logins",
+                };
                 ensure!(
                     damage == Damage::Skip,
-                    "{refusal}, or give up this store's records with `tepui recover --skip_damaged`"
+                    "{refusal}, or give up all {records} with `tepui recover --skip_damaged`"
                 );
                 print::note(format_args!(
-                    "warning: the {} store starts empty. Running tasks stay; stop them before you create their workloads again",
-                    component.name()
+                    "warning: the stored {records} are lost. Running tasks are adopted, as after the restore of an empty backup"
                 ));
-                None
+                Some(empty)
             }
             store => store?.read().await?,
         };

@@ -188,6 +188,7 @@ async fn serve(
     let mut control = Control::start(&components, service, access, stores.clone()).await?;
     report_started();
     let mut background = JoinSet::new();
+    background.spawn(backup::framework_ids::keep_copies(handle.clone(), stores.clone()));
     background.spawn(reserve::keep(membership.layout.clone(), membership.address));
     if defaults != membership.view.settings.defaults {
         background.spawn(store_defaults(handle.clone(), defaults));

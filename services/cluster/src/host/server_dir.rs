@@ -126,7 +126,24 @@ fn set_aside(layout: &Layout, names: &[&str]) -> Result<PathBuf, ClusterError> {
 pub(super) fn set_stores_aside(layout: &Layout) -> Result<PathBuf, ClusterError> {
     let mut names = state_entries(layout);
     names.retain(|name| *name != "tls");
-    set_aside(layout, &names)
+    set_aside(layout, &names).inspect(|aside| take_audit_logs_back(layout, aside))
+}
+
+/// The audit logs lie beside the stores, and show which changes a restore has undone.
+fn take_audit_logs_back(layout: &Layout, aside: &Path) {
+    let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
+    for store in entries(aside.join("stores")) {
+        let target = layout.store(&store.file_name().to_string_lossy());
+        for file in entries(store.path()) {
+            let name = file.file_name();
+            if name.to_string_lossy().starts_with(serving::audit::FILE_NAME)
+                && let Err(error) =
+                    fs::create_dir_all(&target).and_then(|()| fs::rename(file.path(), target.join(&name)))
+            {
+                tracing::warn!(path = %file.path().display(), %error, "failed to move an audit log back");
+            }
+        }
+    }
 }
 
 /// Moves the state from `prepared`, which must be on the same file system, into a stopped server's work directory.
@@ -142,5 +159,5 @@ pub fn replace_state(layout: &Layout, prepared: &Layout) -> Result<Option<PathBu
     names.reverse();
     move_entries(&names, prepared.root(), layout.root())?;
     lift_fence(layout)?;
-    Ok(aside)
+    Ok(aside.inspect(|aside| take_audit_logs_back(layout, aside)))
 }
