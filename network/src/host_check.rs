@@ -13,7 +13,7 @@ use model::{ContainerId, error_chain};
 use runtime::{Network, NetworkNamespace};
 
 use crate::bridge::{BridgeRequest, TRIAL_IDS, VethNetwork};
-use crate::dns::relay::query_server;
+use crate::dns::relay::{connect_udp, query_server};
 use crate::dns::upstreams::zones_query;
 use crate::dns::{DNS_PORT, redirect};
 use crate::error::{Context as _, Error};
@@ -58,6 +58,7 @@ impl NetworkCheck {
             return Vec::new();
         }
         let mut problems = self.inspect_input();
+        problems.extend(blocked_output(networks));
         let mut has_dns = false;
         for server in networks.config.settings.dns.get() {
             match query_server(server, &zones_query()) {
@@ -134,6 +135,21 @@ fn critical(kind: &str, cause: impl std::fmt::Display, remedy: &str) -> Problem 
 
 fn is_reachable(server: SocketAddr) -> bool {
     TcpStream::connect_timeout(&server, CONNECT_TIMEOUT).is_ok()
+}
+
+/// The kernel fails a send that an output rule drops. A peer ignores the empty packet.
+fn blocked_output(networks: &Networks) -> Option<Problem> {
+    let port = networks.config.settings.vxlan_port;
+    let peer = networks.overlay.peers().into_iter().find(|peer| !serving::address::is_own((*peer).into()))?;
+    let sent = connect_udp((peer, port).into()).and_then(|socket| socket.send(&[]));
+    sent.err().filter(|error| error.kind() == ErrorKind::PermissionDenied)?;
+    let cause = format!(
+        "the firewall drops outgoing packets to port {port}/udp, so overlay traffic can't leave this host"
+    );
+    let remedy = format!(
+        "run `ufw allow out {port}/udp` or `nft insert rule inet filter output udp dport {port} accept`"
+    );
+    Some(critical("firewall_blocks_overlay", cause, &remedy))
 }
 
 /// The problem of a server of the cluster that runs, but whose DNS port is filtered.

@@ -19,7 +19,7 @@ use model::flags::{FlagGroup as _, FlagValues};
 use security::tls::flags as tls;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::install::{Former, InstallFlag, Installer, Settings, Unit, report_started};
+use super::install::{Former, InstallFlag, Installer, Settings, Unit, keep_work_dir, report_started};
 use super::join::{self, JoinFlag};
 use super::server::ports;
 use super::service::{LOGGING, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments};
@@ -46,6 +46,7 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let mut flags = invocation.flags(&TABLE, matches, Level::Service)?;
     warn_of_extra_arguments(matches);
+    keep_work_dir(Unit::Agent, &mut flags);
     let token = join::token(&mut flags);
     let agent::Flags { ip_discovery_command, ip, master, work_dir, .. } = flags.typed();
     discover_ip(&ip_discovery_command, &ip, &mut flags.values)?;

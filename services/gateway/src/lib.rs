@@ -25,7 +25,7 @@ mod test_servers;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::header::LOCATION;
-use http::{HeaderValue, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use serving::body::Body;
 
 pub use config::Config;
@@ -38,6 +38,14 @@ pub use service::{Gateway, GatewayError};
 /// Locks a mutex. No code in this crate panics while it holds one, so a poisoned mutex is still consistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns a function that completes the response to this request. hyper omits the body for HEAD only in HTTP/1.
+fn omit_body_for_head<B>(request: &Request<B>) -> fn(Response<Body>) -> Response<Body> {
+    if request.method() == Method::HEAD && request.version() == Version::HTTP_2 {
+        return |response| response.map(|_| Body::from(bytes::Bytes::new()));
+    }
+    std::convert::identity
 }
 
 fn redirect(status: StatusCode, location: &str) -> Response<Body> {

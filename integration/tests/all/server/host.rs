@@ -30,6 +30,7 @@ fn root_runs_apps_without_a_login_and_uninstalls_them() {
     assert_eq!(server.run("curl -gsS -H Host:a.example '[::1]'"), "first");
     assert!(server.run("tepui app show second").contains("a.example is routed to /first"));
     assert!(!server.run("tepui app show first").contains("routed to"));
+    server.run(&format!("curl -sSkI --http2 https://{}:8000/", server.network.ip));
     server.run("tepui job list");
 
     assert!(server.try_run("tepui uninstall --purge").expect(1).stderr.contains("still runs"));

@@ -130,7 +130,7 @@ impl Installation {
             let installed = clean(&installed);
             ensure!(
                 Path::new(installed) == Path::new(work_dir),
-                "{} is installed with another work directory; give --work_dir={installed}, or remove {}",
+                "{} is installed with another work directory; give --work_dir={installed}, or stop it, move the directory and edit {}",
                 unit.service(),
                 config.join(WORK_DIR).display()
             );

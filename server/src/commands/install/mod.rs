@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, anyhow};
 use clap::ArgMatches;
-use command_line::flags::{CommonFlags, FlagSet, FlagSources, Flags};
+use command_line::flags::{CommonFlags, FlagSet, FlagSources, Flags, clean};
 use command_line::invocation::{CommandError, failed};
 use command_line::print;
 use model::flags::{FlagType, FlagValues};
@@ -161,6 +161,17 @@ fn report_host_check(flags: &agent::Flags, since: SystemTime) -> anyhow::Result<
         print::note(format_args!("the host check found a problem: {}", problem.details()));
     }
     Ok(())
+}
+
+/// Makes a repeated `--install` use the installed work directory.
+pub(super) fn keep_work_dir(unit: Unit, flags: &mut Flags) {
+    let file = Path::new("/").join(unit.config_dir()).join(files::WORK_DIR);
+    if flags.typed::<InstallFlag>().install.get().unwrap_or_default()
+        && flags.values.given(files::WORK_DIR).is_none()
+        && let Ok(dir) = std::fs::read_to_string(file)
+    {
+        flags.values.set(files::WORK_DIR, clean(&dir));
+    }
 }
 
 /// The flags in the service's configuration directory. None if they are unreadable, which the new ones may repair.

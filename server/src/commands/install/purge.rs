@@ -8,12 +8,12 @@ use cluster::Layout;
 
 // In these lists a final `*` matches any text. The entry by which a directory is recognized is removed last.
 const SERVER_ENTRIES: &str = "ensemble gateway keys reserve stores";
-const AGENT_ENTRIES: &str = "containers fetcher gpus images provisioner slaves volumes meta";
+const AGENT_ENTRIES: &str = "audit.log* containers fetcher gpus images provisioner slaves volumes meta";
 const MEMBER_ENTRIES: &str = "executors.key fenced former-* host.json tls cluster.json";
 pub(super) const RUNTIME_DIR_ENTRIES: &str = "cgroups_roots client_containers containers dns_forwarder.log* host_check* isolation named_networks networks ports work_dir";
 
 fn has_agent(dir: &Path) -> bool {
-    dir.join("meta/boot_id").exists() || dir.join("meta/slaves").exists()
+    dir.join("meta/lock").exists() || dir.join("meta/slaves").exists()
 }
 
 pub(super) fn is_work_dir(dir: &Path) -> bool {

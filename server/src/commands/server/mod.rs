@@ -32,7 +32,7 @@ use tokio::task::JoinSet;
 
 use self::ensemble::{Access, Manager};
 use super::backup::{self, Schedule};
-use super::install::{Former, Installer, Unit, report_started};
+use super::install::{Former, Installer, Unit, keep_work_dir, report_started};
 use super::service::{LOGGING, raise_open_files};
 use super::{join, status};
 use crate::process::Running;
@@ -99,6 +99,7 @@ impl Options {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     gateway::sockets::inherit();
     let mut values = invocation.flags(&TABLE, matches, Level::Service)?;
+    keep_work_dir(Unit::Server, &mut values);
     let token = join::token(&mut values);
     let layout =
         Layout::new(std::path::absolute(values.typed::<ServerFlags>().work_dir.non_empty()).map_err(failed)?);

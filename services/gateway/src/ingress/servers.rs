@@ -85,12 +85,13 @@ impl Servers {
         // Boxed: otherwise idle connections would reserve memory for the future of a request.
         let answer = move |request: Request<RequestBody>, connection: ConnectionHandle| {
             let handler = handler.clone();
+            let finish = crate::omit_body_for_head(&request);
             Box::pin(async move {
                 let response = handler.answer(request, &connection, own_port).await;
                 if response.status().is_server_error() {
                     handler.counters.server_errors.fetch_add(1, Ordering::Relaxed);
                 }
-                response
+                finish(response)
             })
         };
         let stopped = async move {

@@ -140,7 +140,8 @@ impl Gateway {
         // Boxed: otherwise idle connections would reserve memory for the future of a request.
         let handler = move |request: Request<RequestBody>, connection: ConnectionHandle| {
             let operators = operators.clone();
-            Box::pin(async move { operators.handle(request, &connection).await })
+            let finish = crate::omit_body_for_head(&request);
+            Box::pin(async move { finish(operators.handle(request, &connection).await) })
         };
         let limits = ServerLimits {
             connections: MAX_CONNECTIONS,
