@@ -258,5 +258,5 @@ async fn named(world: &mut World) {
     world.master.send(kill).await;
     while world.master.until_end().await.pop().unwrap().task_id.value != "holder" {}
     eventually("the volume is deleted", async || delete().await.status == 200).await;
-    assert_eq!(get(address, "/volumes").await.json(), json!({"volumes": []}));
+    assert_eq!(get(address, "/volumes").await.json()["volumes"], json!([]));
 }

@@ -15,7 +15,7 @@ use super::tables::{Agent, AgentProblem, DrainPhase, Task};
 const MAX_PROBLEMS: usize = 1000;
 /// A drain is reported after this time.
 const DRAIN_TIME: Duration = Duration::from_secs(60);
-/// Most workloads that are named for a drain.
+/// Most workloads or volumes that a cause names.
 const MAX_NAMES: usize = 3;
 
 /// The last report on each link. It may arrive before the agent's registration is stored.
@@ -28,25 +28,35 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
         let id = &agent.facts.id;
         let host = &agent.facts.info.hostname;
         if agent.link.is_none() || agent.silent_since.is_some() {
-            return Some(agent_down(id, host, &why));
+            return Some(agent_down(state, id, host, &why));
         }
         let remedy = "it gets no new tasks until that is fixed";
         Some(Problem::critical("agent_not_ready", Subject::new("agent", host), why.text, remedy).on_agent(id))
     });
     let not_back = AgentProblem::disconnected(state.elected);
     let recovered =
-        state.agents.recovered().iter().map(|(id, info)| agent_down(id, &info.hostname, &not_back));
+        state.agents.recovered().iter().map(|(id, info)| agent_down(state, id, &info.hostname, &not_back));
     let lost = state.agents.unreachable().iter();
-    let lost = lost.map(|(id, lost)| agent_down(id, &lost.hostname, &AgentProblem::lost(lost.since)));
+    let lost = lost.map(|(id, lost)| agent_down(state, id, &lost.hostname, &AgentProblem::lost(lost.since)));
     registered.chain(recovered).chain(lost).take(MAX_PROBLEMS).collect()
 }
 
-fn agent_down(id: &AgentId, host: &str, why: &AgentProblem) -> Problem {
+fn agent_down(state: &State, id: &AgentId, host: &str, why: &AgentProblem) -> Problem {
     let subject = Subject::new("agent", if host.is_empty() { id.as_str() } else { host });
     let remedy = format!(
         "start it (with a new join token if its own or the server's address has changed), or if it is lost, run `tepui agents remove {id}`"
     );
-    Problem::critical("agent_down", subject, &why.text, remedy).on_agent(id)
+    let mut cause = why.text.clone();
+    let port = state.agents.recovered().get(id).map(|info| info.port());
+    if port.is_some_and(|port| state.agents.at_address(&format!("{host}:{port}")).is_some()) {
+        cause += ", and a new agent has its address, as after a reinstallation";
+    }
+    if let Some(paths) = state.volume_work.paths_on(id) {
+        let named: Vec<&str> = paths.iter().take(MAX_NAMES).map(String::as_str).collect();
+        let more = if paths.len() > MAX_NAMES { " and more" } else { "" };
+        cause += &format!(" (it has the named volumes {}{more})", named.join(", "));
+    }
+    Problem::critical("agent_down", subject, cause, remedy).on_agent(id)
 }
 
 /// The problems that connected agents report about their hosts.

@@ -4,6 +4,7 @@
 //! <work_dir>/volumes/named/<path>        a volume, by its percent-encoded path
 //! <work_dir>/volumes/named/<path>/data   what tasks mount; missing until the first use
 //! <work_dir>/volumes/named/<path>/id     the id by which the master knows this copy
+//! <work_dir>/volumes/named/<path>/used   marks that `data` has existed, so that its absence is a loss
 //! <work_dir>/volumes/deleted/<id>        tells the master that a volume was deleted, not lost
 //! <work_dir>/volumes/users/<container>   the paths of a container's volumes, one on each line
 //! ```
@@ -45,6 +46,7 @@ const MAX_VOLUMES: usize = 1000;
 /// Maximum number of deleted volumes whose ids are remembered.
 const MAX_DELETED: usize = 2000;
 const ID_FILE: &str = "id";
+const USED_FILE: &str = "used";
 
 /// Keeps a volume from being deleted while a container claims it.
 static LOCK: Mutex<()> = Mutex::new(());
@@ -159,19 +161,34 @@ impl NamedVolumes {
         Ok(id)
     }
 
+    /// Whether a volume is here, with its data if it has had any. Notes that it has.
+    fn verify(&self, path: &VolumePath) -> bool {
+        let directory = self.directory(path);
+        let marker = directory.join(USED_FILE);
+        match (directory.join("data").exists(), marker.exists()) {
+            (true, false) => {
+                // The next scan tries again.
+                let _ = fs::write(marker, "");
+                true
+            }
+            (has_data, true) => has_data,
+            (false, false) => directory.is_dir(),
+        }
+    }
+
     /// The list for the master, without sizes. Volumes of earlier versions get their ids here.
     fn scan(&self) -> Result<HeldVolumes, NamedVolumeError> {
         let _guard = lock(&LOCK);
         let held = |(path, containers): (VolumePath, usize)| {
             let id = match self.read_id(&path).ok()? {
                 Some(id) => id,
-                None if self.directory(&path).is_dir() => self.write_id(&path, None).unwrap_or_default(),
-                None => return None,
+                None => self.write_id(&path, None).unwrap_or_default(),
             };
             let containers = u32::try_from(containers).unwrap_or(u32::MAX);
             Some(HeldVolume { path: path.to_string(), id, bytes: None, containers })
         };
-        let volumes = self.list()?.into_iter().filter_map(held).collect();
+        let volumes =
+            self.list()?.into_iter().filter(|(path, _)| self.verify(path)).filter_map(held).collect();
         let trash = Trash::new(&self.paths).list();
         let ids = entries(&self.deleted())?
             .into_iter()
@@ -195,7 +212,7 @@ impl NamedVolumes {
 
     /// Requires that a volume is the one that its launch names, or may be created.
     fn check(&self, claim: &Claim) -> Result<(), NamedVolumeError> {
-        let exists = self.directory(&claim.path).is_dir();
+        let exists = self.verify(&claim.path);
         match &claim.expected {
             Some(ExpectedVolume { id, is_new: false })
                 if !exists || id.is_some() && *id != self.read_id(&claim.path)? =>
@@ -203,6 +220,9 @@ impl NamedVolumes {
                 Err(NamedVolumeError::Lost(claim.path.clone()))
             }
             Some(ExpectedVolume { id: Some(id), .. }) if !exists && self.deleted().join(id).exists() => {
+                Err(NamedVolumeError::Lost(claim.path.clone()))
+            }
+            None if !exists && self.directory(&claim.path).is_dir() => {
                 Err(NamedVolumeError::Lost(claim.path.clone()))
             }
             None if !exists && !claim.creates => Err(NamedVolumeError::Missing(claim.path.clone())),
@@ -218,7 +238,7 @@ impl NamedVolumes {
 
     fn create_locked(&self, path: &VolumePath, id: Option<&str>) -> Result<(), NamedVolumeError> {
         let directory = self.directory(path);
-        if directory.is_dir() {
+        if self.verify(path) {
             return Ok(());
         }
         let is_sibling =
@@ -229,6 +249,7 @@ impl NamedVolumes {
         let mut directories = Directories::default();
         directories.make(&directory)?;
         self.write_id(path, id)?;
+        remove_tree(&directory.join(USED_FILE))?;
         tracing::info!(volume = %path, "created a named volume");
         Ok(directories.sync()?)
     }
@@ -419,6 +440,12 @@ mod tests {
             volumes.claim(&container, &[Claim { path: path.clone(), creates: true, expected }])
         };
         assert!(matches!(claim(false), Err(NamedVolumeError::Lost(_))));
+        claim(true).unwrap();
+        let data = volumes.open(&path, write("kept")).unwrap();
+        claim(false).unwrap();
+        fs::remove_dir_all(data).unwrap();
+        assert!(claim(false).is_err() && volumes.scan().unwrap().volumes.is_empty());
+        // The master has forgotten it.
         claim(true).unwrap();
         claim(false).unwrap();
         volumes.release(&container).unwrap();

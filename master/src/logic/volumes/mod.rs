@@ -72,6 +72,11 @@ pub(super) struct VolumeWork {
 }
 
 impl VolumeWork {
+    /// The paths of an agent's volumes; `None` if it has none.
+    pub(super) fn paths_on(&self, agent: &AgentId) -> Option<&BTreeSet<String>> {
+        self.by_agent.get(agent.as_str())
+    }
+
     /// Keeps a message back if an earlier launch on its link waits for the registry. Otherwise returns it.
     pub(super) fn pass(&mut self, link: LinkId, message: Body) -> Option<Body> {
         let Some(write) = self.gates.get(&link).filter(|_| !matches!(message, Body::Ping(_))) else {
