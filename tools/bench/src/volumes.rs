@@ -24,7 +24,11 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let work_dir = dir.path().join("server");
     let tepui = |words: &str| {
         let mut command = network.host(0).command(&binary);
-        command.args(words.split(' ')).env("HOME", dir.path()).env_remove("XDG_CONFIG_HOME");
+        command
+            .args(words.split(' '))
+            .env("HOME", dir.path())
+            .env_remove("XDG_CONFIG_HOME")
+            .env_remove("TEPUI_CONTEXT");
         command
     };
     let work_flag = format!("--work_dir={}", work_dir.display());
