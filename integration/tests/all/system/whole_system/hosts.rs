@@ -149,8 +149,9 @@ impl Run {
              add rule ip delay input tcp sport {MASTER_PORT} drop'"
         ));
         let image = self.system.image_dir();
+        // Without a user, the first launch fails for another reason, and the master refuses the second.
         let probe = self.system.member.spawn(&format!(
-            "tepui run --name=probe --cpus=0.01 --mem=32 -v data:/data oci:{} true",
+            "tepui run --name=probe --user=root --cpus=0.01 --mem=32 -v data:/data oci:{} true",
             image.display()
         ));
         eventually("the master has launched the task", || {
