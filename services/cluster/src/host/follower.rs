@@ -109,7 +109,7 @@ impl Poller {
                         "failed to follow the cluster, so it can't find a new leader or renew its certificate: {}",
                         error_chain(&error)
                     );
-                    let remedy = "if --cluster_port has changed, restart this agent with a new token";
+                    let remedy = "if the server's address or --cluster_port has changed, restart this agent with a new token";
                     let problem = Problem::critical("host_cut_off", Subject::this_host(), cause, remedy);
                     problems::set(PROBLEM_SOURCE, [problem]);
                 }
