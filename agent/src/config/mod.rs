@@ -198,12 +198,7 @@ impl Config {
     pub fn from_flags(values: &FlagValues) -> Result<Config, BadFlag> {
         let flags = &Flags::from(values);
         let cgroups_root = cgroups_root(flags)?;
-        let mut wrong =
-            unsupported(values, &[UnsupportedSwitches::table(), UnsupportedFlags::table()].concat(), refuse)?;
-        wrong.extend(
-            flags.isolation.parse(isolation::parse).err().into_iter().chain(disk_space::logger(flags).err()),
-        );
-        refuse_all(wrong)?;
+        refuse_unsupported(values, flags)?;
         let isolators = flags.isolation.parse(isolation::parse)?;
         for name in &isolators.without_effect {
             tracing::warn!(
@@ -297,6 +292,16 @@ impl Config {
             external_log_file: flags.external_log_file.get()?,
         })
     }
+}
+
+/// Names all unsupported flags and values at once.
+fn refuse_unsupported(values: &FlagValues, flags: &Flags) -> Result<(), BadFlag> {
+    let mut wrong =
+        unsupported(values, &[UnsupportedSwitches::table(), UnsupportedFlags::table()].concat(), refuse)?;
+    wrong.extend(
+        flags.isolation.parse(isolation::parse).err().into_iter().chain(disk_space::logger(flags).err()),
+    );
+    refuse_all(wrong)
 }
 
 /// The flags as the API shows them: with the actual cgroup root, without the password of a ZooKeeper URL, and without

@@ -137,6 +137,22 @@ pub async fn start_with(
     begin(config, detector, parts, frontend, Box::new(())).await
 }
 
+/// Starts the tasks that measure the disk usage of teams and of single tasks.
+fn watch_disk_usage(
+    config: &Config,
+    prepuller: Option<&Prepuller>,
+    context: AgentContext,
+) -> Vec<Background> {
+    let teams = prepuller.map(|it| Background::spawn(it.team_disks().run(context.clone())));
+    let quota = config.disk_quota;
+    let tasks = quota.measured.then(|| Background::spawn(DiskWatch { quota, context }.run()));
+    teams.into_iter().chain(tasks).collect()
+}
+
+fn sweep_trash(config: &Config, paths: &Paths) -> Background {
+    Background::spawn(Trash::new(paths).run(config.volume_trash_retention, config.min_free_disk))
+}
+
 async fn begin(
     config: Config,
     detector: Arc<dyn LeaderDetector>,
@@ -190,14 +206,11 @@ async fn begin(
     let (stop, stop_out) = oneshot::channel();
     let (agent_id, agent_id_out) = watch::channel(None);
     let (registered, registered_out) = watch::channel(false);
-    let team_disks = prepuller.as_ref().map(|it| Background::spawn(it.team_disks().run(context.clone())));
-    let quota = config.disk_quota;
-    let disk_watch = quota.measured.then(|| Background::spawn(DiskWatch { quota, context }.run()));
+    let disk_watches = watch_disk_usage(&config, prepuller.as_deref(), context);
     let (problem, space_watch) = watch_free_space(&config);
     let image_sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
     let (refusal, host_check) = host_check.map(|check| check.start(problem.clone())).unzip();
-    let trash =
-        Background::spawn(Trash::new(&paths).run(config.volume_trash_retention, config.min_free_disk));
+    let trash = sweep_trash(&config, &paths);
     let (volumes, volume_watch) = super::named_volumes::NamedVolumes::new(&paths).watch();
     let (disk, disk_thread) = start_checkpoints(parts.store, inputs)?;
     let (garbage, garbage_out) = mpsc::unbounded_channel();
@@ -222,7 +235,7 @@ async fn begin(
         work_dir: config.work_dir,
         disk_watch_interval: config.disk_watch_interval,
         garbage,
-        disk_tasks: disk_watch.into_iter().chain(team_disks).chain([collector]).collect(),
+        disk_tasks: disk_watches.into_iter().chain([collector]).collect(),
         last_epoch: 0,
         waiters: Waiters::default(),
     };

@@ -51,7 +51,7 @@ impl Options {
         };
         let pull_secret = own.pull_secret.text().map(str::parse::<SecretPath>).transpose();
         Ok(Options {
-            pull_secret: pull_secret.map_err(|why| own.pull_secret.invalid_value("…", &why.to_string()))?,
+            pull_secret: pull_secret.map_err(|why| own.pull_secret.invalid_value("…", why.to_string()))?,
             prune: own.prune.get()?,
             volumes: false,
             adopt: own.adopt.get()?,

@@ -52,6 +52,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/api/volumes", "creates and deletes [named volumes](../workloads/volumes.md#named-volumes)"),
     ("/audit", "the [audit log](../security/audit.md)"),
     ("/claims", "[ownership of names](../security/teams.md#name-ownership)"),
+    ("/cluster/audit", "like `/audit`, for tokens, hosts and backups on all servers"),
     ("/cluster/backups", "records that a backup was taken"),
     ("/cluster/ca.pem", "the CA certificate; needs no authentication"),
     ("/cluster/hosts", "the hosts that have joined"),

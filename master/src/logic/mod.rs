@@ -183,7 +183,7 @@ impl State {
             Event::TeamDiskUsage { link, usage } => team_disk::on_usage(self, link, *usage),
             Event::ImageStatus { link, status } => self.pulls.on_status(link, *status),
             Event::VolumesHeld { link, report, is_polled } => {
-                volumes::on_report(self, link, &report, is_polled)
+                volumes::on_report(self, link, &report, is_polled);
             }
             Event::ImagesHeld { link, images } => images::on_held(self, link, images),
             Event::ClusterServers(servers) => networks::isolation::on_servers(self, *servers),

@@ -138,7 +138,7 @@ impl Host {
                 self.finish(&task.task_id.value);
             }
             Some(from_master::Body::ReconcileTasks(lost)) => {
-                lost.task_ids.iter().for_each(|task| self.finish(task))
+                lost.task_ids.iter().for_each(|task| self.finish(task));
             }
             _ => {}
         }

@@ -55,7 +55,7 @@ impl Api {
             }
             ("PUT" | "POST", Route::Success(name)) => return request.mark_success(name).await,
             ("DELETE", Route::KillTasks(name)) => {
-                request.submit(Request::KillTasks(request.job_name(name)?)).await?
+                request.submit(Request::KillTasks(request.job_name(name)?)).await?;
             }
             // Only job types that this scheduler refuses report progress.
             (_, Route::Progress) => return Err(Refusal::bad("task progress is not supported")),

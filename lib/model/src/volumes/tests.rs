@@ -1,3 +1,5 @@
+//! Tests of the placement rule for named volumes.
+
 use super::*;
 
 /// Copies such as `/a@h1`, followed by `!` if it is missing and by `=/db` if that workload has used it.
