@@ -216,7 +216,8 @@ fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
         _ => "unused",
     };
     Volume {
-        id: record.id.clone(),
+        // An agent can have a missing and a present copy of one path.
+        id: if state == MISSING { record.id.clone() } else { named::id_of(&record.agent_id, &record.path) },
         volume: record.path.clone(),
         kind: Kind::Named,
         state: state.to_owned(),
@@ -312,8 +313,8 @@ async fn find<'a>(
         None => String::new(),
     };
     let matches = |one: &&Volume| {
-        let has_id = one.id.eq_ignore_ascii_case(name)
-            || is_live_named(one) && named::id_of(&one.agent_id, &one.volume) == name;
+        let has_id =
+            one.id.eq_ignore_ascii_case(name) || one.record.as_ref().is_some_and(|record| record.id == name);
         (has_id || one.volume == name || paths.contains(&one.volume))
             && parts.is_none_or(|(_, host)| one.host.eq_ignore_ascii_case(host) || one.agent_id == agent)
     };

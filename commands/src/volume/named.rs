@@ -111,7 +111,7 @@ async fn ask_agent(master: &Master, agent: &Agent) -> anyhow::Result<Vec<ListedV
     Ok(records.map(|record| ListedVolume { record, ..ListedVolume::default() }).collect())
 }
 
-/// The id that earlier versions of this command showed.
+/// The id that `tepui volume list` shows. It predates the records' ids, and scripts rely on it.
 pub(super) fn id_of(agent_id: &str, path: &str) -> String {
     let hash = digest(&SHA256, format!("{agent_id} {path}").as_bytes());
     hash.as_ref()[..6].iter().map(|byte| format!("{byte:02x}")).collect()

@@ -37,7 +37,9 @@ pub(crate) fn named_paths(
             if is_volume_id(source) {
                 // As a name it would get a new, empty volume.
                 let records = Records::fetch(&master).await.unwrap_or_default();
-                if let Some(record) = records.all().find(|record| record.id == source) {
+                if let Some(record) = records.all().find(|record| {
+                    record.id == source || super::named::id_of(&record.agent_id, &record.path) == source
+                }) {
                     return Err(usage(format!(
                         "--volume: {source} is an ID; write {}",
                         visible(&record.path)
