@@ -78,6 +78,11 @@ impl Master {
         for effect in effects {
             match effect {
                 Effect::Persist { write_id, .. } => self.step(Event::Persisted { write_id, done: true }),
+                Effect::ToAgent { link, message }
+                    if matches!(*message, wire::link::from_master::Body::Ping(_)) =>
+                {
+                    self.step(Event::Pong { link, problem: None });
+                }
                 Effect::Answer { outcome: Err(error), .. } => self.refusals.push(error.to_string()),
                 Effect::ToFramework { event: SchedulerEvent::Error(why), .. } => {
                     self.refusals.push(why.to_string());
