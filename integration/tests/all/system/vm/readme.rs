@@ -239,7 +239,8 @@ impl Trial {
         self.wait_for_page("shop.example", SHOP_PAGE);
         self.wait_until_healthy();
         self.wait_for("tepui volume list | grep -c db#data#", "1");
-        self.as_root(&format!("until [ $({COUNT_DEVICES}) = {devices} ]; do sleep 1; done"));
+        // The first count may include the devices of a host check.
+        self.as_root(&format!("until [ $({COUNT_DEVICES}) -le {devices} ]; do sleep 1; done"));
     }
 
     fn delete_workloads(&self) {
@@ -252,6 +253,7 @@ impl Trial {
     /// The README's form for a single machine.
     fn run_tasks_on_the_server(&self) {
         self.on_laptop(&format!("tepui agents remove {} --force", ADDRESSES[1]));
+        self.on_laptop("tepui volume forget /shop/data");
         self.as_root("HTTPS_PROXY=http://proxy.example NO_PROXY=10.0.0.0/8 tepui server --agent --install");
         self.as_root("grep -c proxy.example /proc/$(systemctl show --value -p MainPID tepui-server)/environ");
         self.wait_until_healthy();
