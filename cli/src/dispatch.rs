@@ -182,7 +182,10 @@ mod tests {
         let mut found = all_commands(&tepui(), "");
         found.retain(|(_, command)| synonyms.contains(&command.get_name()));
         let names: Vec<_> = found.into_iter().map(|(name, _)| name).collect();
-        assert_eq!(names, ["tepui agents remove", "tepui servers remove", "tepui ca remove"]);
+        assert_eq!(
+            names,
+            ["tepui agents remove", "tepui servers remove", "tepui user remove", "tepui ca remove"]
+        );
     }
 
     #[test]
