@@ -8,8 +8,8 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, bail, ensure};
 use tokio::net::TcpStream;
 
-/// Time for a service to start all its components.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time for a service to start all its components. It can be long, since an exit is noticed at once.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn is_running() -> bool {
