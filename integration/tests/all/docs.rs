@@ -242,6 +242,7 @@ pub(crate) const COMMANDS: &[&str] = &[
     "policy list",
     "policy set",
     "policy delete",
+    "uninstall",
 ];
 
 fn documents() -> Vec<Page> {
