@@ -38,7 +38,7 @@ fn teams_manage_their_own_members_jobs_and_secrets() {
 
     let docker = |key, value| json!({"image": image, "parameters": [{"key": key, "value": value}]});
     for (docker, why) in
-        [(docker("network", "host"), "host-network"), (docker("volume", "bank/d:/d"), "is for /bank")]
+        [(docker("network", "host"), "network 'host'"), (docker("volume", "bank/d:/d"), "is for /bank")]
     {
         let app = json!({"id": "/shop/web", "cmd": "true", "instances": 0, "container": {"docker": docker}});
         let refusal =
