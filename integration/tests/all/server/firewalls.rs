@@ -14,9 +14,9 @@ const FIREWALL: &str = "nft 'add table inet filter
     add rule inet filter input iif lo accept
     add rule inet filter input ct state established,related accept'";
 
-/// Serves the addresses of a name in the cluster and of one outside.
-const APP: &str = "busybox httpd -p 80; while :; do for name in leader.mesos outside.example; do \
-                   busybox nslookup -type=a $name; done >new; mv new index.html; sleep 0.2; done";
+/// Serves the addresses of a name in the cluster and of one outside, after the time of the lookups.
+const APP: &str = "busybox httpd -p 80; while :; do date +%s >new; for name in leader.mesos outside.example; do \
+                   busybox nslookup -type=a $name; done >>new; mv new index.html; sleep 0.2; done";
 
 /// Waits for a problem, and runs the commands of its remedy that are for nftables.
 #[track_caller]
@@ -73,7 +73,12 @@ fn printed_commands_fix_a_firewall_and_internal_ports_stay_closed() {
     eventually("the new agent reaches the port", || (other.try_run(&get(&internal)).code == 0).then_some(()));
 
     stop(&server);
-    site.wait_for(&get("31999"), |page| !page.stdout.contains(&leader) && page.stdout.contains("192.0.2.7"));
+    // The agent repeats the servers' last answers, and resolves outside names itself.
+    let stopped: u64 = agent.run("date +%s").parse().or_fail("the time");
+    site.wait_for(&get("31999"), |page| {
+        let time = page.stdout.lines().next().and_then(|line| line.parse().ok());
+        time > Some(stopped) && page.stdout.contains(&leader) && page.stdout.contains("192.0.2.7")
+    });
     agent.run("nft insert rule inet filter input tcp dport 31999 drop");
     site.wait_for(&get("31999"), |page| page.code != 0);
 }
