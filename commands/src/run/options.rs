@@ -168,11 +168,12 @@ impl RunOptions {
         getrandom::fill(&mut seed).map_err(|error| failed(anyhow::anyhow!("no random bytes: {error}")))?;
         let image = own.image.text().or(positionals.image.as_deref());
         let image = image.map(|image| image.strip_prefix("docker://").unwrap_or(image).to_owned());
-        // A name with a tag or port is not a mistaken program.
-        let hint = positionals.image.as_ref().filter(|image| !image.contains(':')).map(|image| {
-            let program = format!("{image} {}", positionals.argv.join(" "));
-            format!("to run a program without an image: tepui run -- {}", program.trim_end())
-        });
+        // A name with a tag is not a mistaken program.
+        let hint =
+            positionals.image.as_ref().filter(|image| image.rfind(':') <= image.rfind('/')).map(|image| {
+                let program = format!("{image} {}", positionals.argv.join(" "));
+                format!("to run a program without an image: tepui run -- {}", program.trim_end())
+            });
         let has_size = own.mem.is_given() || own.resources.text() != own.resources.default_text();
         let usual_limits = if positionals.image.is_some() && !has_size { IMAGE_LIMITS } else { "" };
         let as_docker = positionals.are_arguments;
