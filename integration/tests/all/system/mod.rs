@@ -2,7 +2,7 @@
 //! a time, since each needs all processors.
 
 mod chaos;
-mod compose_stack;
+mod docker;
 mod image_sharing;
 mod many_tasks;
 mod revocation;
