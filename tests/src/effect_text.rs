@@ -141,6 +141,7 @@ pub fn message_text(message: &Body) -> String {
         Body::AcknowledgeOperation(_) => "AcknowledgeOperation".to_owned(),
         Body::Drain(m) => if m.config.is_some() { "Drain" } else { "Drain is over" }.to_owned(),
         Body::Grants(_) => "Grants".to_owned(),
+        Body::Services(_) => "Services".to_owned(),
         Body::Isolation(_) => "Isolation".to_owned(),
         Body::PullImage(m) => format!("PullImage {}", m.image),
         Body::WatchImages(_) => "WatchImages".to_owned(),

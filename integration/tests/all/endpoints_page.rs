@@ -93,6 +93,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/network", "a container's network with connectivity checks, for `tepui network explain`"),
     ("/networks", "[overlay networks](../networking/networks.md)"),
     ("/overview", "summaries for the [console](../operations/console.md) and commands"),
+    ("/ports", "whether the `ports`, such as `80/tcp,53/udp`, are in use or closed by the firewall"),
     ("/quota", "[quota](../mesos/roles.md) of roles"),
     ("/redirect", "redirects to the leading master"),
     ("/registrar(1)/registry", "the agents in the registry, in Mesos' format"),

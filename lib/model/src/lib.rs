@@ -26,6 +26,7 @@ pub mod resources;
 pub mod role;
 pub mod sandbox;
 pub mod secrets;
+pub mod services;
 pub mod shared_flags;
 pub mod size;
 pub mod task_input;

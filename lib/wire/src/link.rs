@@ -162,6 +162,7 @@ bodies!(from_master: TeamDiskQuotas);
 bodies!(from_master: UpdateFramework, ShutdownFramework, ReconcileTasks, Shutdown, TellHistory, OpenTunnel);
 bodies!(from_master: FromTracker, PullImage, WatchImages);
 bodies!(from_master: ApplyOperation, AcknowledgeOperation, Drain, Isolation, Grants);
+bodies!(from_master: Services);
 
 impl<B: Into<from_agent::Body>> From<B> for FromAgent {
     fn from(body: B) -> Self {

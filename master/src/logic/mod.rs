@@ -50,6 +50,7 @@ mod reregistration;
 mod restore;
 mod roles;
 mod secrets;
+mod services;
 mod state;
 mod status;
 mod subscription;
@@ -242,6 +243,8 @@ impl State {
                 Timer::Isolation => networks::isolation::on_timer(self),
                 Timer::Networks => networks::on_timer(self),
                 Timer::Volumes => volumes::on_timer(self),
+                Timer::Services => services::on_timer(self),
+                Timer::Recall(call) => networks::on_recall_timeout(self, call),
                 Timer::Vips => vips::on_timer(self),
                 Timer::OperatorHeartbeat(stream) => watch::heartbeat(self, stream),
             }
@@ -259,6 +262,7 @@ impl State {
         claims::finish_step(self);
         volumes::finish_step(self);
         vips::finish_step(self);
+        services::finish_step(self);
         networks::isolation::finish_step(self);
         endpoints::finish_step(self);
         self.update_accounts();

@@ -99,7 +99,7 @@ fn end(tuple: &[u8], [ipv4, ipv6, port]: [u16; 3]) -> Option<End> {
 }
 
 /// Whether the address belongs to this host.
-fn is_own(address: IpAddr) -> bool {
+pub(crate) fn is_own(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }
 

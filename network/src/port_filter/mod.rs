@@ -14,7 +14,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex};
 
 use model::ContainerId;
-use model::endpoints::{INTERNAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use model::endpoints::{INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use wire::{link, v1};
@@ -40,6 +40,8 @@ pub(crate) struct ContainerPorts {
     mapped: Ports,
     internal: Ports,
     unpublished: Ports,
+    #[serde(default)]
+    local: Ports,
 }
 
 impl ContainerPorts {
@@ -54,7 +56,8 @@ impl ContainerPorts {
         };
         let internal = listed(INTERNAL_PORTS_LABEL);
         let unpublished = listed(UNPUBLISHED_PORTS_LABEL);
-        (!ports.is_empty()).then_some(ContainerPorts { mapped, internal, unpublished })
+        let local = listed(LOCAL_PORTS_LABEL);
+        (!ports.is_empty()).then_some(ContainerPorts { mapped, internal, unpublished, local })
     }
 }
 
@@ -70,6 +73,7 @@ pub(crate) struct PortFilter {
 #[derive(Default)]
 struct State {
     containers: BTreeMap<ContainerId, ContainerPorts>,
+    published: Ports,
     saved_hosts: Option<BTreeSet<Ipv4Addr>>,
     /// The rules in the kernel, and the handle of their table.
     written: Option<(Rules, Option<u64>)>,
@@ -111,6 +115,11 @@ impl PortFilter {
         Ok(state.containers.remove(container).is_some())
     }
 
+    /// Sets the ports that services publish on this host, for the next [`maintain`](Self::maintain). Blocks.
+    pub(crate) fn set_published(&self, ports: Ports) {
+        lock(&self.state).published = ports;
+    }
+
     pub(crate) fn containers(&self) -> Vec<ContainerId> {
         lock(&self.state).containers.keys().cloned().collect()
     }
@@ -133,7 +142,9 @@ impl PortFilter {
         let mut state = lock(&self.state);
         let hosts = lock(&self.hosts).clone();
         let settings = &self.config.settings;
-        let mut rules = Rules { mapped, ..Rules::default() };
+        let mut rules = Rules { mapped, published: state.published.clone(), ..Rules::default() };
+        rules.mapped.extend(&state.published);
+        rules.local.extend(state.containers.values().flat_map(|ports| &ports.local));
         rules.mapped.extend(state.containers.values().flat_map(|ports| &ports.mapped));
         // Masters of earlier versions send no hosts, and those of a cluster on IPv6 are unknown.
         if let (Some(ranges), Some(hosts), Some(_)) =

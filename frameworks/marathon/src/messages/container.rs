@@ -1,6 +1,7 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
-use model::endpoints::{INTERNAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use model::endpoints::{INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use model::services::{PUBLISH_LABEL, Publication};
 use scheduling::container::{DockerSettings, container_info};
 use sdk::launch::labels;
 use wire::v1;
@@ -33,22 +34,30 @@ pub(super) fn container(
 }
 
 /// The labels that tell the agent which mapped ports are for ingress or VIPs: those without a `hostPort` are internal,
-/// and those with `hostPort` 0 are unpublished.
+/// and those with `hostPort` 0 are unpublished. Those behind a port that only their own host publishes are local.
 pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
     let spec = &launch.spec;
     let mut internal = Vec::new();
     let mut unpublished = Vec::new();
+    let mut local = Vec::new();
     for (index, (port, request)) in ports(launch).iter().zip(spec.host_ports()).enumerate() {
         if !port.on_host || spec.is_on_host_network() {
             continue;
         }
         if port.is_hidden {
             internal.push(port.number.to_string());
+            let published = port.labels.get(PUBLISH_LABEL).and_then(|text| Publication::parse(text));
+            local.extend(published.and_then(|published| published.address).map(|_| port.number.to_string()));
         } else if request == PortRequest::Any && exposes(&spec.labels, port.labels, index) {
             unpublished.push(port.number.to_string());
         }
     }
-    let all = [(INTERNAL_PORTS_LABEL, internal), (UNPUBLISHED_PORTS_LABEL, unpublished)].into_iter();
+    let all = [
+        (INTERNAL_PORTS_LABEL, internal),
+        (UNPUBLISHED_PORTS_LABEL, unpublished),
+        (LOCAL_PORTS_LABEL, local),
+    ]
+    .into_iter();
     all.filter(|(_, ports)| !ports.is_empty()).map(|(key, ports)| (key.to_owned(), ports.join(","))).collect()
 }
 

@@ -1,0 +1,186 @@
+//! The agent's copy of the instances of services, and what each container sees of them. Does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+use model::endpoints::EndpointStatus;
+use model::networks::Subnet;
+use wire::link::{self, ServiceInstance};
+
+use super::member::Member;
+
+/// How long the names of a service without instances resolve, so that no client caches their absence during a restart.
+const NAME_RETENTION: Duration = Duration::from_secs(10);
+/// How long a new instance without a health check gets to open its ports, if others can serve meanwhile.
+const WARM_UP: Duration = Duration::from_secs(2);
+
+/// The range of service addresses. It is reserved, so it hides no real host.
+pub(super) fn address_range() -> Subnet {
+    Subnet::around(Ipv4Addr::new(240, 0, 0, 0), 5)
+}
+
+/// The addresses for a service, in order of preference. They follow from its path (FNV-1a), and must never change.
+fn addresses_for(path: &str) -> impl Iterator<Item = Ipv4Addr> + use<> {
+    let hash =
+        path.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let range = address_range();
+    let all = (0..u32::MAX)
+        .map(move |step| range.network() | (Ipv4Addr::from_bits(hash.wrapping_add(step)) & !range.netmask()));
+    all.filter(|address| !matches!(address.octets()[3], 0 | 255))
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Directory {
+    instances: BTreeMap<String, ServiceInstance>,
+    /// The instances that warm up or have stopped, each with the end of that phase.
+    warming: BTreeMap<String, Instant>,
+    stopped: BTreeMap<String, Instant>,
+}
+
+/// The receivers behind an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Backends<T> {
+    /// Those that get new connections.
+    pub serving: Vec<T>,
+    /// Those that keep theirs.
+    pub connected: BTreeSet<T>,
+}
+
+/// A service as one container sees it.
+#[derive(Debug)]
+pub(super) struct Visible<'a> {
+    pub address: Ipv4Addr,
+    /// Each with its address in a common network.
+    pub instances: Vec<(&'a ServiceInstance, Ipv4Addr)>,
+}
+
+fn status(instance: &ServiceInstance) -> EndpointStatus {
+    EndpointStatus::from_rank(instance.rank)
+}
+
+/// The instances that get new connections: the best-rated ones, even if none is healthy.
+fn serving<'a, T: Copy>(all: &[(&'a ServiceInstance, T)]) -> Vec<(&'a ServiceInstance, T)> {
+    let best = all.iter().map(|(one, _)| status(one)).min().filter(|best| *best != EndpointStatus::Down);
+    all.iter().copied().filter(|(one, _)| Some(status(one)) == best).collect()
+}
+
+impl Directory {
+    pub(super) fn from_snapshot(snapshot: link::Services) -> Directory {
+        let instances = snapshot.instances.into_iter().map(|one| (one.id.clone(), one)).collect();
+        Directory { instances, ..Directory::default() }
+    }
+
+    pub(super) fn snapshot(&self) -> link::Services {
+        link::Services { instances: self.instances().cloned().collect(), ..link::Services::default() }
+    }
+
+    /// A copy with the instances that have published ports.
+    pub(super) fn with_ports(&self) -> Directory {
+        let instances = self.instances().filter(|one| !one.ports.is_empty());
+        let instances = instances.map(|one| (one.id.clone(), one.clone())).collect();
+        Directory { instances, warming: self.warming.clone(), stopped: BTreeMap::new() }
+    }
+
+    pub(super) fn instances(&self) -> impl Iterator<Item = &ServiceInstance> {
+        self.instances.values()
+    }
+
+    pub(super) fn apply(&mut self, message: link::Services, now: Instant) {
+        let removed =
+            if message.replaces { self.instances.keys().cloned().collect() } else { message.removed };
+        for id in removed {
+            if let Some(instance) = self.instances.get_mut(&id) {
+                instance.rank = EndpointStatus::Down.rank();
+                instance.ports.clear();
+                self.stopped.entry(id).or_insert(now + NAME_RETENTION);
+            }
+        }
+        for instance in message.instances {
+            let was_down =
+                self.instances.get(&instance.id).is_none_or(|before| status(before) == EndpointStatus::Down);
+            if was_down && !instance.has_health_check && !message.replaces {
+                self.warming.insert(instance.id.clone(), now + WARM_UP);
+            }
+            self.stopped.remove(&instance.id);
+            self.instances.insert(instance.id.clone(), instance);
+        }
+    }
+
+    /// When [`Directory::expire`] has something to do.
+    pub(super) fn next_expiry(&self) -> Option<Instant> {
+        self.warming.values().chain(self.stopped.values()).min().copied()
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.warming.retain(|_, end| *end > now);
+        for (id, _) in self.stopped.extract_if(.., |_, end| *end <= now) {
+            self.instances.remove(&id);
+        }
+    }
+
+    pub(super) fn backends<T: Copy + Ord>(&self, all: &[(&ServiceInstance, T)]) -> Backends<T> {
+        let mut best = serving(all);
+        if best.iter().any(|(one, _)| !self.warming.contains_key(&one.id)) {
+            best.retain(|(one, _)| !self.warming.contains_key(&one.id));
+        }
+        let reached = all
+            .iter()
+            .filter(|(one, _)| !matches!(status(one), EndpointStatus::Down | EndpointStatus::Unreachable));
+        Backends {
+            serving: best.iter().map(|(_, receiver)| *receiver).collect(),
+            connected: reached.chain(&best).map(|(_, receiver)| *receiver).collect(),
+        }
+    }
+
+    /// The services of a container's stack, and those of other stacks in a network that either side has as external.
+    pub(super) fn visible_to(&self, member: &Member) -> Vec<Visible<'_>> {
+        let mut services: BTreeMap<(bool, &str), Vec<_>> = BTreeMap::new();
+        for instance in self.instances().filter(|instance| !instance.names.is_empty()) {
+            let is_own = instance.stack == member.stack;
+            let common = instance.interfaces.iter().find(|theirs| {
+                member
+                    .networks
+                    .get(&theirs.network)
+                    .is_some_and(|is_external| is_own || *is_external || theirs.is_external)
+            });
+            if let Some(common) =
+                common.filter(|it| it.address != 0 || status(instance) == EndpointStatus::Down)
+            {
+                let address = Ipv4Addr::from_bits(common.address);
+                services.entry((!is_own, instance.path.as_str())).or_default().push((instance, address));
+            }
+        }
+        // The own stack comes first, so that no other one can take an address from it.
+        let mut taken = BTreeSet::new();
+        let visible = services.into_iter().filter_map(|((_, path), instances)| {
+            Some(Visible { address: addresses_for(path).find(|address| taken.insert(*address))?, instances })
+        });
+        visible.collect()
+    }
+
+    /// The addresses of a lower-case name without the final dot; none if it isn't that of a service.
+    pub(super) fn resolve(&self, member: &Member, name: &str) -> Option<Vec<Ipv4Addr>> {
+        let visible = self.visible_to(member);
+        let find = |name: &str, lists_instances: bool| {
+            let distance = |service: &Visible<'_>| {
+                let named =
+                    service.instances.iter().filter(|(one, _)| one.names.iter().any(|own| own == name));
+                named.map(|(one, _)| (one.stack != member.stack, status(one) == EndpointStatus::Down)).min()
+            };
+            let nearest = visible.iter().filter_map(distance).min()?;
+            let mut addresses = Vec::new();
+            for service in visible.iter().filter(|service| distance(service) == Some(nearest)) {
+                let serving = serving(&service.instances);
+                let deciding = if serving.is_empty() { &service.instances } else { &serving };
+                if lists_instances || deciding.iter().any(|(one, _)| one.is_round_robin) {
+                    addresses.extend(serving.iter().map(|(_, address)| *address));
+                } else {
+                    addresses.push(service.address);
+                }
+            }
+            Some(addresses)
+        };
+        find(name, false).or_else(|| find(name.strip_prefix("tasks.")?, true))
+    }
+}
