@@ -7,12 +7,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use integration::FreshHost;
 use integration::docker::{self, Docker};
 use integration::network::Network;
 
 use crate::cluster::{Process, Registry, busybox_layout, run_command, sibling, timed, wait_until};
 use crate::figures::{Figures, millis, percentile};
-use crate::peers::in_sandbox;
 
 const SERVICES: usize = 200;
 const ROUNDS: usize = 5;
@@ -38,36 +38,32 @@ const STEPS: [Step; 4] = [
 ];
 
 pub fn run(figures: &mut Figures) -> Result<()> {
-    in_sandbox(figures, "stack", |figures, dir| {
-        plan_large_project(figures)?;
-        if docker::is_installed() {
-            return compare(figures, dir);
-        }
-        figures.note("Docker Compose", "skipped: it is not installed");
-        Ok(())
-    })
+    plan_large_project(figures)?;
+    if docker::is_installed() {
+        return compare(figures);
+    }
+    figures.note("Docker Compose", "skipped: it is not installed");
+    Ok(())
 }
 
 /// Docker and `tepui server --agent` take turns on one host. The first round pulls the image and doesn't count.
-fn compare(figures: &mut Figures, dir: &Path) -> Result<()> {
+fn compare(figures: &mut Figures) -> Result<()> {
     let network = Network::with_hosts(1);
-    let host = network.host(0);
+    let mut host = FreshHost::boot(network.host(0), "bench");
+    let dir = &host.path("");
     let registry = Registry::start(dir)?;
     let project = dir.join("tiers");
     write_tiers(&project, &registry.push(&busybox_layout(dir)?, "busybox")?)?;
-    let docker = Docker::start(&host, &[]);
+    let docker = Docker::start(&host.network, &[]);
     let binary = sibling("tepui")?;
     let tepui = |name: &str| {
         let mut command = Command::new(&binary);
         command.arg(name).env("HOME", dir).env_remove("XDG_CONFIG_HOME").env_remove("TEPUI_CONTEXT");
         command
     };
-    let mut server = tepui("server");
-    server.args(["--agent", "--resources=cpus:8;mem:8192", "--ip", &host.ip.to_string(), "--work_dir"]);
-    let log = dir.join("server.log");
-    let _server = Process::start(server.arg(dir.join("server")), &log)?;
+    let server = host.start(&format!("'{}' server --agent '--resources=cpus:8;mem:8192'", binary.display()));
     wait_until("the login", || {
-        let printed = fs::read_to_string(&log).unwrap_or_default();
+        let printed = server.stdout();
         let token = printed.split_whitespace().find(|word| word.starts_with("--join=tepui-user@"));
         token.is_some_and(|token| run_command(tepui("login").arg(token)).is_ok())
     })?;
