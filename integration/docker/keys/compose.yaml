@@ -49,7 +49,7 @@ services:
   overriding:
     <<: *probe
     image: $REGISTRY/declaring
-    user: root
+    user: "0"
     healthcheck: {disable: true}
     tmpfs: [/state]
     environment:
@@ -94,7 +94,7 @@ services:
   mounting:
     <<: *probe
     image: $REGISTRY/declaring
-    user: root
+    user: "0"
     devices: [/dev/zero:/dev/extra]
     volumes:
       - shared:/state
