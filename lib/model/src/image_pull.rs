@@ -44,6 +44,17 @@ crate::answers! {
         path: String,
         /// Ids or host names, or [`ALL_AGENTS`]. Without any, the response has only the holders.
         agents: Vec<String>,
+        /// Whether the name is only resolved, by an agent of the master's choice. The response waits for that.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        resolve_only: bool,
+    }
+
+    /// The response to a request with `resolve_only`.
+    struct Resolution {
+        image: Option<ImageInfo>,
+        /// Why there is no image, or why it is an agent's copy instead of the registry's. Empty if no agent can
+        /// resolve names.
+        message: String,
     }
 
     /// The state of the pull at the time of the request.
@@ -79,6 +90,63 @@ crate::answers! {
         /// Mean progress of the waiting agents.
         percent: u64,
     }
+}
+
+/// The image that a name refers to, and what its configuration declares.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ImageInfo {
+    /// Of its index, or else of its manifest. Empty for an image that no registry serves, which isn't pinned.
+    pub digest: String,
+    /// Such as `linux/amd64`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub platform: String,
+    /// VOLUME.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
+    /// HEALTHCHECK.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub healthcheck: Option<ImageHealthcheck>,
+    /// STOPSIGNAL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<String>,
+}
+
+/// An image's HEALTHCHECK as Docker stores it: times are nanoseconds, and 0 means the default.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[allow(missing_docs)]
+pub struct ImageHealthcheck {
+    /// `NONE`, or `CMD` or `CMD-SHELL` with the command.
+    pub test: Vec<String>,
+    pub interval: u64,
+    pub timeout: u64,
+    pub start_period: u64,
+    pub start_interval: u64,
+    pub retries: u32,
+}
+
+impl ImageInfo {
+    /// Maximum size of its JSON.
+    pub const MAX_BYTES: usize = 32 * 1024;
+
+    /// The name by which agents get exactly this image.
+    pub fn pin(&self, name: &str) -> String {
+        match self.digest.is_empty() || name.contains('@') || is_local(name) {
+            true => name.to_owned(),
+            false => format!("{}@{}", name.trim(), self.digest),
+        }
+    }
+}
+
+/// Whether a name is that of a file on the agent.
+pub fn is_local(name: &str) -> bool {
+    ["oci:", "oci-archive:", "docker-archive:"].iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// A name without its digest.
+pub fn unpinned(name: &str) -> &str {
+    name.split_once('@').filter(|_| !is_local(name)).map_or(name, |(name, _)| name)
 }
 
 impl AgentPull {
