@@ -113,6 +113,7 @@ pub(super) async fn define(
             .chain(&networks.cni)
             .cloned()
             .collect(),
+        images: Default::default(),
         time_zone_files: has_time_zones && !forbids(Rule::HostPaths),
         network: policy.as_ref().and_then(|policy| policy.policy.networks.first().cloned()),
         limits_are_requests: forbids(Rule::BeyondQuota),

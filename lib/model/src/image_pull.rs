@@ -1,5 +1,6 @@
 //! Request and response of the master's `POST /images/pull`, which pulls an image on agents ahead of their tasks.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,10 @@ use crate::overview::or_default;
 pub const ROUTE: &str = "/images/pull";
 /// The entry of `agents` that selects all registered agents.
 pub const ALL_AGENTS: &str = "all";
+/// The label with which an app or a service turns digests off.
+pub const PIN_LABEL: &str = "TEPUI_PIN_IMAGES";
+/// The field of an app or pod with its [`ResolvedImages`]. Responses have it only on request.
+pub const RESOLVED_FIELD: &str = "resolvedImages";
 /// Maximum number of unfinished pulls of one top-level path, in the master and on each agent.
 pub const MAX_PULLS: usize = 1000;
 
@@ -44,9 +49,12 @@ crate::answers! {
         path: String,
         /// Ids or host names, or [`ALL_AGENTS`]. Without any, the response has only the holders.
         agents: Vec<String>,
-        /// Whether the name is only resolved, by an agent of the master's choice. The response waits for that.
+        /// Whether the name is only resolved, by one of `agents` if possible. The response is a [`Resolution`].
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         resolve_only: bool,
+        /// Whether that agent reports its own copy of the tag, and asks the registry only if it has none.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        prefer_stored: bool,
     }
 
     /// The response to a request with `resolve_only`.
@@ -55,6 +63,8 @@ crate::answers! {
         /// Why there is no image, or why it is an agent's copy instead of the registry's. Empty if no agent can
         /// resolve names.
         message: String,
+        /// Whether the registry gave no answer, as opposed to a refusal.
+        is_outage: bool,
     }
 
     /// The state of the pull at the time of the request.
@@ -96,7 +106,7 @@ crate::answers! {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ImageInfo {
-    /// Of its index, or else of its manifest. Empty for an image that no registry serves, which isn't pinned.
+    /// Of its index, or else of its manifest. Empty for an image that isn't pinned.
     pub digest: String,
     /// Such as `linux/amd64`.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -132,11 +142,49 @@ impl ImageInfo {
 
     /// The name by which agents get exactly this image.
     pub fn pin(&self, name: &str) -> String {
-        match self.digest.is_empty() || name.contains('@') || is_local(name) {
-            true => name.to_owned(),
-            false => format!("{}@{}", name.trim(), self.digest),
+        if self.digest.is_empty() || !is_tag(name) {
+            return name.to_owned();
         }
+        let has_tag = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+        format!("{name}{}@{}", if has_tag { "" } else { ":latest" }, self.digest)
     }
+}
+
+/// The images of a definition, by their names in it.
+pub type ResolvedImages = BTreeMap<String, ImageInfo>;
+
+/// The image that a workload gets after a [`Resolution`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ImageChoice {
+    /// None if nothing is known.
+    pub image: Option<ImageInfo>,
+    /// Whether it differs from a current image.
+    pub is_moved: bool,
+    /// Whether the registry or the agent has refused the name.
+    pub is_refused: bool,
+    /// A sentence for the user.
+    pub warning: Option<String>,
+}
+
+impl Resolution {
+    /// Chooses between this and the workload's current image of that name, which only the registry's answer replaces.
+    pub fn choose(self, name: &str, current: Option<ImageInfo>) -> ImageChoice {
+        let Resolution { image, message, is_outage } = self;
+        let is_refused = image.is_none() && !message.is_empty() && !is_outage;
+        let differs = image.as_ref().zip(current.as_ref()).is_some_and(|(new, old)| new.digest != old.digest);
+        let is_moved = differs && message.is_empty();
+        let image = if is_moved { image } else { current.or(image) };
+        let warning = (!message.is_empty()).then(|| match image.as_ref().filter(|_| !is_refused) {
+            Some(image) => format!("using {}, which may be outdated: {message}", image.pin(name)),
+            None => format!("can't look up the image {name}: {message}"),
+        });
+        ImageChoice { image, is_moved, is_refused, warning }
+    }
+}
+
+/// Whether a name refers to a tag in a registry, which can move.
+pub fn is_tag(name: &str) -> bool {
+    !is_local(name) && !name.contains('@')
 }
 
 /// Whether a name is that of a file on the agent.

@@ -101,6 +101,9 @@ pub const GRANTS: &str = "tepui-grants";
 /// Metadata key of links from agents that support [`PullImage`].
 pub const IMAGE_PULLS: &str = "tepui-image-pulls";
 
+/// Metadata key of links from agents that support [`PullImage::resolve_only`].
+pub const IMAGE_DIGESTS: &str = "tepui-image-digests";
+
 /// Metadata key of links from agents that support [`FromTracker`].
 pub const IMAGE_SHARING: &str = "tepui-image-sharing";
 

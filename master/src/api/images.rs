@@ -69,7 +69,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
 }
 
 fn key_of(request: &PullRequest) -> Result<PullKey, ErrorResponse> {
-    let PullRequest { image, force, secret, path, agents } = request;
+    let PullRequest { image, force, secret, path, agents, .. } = request;
     if image.is_empty() {
         return Err(bad_request("The request has no 'image'"));
     }

@@ -118,7 +118,7 @@ async fn report_progress(id: u64, progress: &PullProgress, outbox: &mpsc::WeakSe
 
 fn status(id: u64, progress: &PullProgress) -> ImageStatus {
     let (done, total) = progress.bytes();
-    ImageStatus { id, done, total, source: progress.source_host(), present: false, failure: None }
+    ImageStatus { id, done, total, source: progress.source_host(), ..ImageStatus::default() }
 }
 
 /// Sends a status, unless the link is closed or its queue is full.

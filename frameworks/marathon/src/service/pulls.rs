@@ -61,6 +61,7 @@ async fn send(master: &MasterClient, order: &PullOrder) -> Option<PullResponse> 
         secret: order.image.secret.clone(),
         path: order.app.to_string(),
         agents: order.agents.iter().map(ToString::to_string).collect(),
+        ..PullRequest::default()
     };
     let post = HttpRequest::post(ROUTE, wire::media::JSON, json!(request).to_string().into());
     let response = master.send(post, REQUEST_TIMEOUT).await.ok()?;

@@ -12,7 +12,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("images", &[]),
     ("runtime", &["file_copy"]),
     ("coordination", &[]),
-    ("compose", &["api"]),
+    ("compose", &["api", "model"]),
     ("model", &["wire"]),
     ("api", &["wire", "model"]),
     ("routing", &["wire", "model"]),

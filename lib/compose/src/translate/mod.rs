@@ -42,6 +42,8 @@ pub struct Options {
     pub limits_are_requests: bool,
     /// Whether all agents allow mounting `/etc/localtime` and `/etc/timezone`.
     pub time_zone_files: bool,
+    /// What the image of each service declares, if that is known.
+    pub images: std::collections::BTreeMap<String, model::image_pull::ImageInfo>,
 }
 
 /// The name of a project's stack, which is also its group. It may be a path, such as `shop/blog`.

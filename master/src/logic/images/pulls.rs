@@ -176,6 +176,7 @@ impl State {
                             force: key.force,
                             config: config.clone(),
                             path: key.path.to_string(),
+                            ..link::PullImage::default()
                         };
                         outcome.messages.push((link, message));
                     }

@@ -123,6 +123,7 @@ fn read_request(flags: &Flags, matches: &ArgMatches) -> Result<PullRequest, Comm
         secret: secret.map(|secret| secret.to_string()),
         path: path.transpose()?.map(|path| path.to_string()).unwrap_or_default(),
         agents,
+        ..PullRequest::default()
     })
 }
 
