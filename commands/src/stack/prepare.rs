@@ -105,6 +105,8 @@ pub(super) async fn define(
     let networks = &snapshot.networks;
     let options = translate::Options {
         default_memory_limit: options.default_memory_limit,
+        legacy: BTreeSet::new(),
+        deployed: std::collections::BTreeMap::new(),
         dynamic_ports: options.dynamic_ports,
         networks: networks
             .networks

@@ -32,6 +32,10 @@ use service::Context;
 pub struct Options {
     /// The memory limit in MB of services that have none.
     pub default_memory_limit: Option<f64>,
+    /// The services that keep the first format of the translation, because they run in it and are unchanged.
+    pub legacy: BTreeSet<String>,
+    /// The app or job of each service that is in the cluster already.
+    pub deployed: std::collections::BTreeMap<String, serde_json::Value>,
     /// Whether published ports take any free host port.
     pub dynamic_ports: bool,
     /// The names of the cluster's networks.
