@@ -258,8 +258,8 @@ impl NetworkManager {
         self.0.services.receive(message);
     }
 
-    /// Tries whether ports such as `3000/tcp,53/udp` can be published on this host.
-    pub async fn check_ports(&self, list: &str) -> Result<PortReport, Error> {
+    /// Tries whether ports such as `3000/tcp,53/udp` can be published on this host. None under an older master.
+    pub async fn check_ports(&self, list: &str) -> Result<Option<PortReport>, Error> {
         let list = list.to_owned();
         self.blocking(move |networks| networks.services.check_ports(networks, &list)).await?
     }

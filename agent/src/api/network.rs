@@ -68,8 +68,10 @@ pub(super) async fn check_ports(api: &Api, query: &Query) -> Result<Response<Bod
         Some(network) => {
             network.check_ports(ports).await.map_err(|error| bad_request(error_chain(&error)))?
         }
-        None => model::services::PortReport::default(),
+        None => Some(model::services::PortReport::default()),
     };
+    let report = report
+        .ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "The master has no published ports"))?;
     Ok(with_type(StatusCode::OK, media::JSON, serde_json::json!(report).to_string().into_bytes().into()))
 }
 

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use client::{Agent, AgentFlags, AgentList, AgentSettings, Master};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
+use model::services::PortReport;
 use serde_json::Value;
 
 use super::MAX_PARALLEL;
@@ -16,6 +17,8 @@ pub(super) struct AgentState {
     pub volumes: Option<Vec<String>>,
     /// `None` if it is unreachable, or the user may not view its flags.
     pub settings: Option<AgentSettings>,
+    /// Whether it or its master is too old for published ports.
+    pub is_old: bool,
 }
 
 impl AgentState {
@@ -62,6 +65,9 @@ async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
     let Some(client) = master.client_for(agent).ok().filter(|_| is_connected) else { return state };
     let own = records.all().filter(|record| record.agent_id == agent.id && !record.is_lost());
     state.volumes = Some(own.map(|record| record.path.clone()).collect());
-    state.settings = client.get::<AgentFlags>("/flags").await.ok().map(|answer| answer.flags);
+    let (flags, ports) = join(client.get::<AgentFlags>("/flags"), client.get::<PortReport>("/ports")).await;
+    state.settings = flags.ok().map(|answer| answer.flags);
+    state.is_old =
+        matches!(ports, Err(client::Error::Refused { status, .. }) if status == http::StatusCode::NOT_FOUND);
     state
 }

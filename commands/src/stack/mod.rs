@@ -16,6 +16,7 @@ pub mod native;
 mod networks;
 mod placement;
 mod plan;
+mod ports;
 mod prepare;
 mod pull_secret;
 mod removal;

@@ -108,6 +108,8 @@ pub(super) async fn define(
         legacy: BTreeSet::new(),
         deployed: std::collections::BTreeMap::new(),
         dynamic_ports: options.dynamic_ports,
+        has_old_agents: agents.iter().any(|state| state.is_old),
+        is_host_forbidden: forbids(Rule::HostNetwork),
         networks: networks
             .networks
             .iter()
@@ -175,6 +177,8 @@ pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -
     };
     networks::complete(&mut stack, &snapshot, taken, &mut findings);
     if is_compose {
+        super::ports::assign(&clients.master, &mut stack, &snapshot, &agents, options.prune, &mut findings)
+            .await?;
         placement::check_agents(&stack, &agents, !clients.is_joined, &mut findings);
     }
     let placed = placement::place(&mut stack, &snapshot, &agents, &records, options.force, &mut findings);

@@ -203,12 +203,19 @@ impl Services {
         Ok(())
     }
 
-    /// Tries whether ports can be published. Blocks.
-    pub(crate) fn check_ports(&self, networks: &Networks, list: &str) -> Result<PortReport, Error> {
+    /// Tries whether ports can be published. None if the master's version has no services. Blocks.
+    pub(crate) fn check_ports(&self, networks: &Networks, list: &str) -> Result<Option<PortReport>, Error> {
+        let state = lock(&self.state);
+        let is_supported =
+            state.directory.is_some() || !lock(&self.messages).is_empty() || !networks.overlay.is_answered();
+        drop(state);
+        if !is_supported || list.is_empty() {
+            return Ok(is_supported.then(PortReport::default));
+        }
         // A service that has just stopped must not count.
         self.maintain(networks);
         let _publisher = lock(&self.publisher);
-        published::check(&networks.config, list)
+        published::check(&networks.config, list).map(Some)
     }
 
     /// Removes everything from the host unless tasks keep running, because the agent exits. Blocks.

@@ -189,7 +189,10 @@ impl<'a> Workload<'a> {
         let own = self.labels.iter().map(|(key, value)| (*key, value.as_str().unwrap_or_default()));
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         let added = [("TEPUI_PORT_VARIABLES", "false"), (LABEL, &self.service.context.stack)];
-        own.chain(added).map(|(key, value)| (key.to_owned(), value.into())).collect()
+        own.chain(network::labels(self))
+            .chain(added)
+            .map(|(key, value)| (key.to_owned(), value.into()))
+            .collect()
     }
 
     fn grace_period(&self) -> u64 {

@@ -60,10 +60,12 @@ pub(super) fn check_keys(service: &Service<'_>) {
     warn_about_others(service, &["deploy", "update_config"], "parallelism order");
     warn_about_others(service, &["deploy", "restart_policy"], "condition");
     warn_about_others(service, &["deploy", "resources", "reservations"], "cpus memory devices");
-    if let Some(mode) =
-        service.node.find(&["deploy", "endpoint_mode"]).filter(|mode| mode.as_str() != Some("dnsrr"))
+    if let Some(mode) = service
+        .node
+        .find(&["deploy", "endpoint_mode"])
+        .filter(|mode| !matches!(mode.as_str(), Some("dnsrr" | "vip")))
     {
-        service.warn(mode, "deploy.endpoint_mode has no effect: the name resolves to all healthy instances");
+        service.warn(mode, "deploy.endpoint_mode has no effect: it must be vip or dnsrr");
     }
 }
 

@@ -38,6 +38,10 @@ pub struct Options {
     pub deployed: std::collections::BTreeMap<String, serde_json::Value>,
     /// Whether published ports take any free host port.
     pub dynamic_ports: bool,
+    /// Whether an agent's version has neither published ports nor service addresses.
+    pub has_old_agents: bool,
+    /// Whether a workload policy forbids the host's network.
+    pub is_host_forbidden: bool,
     /// The names of the cluster's networks.
     pub networks: BTreeSet<String>,
     /// An existing network to use instead of the stack's own, such as that of a workload policy.

@@ -151,7 +151,7 @@ fn updates_are_stop_first_when_two_instances_would_conflict() {
         ("init: true", 0.0, 0.0),
         ("deploy: {update_config: {order: start-first}}", 1.0, 1.0),
         ("scale: 3", 1.0, 0.333_334),
-        ("scale: 3, ports: ['80:80']", 0.666_666, 0.0),
+        ("scale: 3, ports: ['80:80']", 1.0, 0.333_334),
         ("volumes: ['data:/data'], deploy: {replicas: 4, update_config: {parallelism: 2}}", 0.5, 0.0),
     ] {
         let strategy = &app(keys)["upgradeStrategy"];
@@ -168,13 +168,14 @@ fn ports_are_never_exposed_more_widely_and_ingress_ports_come_first() {
     let stack = stack(&yaml);
     let expected = json!([
         {"containerPort": 3, "protocol": "tcp"},
-        {"containerPort": 53, "hostPort": 53, "protocol": "udp,tcp"},
+        {"containerPort": 53, "labels": {"tepui.publish": "53"}, "protocol": "udp,tcp"},
+        {"containerPort": 9, "labels": {"tepui.publish": "127.0.0.1:9"}, "protocol": "tcp"},
         {"containerPort": 7, "hostPort": 0, "protocol": "tcp"},
     ]);
     assert_eq!(stack.objects[0].definition["container"]["portMappings"], expected);
-    assert_eq!(stack.published_ports.iter().map(|port| port.port).collect::<Vec<_>>(), [53]);
     let dynamic = Options { dynamic_ports: true, ..Options::default() };
-    assert_eq!(Shop::with(&[]).translate(&yaml, &dynamic).unwrap().published_ports, []);
+    let dynamic = Shop::with(&[]).translate(&yaml, &dynamic).unwrap();
+    assert_eq!(dynamic.objects[0].definition["container"]["portMappings"][1]["hostPort"], 0);
 }
 
 #[test]
@@ -259,7 +260,7 @@ fn settings_without_effect_get_one_warning_with_their_line() {
         ("networks: {default: {ipv4_address: 10.0.0.1}}", "ipv4_address has no effect"),
         ("deploy: {placement: {constraints: ['node.role == manager']}}", "node.role"),
         ("deploy: {rollback_config: {parallelism: 1}}", "deploy.rollback_config"),
-        ("ports: ['127.0.0.1:80:80']", "not published"),
+        ("ports: ['[::1]:80:80']", "not published"),
         ("volumes: ['./nginx.conf:/nginx.conf']", "'./nginx.conf' doesn't exist"),
         ("gpus: all", "set a count"),
     ] {
@@ -283,7 +284,6 @@ fn settings_that_cannot_work_get_one_error_with_their_line() {
         ("volumes: ['./loop:/loop']", "256 project files"),
         ("volumes: ['./a/b:/a', './a.b:/b']", "would both be the volume /shop/bind.a.b"),
         ("volumes: ['data:/data'], deploy: {mode: global}", "mode: global"),
-        ("volumes: ['data:/data'], scale: 2, ports: ['80:80']", "need port 80"),
         ("volumes_from: ['container:db']", "same named volumes"),
         ("network_mode: 'container:vpn'", "pod"),
         ("runtime: runsc", "remove the key"),

@@ -33,7 +33,7 @@ pub(super) struct Ipam {
     pub(super) isolation: Option<link::IsolationNeeds>,
     /// The last needs that were sent, with sequence 0 before the first ones.
     sent: link::NetworkNeeds,
-    is_answered: bool,
+    pub(super) is_answered: bool,
 }
 
 /// An overlay network, as one agent sees it.
