@@ -184,3 +184,80 @@ impl Directory {
         find(name, false).or_else(|| find(name.strip_prefix("tasks.")?, true))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An instance at 10.0.0.NUMBER in each network. All but the first are external.
+    fn instance(number: u8, path: &str, networks: &[&str], status: EndpointStatus) -> ServiceInstance {
+        let (stack, name) = path[1..].rsplit_once('/').unwrap();
+        let interfaces = networks.iter().enumerate().map(|(index, network)| link::ServiceInterface {
+            network: (*network).to_owned(),
+            address: Ipv4Addr::new(10, 0, 0, number).to_bits(),
+            is_external: index > 0,
+        });
+        ServiceInstance {
+            id: number.to_string(),
+            path: path.to_owned(),
+            stack: stack.to_owned(),
+            names: vec![name.to_owned()],
+            interfaces: interfaces.collect(),
+            rank: status.rank(),
+            ..ServiceInstance::default()
+        }
+    }
+
+    fn member() -> Member {
+        let networks = [("team".to_owned(), false), ("edge".to_owned(), true)].into();
+        Member { stack: "shop".to_owned(), networks, ..Member::default() }
+    }
+
+    fn message(instances: Vec<ServiceInstance>) -> link::Services {
+        link::Services { instances, ..link::Services::default() }
+    }
+
+    #[test]
+    fn names_reach_the_own_stack_first_and_others_only_through_external_networks() {
+        let ready = |number, path, networks: &[&str]| instance(number, path, networks, EndpointStatus::Ready);
+        let directory = Directory::from_snapshot(message(vec![
+            ready(1, "/shop/web", &["team"]),
+            ready(2, "/blog/web", &["blog", "edge"]),
+            ready(3, "/blog/api", &["blog", "edge"]),
+            ready(4, "/staging/db", &["team"]),
+            ServiceInstance { is_round_robin: true, ..ready(5, "/shop/peer", &["team"]) },
+        ]));
+        let resolve = |name| directory.resolve(&member(), name).map(|all| format!("{all:?}"));
+        assert_eq!(resolve("web").unwrap(), "[243.167.143.167]", "running containers remember this address");
+        assert_eq!(resolve("tasks.web").unwrap(), "[10.0.0.1]");
+        assert_eq!(resolve("tasks.api").unwrap(), "[10.0.0.3]");
+        assert_eq!(resolve("peer").unwrap(), "[10.0.0.5]");
+        assert_eq!(resolve("db"), None);
+    }
+
+    #[test]
+    fn address_leads_to_the_best_instances_and_outlasts_them() {
+        use EndpointStatus::{Draining, NotReady, Ready};
+        let mut directory = Directory::default();
+        let mut now = Instant::now();
+        for (number, status, expected) in [
+            (1, NotReady, &[1][..]),
+            (2, Ready, &[2]),
+            (3, Ready, &[2]),
+            (3, Ready, &[2, 3]),
+            (2, Draining, &[3]),
+        ] {
+            directory.apply(message(vec![instance(number, "/shop/web", &["team"], status)]), now);
+            let serving = directory.backends(&directory.visible_to(&member())[0].instances).serving;
+            assert_eq!(serving.iter().map(|one| one.octets()[3]).collect::<Vec<_>>(), expected);
+            now += WARM_UP;
+            directory.expire(now);
+        }
+        let address = directory.resolve(&member(), "web");
+        directory.apply(link::Services { replaces: true, ..message(Vec::new()) }, now);
+        assert_eq!(directory.resolve(&member(), "web"), address);
+        assert_eq!(directory.resolve(&member(), "tasks.web"), Some(Vec::new()));
+        directory.expire(now + NAME_RETENTION);
+        assert_eq!(directory.resolve(&member(), "web"), None);
+    }
+}

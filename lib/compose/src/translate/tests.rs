@@ -179,6 +179,16 @@ fn ports_are_never_exposed_more_widely_and_ingress_ports_come_first() {
 }
 
 #[test]
+fn deployed_host_ports_stay_until_the_ports_change() {
+    let deployed = json!({"container": {"portMappings": [{"containerPort": 80, "hostPort": 31_500, "protocol": "tcp"}]}});
+    let options = Options { deployed: [("web".to_owned(), deployed)].into(), ..Options::default() };
+    for (keys, host_port) in [("ports: ['31500:80']", json!(31_500)), ("ports: ['31500:81']", Value::Null)] {
+        let stack = Shop::with(&[]).translate(&web(keys), &options).unwrap();
+        assert_eq!(stack.objects[0].definition["container"]["portMappings"][0]["hostPort"], host_port);
+    }
+}
+
+#[test]
 fn external_networks_are_joined_if_they_exist() {
     let yaml =
         web("ports: ['80'], networks: [a, b]") + "networks: {a: {external: true}, b: {external: true}}";

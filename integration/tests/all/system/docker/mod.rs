@@ -1,6 +1,7 @@
 //! The differential test: the scenarios in `integration/docker` run on Debian's Docker and on `tepui server --agent` at
 //! the same time, and must observe the same.
 
+mod addresses;
 mod images;
 mod shop;
 
