@@ -51,6 +51,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/api/v1/scheduler", "the [scheduler API](../mesos/schedulers.md)"),
     ("/api/volumes", "creates and deletes [named volumes](../workloads/volumes.md#named-volumes)"),
     ("/audit", "the [audit log](../security/audit.md)"),
+    ("/stacks", "[records of stacks](../workloads/stacks.md#the-stacks-record)"),
     ("/claims", "[ownership of names](../security/teams.md#name-ownership)"),
     ("/cluster/audit", "like `/audit`, for tokens, hosts and backups on all servers"),
     ("/cluster/backups", "records that a backup was taken"),

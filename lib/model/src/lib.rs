@@ -29,6 +29,7 @@ pub mod secrets;
 pub mod services;
 pub mod shared_flags;
 pub mod size;
+pub mod stacks;
 pub mod task_input;
 pub mod task_state;
 pub mod text;

@@ -36,6 +36,7 @@ pub enum Route {
     Networks,
     Secrets,
     Claims,
+    Stacks,
     PullImage,
     AcmeChallenges,
     Ingress,
@@ -103,6 +104,7 @@ impl Route {
             | Route::Networks
             | Route::Secrets
             | Route::Claims
+            | Route::Stacks
             | Route::Access(_)
             | Route::Vips
             | Route::Volumes
@@ -159,6 +161,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("roles", Route::Legacy(LegacyEndpoint::Roles)),
     ("secrets", Route::Secrets),
     ("slaves", Route::Legacy(LegacyEndpoint::Slaves)),
+    ("stacks", Route::Stacks),
     ("state", Route::Legacy(LegacyEndpoint::State)),
     ("state-summary", Route::Legacy(LegacyEndpoint::StateSummary)),
     ("system/stats.json", Route::Process(ProcessPage::System)),

@@ -51,6 +51,7 @@ mod restore;
 mod roles;
 mod secrets;
 mod services;
+mod stacks;
 mod state;
 mod status;
 mod subscription;
@@ -103,6 +104,7 @@ pub use roles::{
 pub(crate) use roles::{RoleUsage, check_stored, role_usage};
 pub use secrets::{MasterKeys, SecretChange, SecretTable, Secrets, StoredSecret};
 pub use security::Caller;
+pub use stacks::StackTable;
 pub use state::{Settings, State};
 pub(crate) use status::time_info;
 pub use tables::{

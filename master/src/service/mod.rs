@@ -21,6 +21,7 @@ mod registry_maintenance;
 mod registry_networks;
 mod registry_roles;
 mod registry_secrets;
+mod registry_stacks;
 pub mod registry_store;
 mod registry_vips;
 mod registry_volumes;

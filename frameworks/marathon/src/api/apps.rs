@@ -149,7 +149,10 @@ impl ApiRequest {
 
     /// `GET /v2/apps`
     pub(super) fn list_apps(&self) -> Result<Response, Refusal> {
-        let (selector, embed) = (self.parameters.selector()?, self.parameters.embed(Embed::LIST));
+        let (selector, embed) = (
+            self.parameters.selector()?,
+            self.parameters.embed(Embed { exits: self.treats_pods_as_apps(), ..Embed::LIST }),
+        );
         let part = |name| self.parameters.get(name).unwrap_or_default().to_lowercase();
         let (id_part, cmd_part) = (part("id"), part("cmd"));
         let view = self.view();
@@ -168,7 +171,7 @@ impl ApiRequest {
 
     /// `GET /v2/apps/{id}`
     pub(super) fn show_app(&self, id: &PathId) -> Result<Response, Refusal> {
-        let embed = self.parameters.embed(Embed::SINGLE);
+        let embed = self.parameters.embed(Embed { exits: self.treats_pods_as_apps(), ..Embed::SINGLE });
         let app = self.view().app_json(self.now, id, embed).ok_or_else(|| Refusal::no_app(id, None))?;
         Ok(self.one_app(app))
     }

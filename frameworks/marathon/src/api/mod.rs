@@ -35,6 +35,7 @@ pub mod schema;
 mod selector;
 mod server;
 mod stack_plan;
+mod stack_status;
 mod stray_volumes;
 mod tasks;
 mod volumes;

@@ -62,14 +62,21 @@ impl CheckState {
     }
 
     /// Marathon: failures in the grace period count neither then nor later, until a check has passed.
-    fn fail(&mut self, now: Timestamp, why: String, check: &HealthCheck, in_grace_period: bool) {
+    fn fail(
+        &mut self,
+        now: Timestamp,
+        why: String,
+        check: &HealthCheck,
+        retries: u32,
+        in_grace_period: bool,
+    ) {
         (self.last_failure, self.last_failure_cause) = (Some(now), Some(why));
         if in_grace_period && self.first_success.is_none() {
             return;
         }
         self.failures += 1;
         let kills = check.max_consecutive_failures > 0;
-        let most = if kills { check.max_consecutive_failures } else { DEFAULT_MAX_FAILURES };
+        let most = if kills { check.max_consecutive_failures } else { retries };
         if self.failures >= most {
             self.health = if kills { Health::Unhealthy } else { Health::Failing };
         }
@@ -206,7 +213,10 @@ impl InstanceState {
         let in_grace_period = now < start + Duration::from_secs(definition.grace_period_seconds);
         match result {
             Ok(()) => state.pass(now),
-            Err(why) => state.fail(now, why, definition, in_grace_period),
+            Err(why) => {
+                let retries = self.spec.options().health_retries.unwrap_or(DEFAULT_MAX_FAILURES);
+                state.fail(now, why, definition, retries, in_grace_period);
+            }
         }
     }
 

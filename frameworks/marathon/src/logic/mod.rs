@@ -17,6 +17,7 @@ mod dependencies;
 mod deploy;
 mod effect;
 mod event;
+mod exits;
 mod failing_agents;
 mod health;
 mod instance_tasks;
@@ -263,7 +264,7 @@ impl State {
             Request::AdoptVolumes(adoption) => self.adopt_volumes(now, *adoption, out),
             Request::Cancel(id) => self.cancel(now, id, "It was cancelled", out),
             Request::RollBack(id) => self.roll_back(now, id, Rollback::Requested, "It was rolled back", out),
-            Request::ResetDelay(app) => self.reset_delay(&app),
+            Request::ResetDelay(app) => self.reset_delay(&app, out),
         }
     }
 }

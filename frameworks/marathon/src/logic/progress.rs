@@ -9,8 +9,8 @@ use model::Timestamp;
 
 use super::notice::NoticeKind;
 use super::spec::Count;
-use super::state::{AppState, Deployment, Goal, State};
-use super::{Effect, LaunchDelay};
+use super::state::{AppState, Deployment, Goal, Phase, State, instances_of};
+use super::{Effect, Health, LaunchDelay};
 
 /// The steps of a deployment, as the API shows them. The logic itself doesn't need steps.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -98,8 +98,25 @@ impl State {
             self.release_unless_blocked(id, app, out);
         } else if self.apps.get(app).is_some_and(|app| app.converged) {
             self.finish_app(now, id, app, out);
+        } else if self.is_only_on_trial(app) {
+            for waiting in self.unblocked_apps(id, app) {
+                self.release_unless_blocked(id, &waiting, out);
+            }
         }
         self.break_cycle(id, out);
+    }
+
+    /// Whether all instances of a Compose service are new and healthy. Its dependents don't wait for their trial.
+    fn is_only_on_trial(&self, id: &PathId) -> bool {
+        let Some(goal) = self.desired(id).filter(|goal| goal.spec.is_compose_service()) else { return false };
+        let mut count = 0;
+        let are_ready = instances_of(&self.instances, id).all(|(_, instance)| {
+            count += 1;
+            instance.record.config == goal.config
+                && instance.phase == Phase::Running
+                && instance.health() == Health::Healthy
+        });
+        are_ready && goal.count == Count::Number(count)
     }
 
     /// Marks an app as finished, permanently. If all apps had to be healthy at the same moment, a deployment might
@@ -231,6 +248,7 @@ impl State {
         self.desired(app)?;
         let is_missing = |path: &PathId| {
             !path.contains(app)
+                && !self.is_only_on_trial(path)
                 && (unfinished.contains(path) || unfinished.range(path.below()).next().is_some())
         };
         self.dependencies_of(app).into_iter().find(is_missing)
@@ -255,6 +273,10 @@ impl State {
         if config(&app.record.active) != config(&app.record.desired) {
             app.backoff = LaunchDelay::default();
             app.restarts = super::Restarts::default();
+        }
+        let target = |goal: &Option<Goal>| goal.as_ref().map(|goal| (goal.config, goal.count));
+        if target(&app.record.active) != target(&app.record.desired) {
+            app.record.exits = Default::default();
         }
         (app.record.active, app.record.any_config) = (app.record.desired.clone(), any_config);
         app.converged = false;

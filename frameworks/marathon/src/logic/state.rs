@@ -16,6 +16,7 @@ use super::addresses::HeldAddresses;
 use super::amounts::AgentSize;
 use super::demand::OfferDemand;
 use super::event::{Agent, Limits, NetworkAddresses, Offer};
+use super::exits::Exits;
 use super::failing_agents::FailingAgents;
 use super::health::{CheckResponse, CheckState};
 use super::instance_tasks::InstanceTask;
@@ -116,9 +117,11 @@ pub struct App {
     pub rollout: Option<Rollout>,
     /// Its last versions, the newest first.
     pub versions: Vec<PastGoal>,
-    /// The instance that terminated last when the app was last suspended.
+    /// The instance that terminated last when the app was last suspended, or that finished last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_instance: Option<Box<EndedInstance>>,
+    #[serde(skip_serializing_if = "Exits::is_empty")]
+    pub exits: Exits,
 }
 
 impl App {

@@ -66,7 +66,10 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<Te
     networks::write_changes(state, plan.networks);
     let path = Path::of(request.change.name());
     match &request.change {
-        TeamChange::Delete { .. } => claims::release_all(state, &path),
+        TeamChange::Delete { .. } => {
+            claims::release_all(state, &path);
+            super::stacks::remove_below(state, &path);
+        }
         TeamChange::Create(settings) | TeamChange::Update(settings) => {
             if settings.adopt_secrets {
                 secrets::adopt(state, &path);

@@ -26,6 +26,10 @@ pub struct Embed {
     pub last_task_failure: bool,
     pub task_stats: bool,
     pub readiness: bool,
+    /// Only for tepui's clients, since others fail on unknown keys.
+    pub progress: bool,
+    /// The progress, if instances have finished.
+    pub exits: bool,
 }
 
 impl Embed {
@@ -37,6 +41,8 @@ impl Embed {
         last_task_failure: false,
         task_stats: false,
         readiness: false,
+        progress: false,
+        exits: false,
     };
     /// Marathon's parts for a single app.
     pub const SINGLE: Embed = Embed { tasks: true, last_task_failure: true, ..Embed::LIST };
@@ -118,6 +124,8 @@ struct AppStatus {
     task_stats: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     readiness_check_results: Option<Vec<Value>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    progress: Option<Value>,
 }
 
 #[derive(Serialize)]
@@ -180,6 +188,8 @@ impl View {
             tasks: embed.tasks.then(|| self.tasks_json(now, id)),
             last_task_failure: failure.map(|failure| last_task_failure(id, failure)),
             task_stats: embed.task_stats.then(|| self.task_stats(now, id, goal)),
+            progress: (embed.progress || embed.exits && app.record.exits.finished() > 0)
+                .then(|| json!(self.progress(now, id))),
             readiness_check_results: embed.readiness.then(|| self.readiness_results(id, app)),
         }
     }

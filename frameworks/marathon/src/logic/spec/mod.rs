@@ -191,6 +191,11 @@ impl Spec {
         Options::read(&self.labels).unwrap_or_default()
     }
 
+    /// Whether `tepui apply` made it from a Compose service, in the current format.
+    pub(super) fn is_compose_service(&self) -> bool {
+        self.labels.contains_key(api::labels::STACK_FORMAT_LABEL)
+    }
+
     /// The service ports, by which load balancers identify the app: one for each definition or mapping.
     pub fn service_ports(&self) -> impl Iterator<Item = u16> + '_ {
         let definitions = self.port_definitions.iter().flatten().map(|definition| definition.port);

@@ -5,7 +5,7 @@ use model::overview::{AgentMoves, InstanceMove};
 use model::{AgentId, Timestamp};
 
 use crate::logic::moves::stops_first;
-use crate::logic::plan::capacity_bounds;
+use crate::logic::plan::update_bounds;
 use crate::logic::spec::{Constraint, Operator, Spec};
 use crate::logic::state::{InstanceState, View};
 
@@ -44,7 +44,7 @@ impl View {
         let Some(count) = goal.count.number() else {
             return (MOVING, "its app runs on all agents, so it stops without a replacement".to_owned());
         };
-        let (floor, _) = capacity_bounds(count, &spec.upgrade_strategy);
+        let (floor, _) = update_bounds(count, spec);
         if instance.record.reservation.is_some() {
             let why = "its persistent volumes are on this agent; if it is stopped, it waits until the agent is active again";
             (STUCK, why.to_owned())
