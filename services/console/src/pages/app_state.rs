@@ -26,7 +26,7 @@ pub fn status(app: &AppRow, now: f64) -> Status {
     let status = match app.state.as_str() {
         "unhealthy" => Status::new(Look::Bad, format!("{} unhealthy", count(app.unhealthy))),
         "failed" => Status::new(Look::Bad, "Failed"),
-        "finished" => Status::new(Look::Good, "Finished"),
+        "finished" => Status::new(Look::Off, "Finished"),
         "crashing" => Status::new(Look::Bad, "Crash loop"),
         "delayed" if app.is_crash_looping => Status::new(Look::Bad, "Crash loop"),
         "delayed" => Status::new(Look::Warn, "Delayed after failures"),
