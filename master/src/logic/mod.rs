@@ -82,7 +82,7 @@ pub use identity::{Identity, PeerAuthentication};
 pub use ids::{CallId, LaunchId, LinkId, StreamId, WriteId};
 pub use images::tracker::ImageSharing;
 pub(crate) use images::tracker::check_tracker_message;
-pub use images::{PullError, PullKey, PullOutcome};
+pub use images::{PullError, PullKey, PullOutcome, ResolveRequest};
 pub use invariants::CheckedTables;
 pub use maintenance::{
     InverseOffer, InverseOfferState, MOVES_TASKS_LABEL, Machine, MaintenanceAction, MaintenanceChange,

@@ -25,6 +25,7 @@ mod registry_stacks;
 pub mod registry_store;
 mod registry_vips;
 mod registry_volumes;
+mod resolutions;
 mod server;
 mod service_metrics;
 mod shared_descriptions;

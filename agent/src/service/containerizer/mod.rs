@@ -30,6 +30,7 @@ mod process;
 mod provisioner;
 mod pulls;
 mod removals;
+mod resolution;
 mod sandbox;
 mod spec;
 mod start;

@@ -15,8 +15,11 @@ pub enum RegistryError {
     /// No connection, or it broke, and retries did not help.
     #[error("cannot reach registry {registry} for {what}; {}", advice(registry, source))]
     Unreachable { registry: String, what: String, source: Arc<reqwest::Error> },
+    /// No response in the short time that resolving a name may take.
+    #[error("registry {registry} did not respond in time")]
+    Silent { registry: String },
     /// 404 for a manifest.
-    #[error("registry {registry} has no image {repository}:{target}; check the name and the tag")]
+    #[error("registry {registry} has no image {repository}:{target}; {}", missing_advice(target))]
     UnknownImage {
         registry: String,
         repository: String,
@@ -153,9 +156,15 @@ impl RegistryError {
         match self {
             Self::Unreachable { source, .. } => tls_error(source).is_none() && self.cost().is_some(),
             Self::Status { status, .. } | Self::Token { status, .. } => *status == 429 || *status >= 500,
+            Self::Silent { .. } => true,
             Self::Mirrors { source, .. } => source.is_outage(),
             other => other.is_transport(),
         }
+    }
+
+    /// Whether there was no connection at all.
+    pub(crate) fn is_connect(&self) -> bool {
+        matches!(self, Self::Unreachable { source, .. } if source.is_connect())
     }
 
     /// How many retries the failure uses up; none if a retry would fail in the same way.
@@ -196,6 +205,14 @@ fn connection_cost(error: &reqwest::Error) -> Option<u32> {
         (None, Some(_)) => None,
         (None, None) if error.is_timeout() => Some(SLOW_FAILURE_COST),
         (None, None) => Some(1),
+    }
+}
+
+fn missing_advice(target: &str) -> &'static str {
+    if target.contains(':') {
+        "if it was deleted there, `tepui app restart --pull` or `tepui apply --pull` deploys the tag's current image"
+    } else {
+        "check the name and the tag"
     }
 }
 
