@@ -251,6 +251,10 @@ impl Api {
             Route::Volumes => volumes::list(self, &caller).await,
             Route::ChangeVolumes => {
                 need_post(request.method())?;
+                if query.get("action") == Some("compare") {
+                    let body = self.bodies.read(request).await?;
+                    return volumes::compare(self, &query, &caller, &body).await;
+                }
                 volumes::change(self, &query, &caller).await
             }
             Route::Prometheus if found.rest.is_empty() => self.prometheus(&caller).await,

@@ -133,6 +133,7 @@ api::responses! {
         docker_store_dir: Option<PathBuf>,
         work_dir: Option<PathBuf>,
         host_path_volume_dirs: String,
+        host_access: String,
         dns: String,
         default_container_dns: String,
     }

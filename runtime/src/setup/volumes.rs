@@ -126,6 +126,14 @@ impl VolumeMounter<'_> {
             (VolumeSource::Secret(secret), None) => {
                 self.secret(number, secret.content(), volume).map_err(failed)?
             }
+            (VolumeSource::Rootfs, None) => {
+                let open = || directories::mount_point(Top::root(self.root), VOLUME, &target, None);
+                let found = match self.users {
+                    Some(users) => users.as_root(open)?,
+                    None => open()?,
+                };
+                self.mounts.clone_found(found.as_fd()).map_err(failed)?
+            }
             (VolumeSource::Image(files), None) => {
                 let mounter = RootfsMounter {
                     mounts: self.mounts,
@@ -145,6 +153,9 @@ impl VolumeMounter<'_> {
             }
             if self.spec.owned_volumes.contains(path) && !volume.read_only && !self.ignores_permissions() {
                 ownership::grant_volume(&mount, self.spec, self.identity).map_err(failed)?;
+                for file in self.spec.owned_files.get(path).into_iter().flatten() {
+                    ownership::grant_file(&mount, file, self.spec, self.identity).map_err(failed)?;
+                }
             }
             if !self.spec.exposes_host {
                 self.mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use model::secrets::FileMode;
+use model::services::STACK_LABEL;
 use runtime::{LaunchError, Network, Runtime};
 
 use super::keeper::KeeperConnection;
 use super::outcome::{blocking, failed, failure_of, invalid};
 use super::start::{Prepared, Start};
 use super::volumes::Mounts;
-use super::{policy, spec};
+use super::{declared, parameters, policy, spec};
 use crate::cdi::Edits;
 use crate::config::Config;
 use crate::logic::{Event, LaunchFailure};
@@ -28,6 +29,10 @@ pub(super) async fn launch(
         config.to_mut().environment.entry(name).or_insert(value);
     }
     let mut spec = spec::spec(&config, &start.launch, prepared).map_err(invalid)?;
+    if spec.rootfs.is_image() && start.confinement.may_be_host_root() {
+        spec.isolation.no_new_privileges &=
+            !parameters::options(&start.task).map_err(invalid)?.allows_new_privileges;
+    }
     policy::confine(&mut spec, &start.confinement).map_err(invalid)?;
     if let Network::Attached(_) = prepared.network {
         // Mesos: a container with its own network has its id as the default host name.
@@ -36,8 +41,14 @@ pub(super) async fn launch(
     spec.device_edits = edits.devices;
     spec.volumes = mounts.volumes;
     spec.owned_volumes = mounts.owned;
+    spec.owned_files = mounts.copied;
     spec.data_volumes = mounts.managed;
     spec.secret_modes = FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
+    // Mesos writes the output of checks to the task's log, and Docker doesn't.
+    spec.captures_check_output =
+        start.task.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == STACK_LABEL);
+    declared::apply(&config, &start.task, prepared.image.map(|(image, _)| image), &mut spec)
+        .map_err(invalid)?;
     start.reports.send(Event::ContainerPrepared { container: start.container().clone() });
     let handle = blocking(move || runtime.launch(&spec)).await?.map_err(|error| match error {
         LaunchError::Failed { failure, .. } => failure_of(&failure),

@@ -6,6 +6,7 @@
 mod checks;
 mod command;
 mod container;
+mod declared;
 mod devices;
 mod dirs;
 mod environment;

@@ -14,7 +14,7 @@ use wire::v1;
 use wire::v1::container_info::{DockerInfo, MesosInfo, Type};
 
 use super::command::{self, Command};
-use super::parameters;
+use super::{declared, parameters};
 use crate::config::Config;
 use crate::logic::{Launch, Program};
 
@@ -107,9 +107,7 @@ pub(super) fn first_user(
     }
     let task = parameters::apply(&launch.task())?;
     let own = task.command.as_ref().and_then(|command| command.user.as_deref());
-    let as_docker = config.images.use_user || is_docker(task.container.as_ref());
-    let image = image.filter(|_| as_docker && !config.images.ignore_runtime);
-    let user = of_task(own, of_task(image.and_then(|image| image.user.as_deref()), &launch.framework.user));
+    let user = of_task(own, of_task(declared::user(config, &task, image), &launch.framework.user));
     if user.is_empty() {
         return Err("No user to run the task as: set user in its CommandInfo or in FrameworkInfo".to_owned());
     }

@@ -103,7 +103,8 @@ impl Steps {
                 .map_err(failed)?;
         }
         WantedImages::of(&start.task).map_err(invalid)?;
-        devices::check(&self.config.devices, start).map_err(invalid)?;
+        devices::check(&policy::config_for(&self.config, &start.confinement).devices, start)
+            .map_err(invalid)?;
         volumes::check(start).map_err(invalid)?;
         self.network
             .check(&network::request(&self.config, start))

@@ -59,7 +59,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
 /// The labels by which the job of a stack finds its services.
 fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
     let copy = |key: &str| Some((key.to_owned(), launch.spec.about.labels.get(key)?.clone()));
-    [STACK_LABEL, EXTERNAL_NETWORK_LABEL].map(copy).into_iter().flatten()
+    [STACK_LABEL, model::project_files::COPIED_LABEL, EXTERNAL_NETWORK_LABEL].map(copy).into_iter().flatten()
 }
 
 fn secret_use(secret: &JobSecret) -> SecretUse {

@@ -55,6 +55,7 @@ impl State {
             delegated_check: None,
             reservation: None,
             adopted: true,
+            replica: facts.volumes.iter().find_map(|volume| model::replicas::replica_of(volume)),
         };
         if goal.spec.is_resident() {
             let (reservation, mut stored) = self.reservation_among(now, id, &goal, facts)?;

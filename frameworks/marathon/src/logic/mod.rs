@@ -37,6 +37,7 @@ mod quota_spread;
 mod readiness_gate;
 mod reconcile;
 pub mod records;
+mod replicas;
 mod reservations;
 mod reserved_offers;
 mod resident_changes;

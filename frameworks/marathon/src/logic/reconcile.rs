@@ -26,6 +26,7 @@ impl State {
     /// Kills instances, and sets the pending launches.
     pub(super) fn reconcile_app(&mut self, now: Timestamp, id: &PathId, out: &mut Vec<Effect>) {
         self.check_reservations(now, id, out);
+        self.stop_surplus_replicas(now, id, out);
         let Some(app) = self.apps.get(id).cloned() else { return };
         let goal = app.record.active.as_ref();
         let no_spec = Spec::default();
@@ -56,6 +57,7 @@ impl State {
         self.timers.extend(wakeup.map(|when| (when, Timer::ReconcileApp(id.clone()))));
         let possible = self.limit_to_places(id, spec, count, plan.launch);
         let possible = self.limit_to_gaps(now, id, possible);
+        let possible = self.limit_to_replicas(id, goal, possible);
         let may_launch = possible > 0 && until <= now && !self.cluster_ends;
         let mut possible = if may_launch { possible } else { 0 };
         match goal.filter(|goal| goal.spec.is_resident()) {

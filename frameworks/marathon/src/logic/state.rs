@@ -249,6 +249,9 @@ pub struct Instance {
     /// It is newer than a restored backup, so its real definition is unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
+    /// Its number among the instances of a Compose service, from 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<u32>,
 }
 
 impl Instance {

@@ -86,7 +86,7 @@ impl State {
     }
 
     /// Whether an app is as the restored backup has it.
-    fn is_as_restored(&self, app: &PathId) -> bool {
+    pub(super) fn is_as_restored(&self, app: &PathId) -> bool {
         let versions = self.restore_point.zip(self.apps.get(app));
         versions.is_some_and(|(point, app)| last_version(&app.record).millis() <= point.backup_millis)
     }

@@ -1,6 +1,7 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
 use model::endpoints::{INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use model::replicas::for_replica;
 use model::services::{PUBLISH_LABEL, Publication};
 use scheduling::container::{DockerSettings, container_info};
 use sdk::launch::labels;
@@ -10,6 +11,9 @@ use wire::v1::network_info::{IpAddress, PortMapping, Protocol};
 use super::environment::{Port, ports};
 use crate::logic::spec::{BRIDGE_NAME, ContainerType, IP_ADDRESS, Network, NetworkMode, exposes};
 use crate::logic::{Launch, PortRequest};
+
+/// Maximum length of a label in a host name.
+const MAX_HOSTNAME: usize = 63;
 
 /// The container without image and the SDK's options; `None` for an app without one.
 pub(super) fn container(
@@ -31,6 +35,19 @@ pub(super) fn container(
     let pull = container.docker.as_ref().is_some_and(|docker| docker.force_pull_image);
     let volumes = container.volumes.iter().filter_map(|volume| volume.to_wire(pull)).collect();
     Some(container_info(docker, volumes, networks(launch, container.r#type, ports)))
+}
+
+/// Gives a replica of a Compose service its own volumes, and its own host name unless the file sets one.
+pub(super) fn number_replica(container: &mut v1::ContainerInfo, launch: &Launch, replica: u32) {
+    for volume in container.volumes.iter_mut().filter_map(|one| one.source.as_mut()?.docker_volume.as_mut()) {
+        volume.name = for_replica(&volume.name, replica);
+    }
+    let service = launch.id.app.as_str().rsplit('/').next().unwrap_or_default();
+    if replica > 1 && container.hostname() == service {
+        let suffix = format!("-{replica}");
+        container.hostname =
+            Some(service.chars().take(MAX_HOSTNAME - suffix.len()).chain(suffix.chars()).collect());
+    }
 }
 
 /// The labels that tell the agent which mapped ports are for ingress or VIPs: those without a `hostPort` are internal,

@@ -8,7 +8,7 @@ use wire::v1;
 use wire::v1::discovery_info::Visibility;
 use wire::v1::health_check::{HttpCheckInfo, TcpCheckInfo, Type as CheckType};
 
-use super::container::{container, port_labels};
+use super::container::{container, number_replica, port_labels};
 use super::environment::{Port, ports, variables};
 use crate::logic::Launch;
 use crate::logic::spec::{Fetch, HealthCheck, HealthProtocol, IpProtocol, Parameter};
@@ -48,6 +48,9 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     };
     let mut task = task.into_task_info(&(&instance.agent.id).into(), resources);
     spec.secret_uses(None).iter().for_each(|secret| secret.add_to(&mut task));
+    if let Some((container, replica)) = task.container.as_mut().zip(instance.replica) {
+        number_replica(container, launch, replica);
+    }
     task
 }
 

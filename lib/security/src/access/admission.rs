@@ -277,6 +277,8 @@ impl Restrictions<'_> {
             dropped_capabilities: _,
             drops_all_capabilities: _,
             no_new_privileges: _,
+            init: _,
+            anonymous_volumes: _,
             read_only: _,
             stop_signal: _,
             stop_timeout: _,
@@ -284,6 +286,8 @@ impl Restrictions<'_> {
             names: _,
             limits: _,
             gpus: _,
+            // Agents ignore it under a policy.
+            allows_new_privileges: _,
         } = options;
         if unconfined {
             self.require(Rule::Privileged, "the container replaces its seccomp filter")?;

@@ -3,6 +3,7 @@
 //! Mesos mounts them in the sandbox on the host, where other volumes can have them as their source. Here no mount is on
 //! the host, so such a volume gets the directory of the persistent one as its source.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
@@ -44,6 +45,8 @@ pub(crate) struct Mounts {
     pub(crate) volumes: Vec<Volume>,
     /// Sources that are chowned to the user of the container's command.
     pub(crate) owned: Vec<PathBuf>,
+    /// The files of a project in those sources, with their directories.
+    pub(crate) copied: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
     /// Sources that the agent manages, unlike host paths.
     pub(crate) managed: Vec<PathBuf>,
 }

@@ -144,7 +144,8 @@ impl View {
 
     fn cause(&self, now: Timestamp, id: &PathId, app: &AppState, with_offers: bool) -> String {
         let goal = app.record.active.as_ref().filter(|_| app.missing.is_some());
-        if let Some(obstacle) = goal.and_then(|goal| self.volumes.places(&self.settings, id, goal).obstacle())
+        if let Some(obstacle) =
+            goal.and_then(|goal| self.volumes.places(&self.settings, &self.instances, id, goal).obstacle())
         {
             return obstacle;
         }

@@ -1,0 +1,210 @@
+//! Copies the files of a Compose project into a volume, by comparing three versions of each: the project's, the
+//! volume's, and the one that was copied last. What a container has written is never replaced or removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::{fs, io};
+
+use images::{Algorithm, Digest};
+use model::named_volumes::VolumePath;
+use model::project_files::{CopiedDirectory, Listing};
+use serde::{Deserialize, Serialize};
+
+use super::tree::{Found, Tree, is_obstructed};
+use super::{NamedVolumeError, NamedVolumes};
+use crate::service::checkpoint::{Directories, failed, replace_bytes};
+use crate::service::random::random;
+use crate::service::trash::Trash;
+use crate::service::volume_dirs::DESTROYED;
+use crate::sync::lock;
+
+const RECORD_FILE: &str = "copied";
+/// Maximum number of files and empty directories in one request or launch.
+const MAX_ENTRIES: usize = 1024;
+
+/// Containers that share a volume start at the same time.
+static LOCK: Mutex<()> = Mutex::new(());
+
+pub(crate) struct ProjectFile {
+    pub content: Vec<u8>,
+    pub is_executable: bool,
+}
+
+/// A file as it was copied last. It is stored, so later versions may only add fields.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Copied {
+    hash: String,
+    is_executable: bool,
+}
+
+type Record = BTreeMap<String, Copied>;
+
+#[derive(Default)]
+struct Changes {
+    written: BTreeSet<String>,
+    removed: BTreeSet<String>,
+    /// The content that those files have now.
+    replaced: BTreeMap<String, Vec<u8>>,
+    conflicts: BTreeSet<String>,
+}
+
+fn hash(content: &[u8]) -> String {
+    Digest::of(Algorithm::Sha256, content).hex().to_owned()
+}
+
+fn compare(tree: &Tree, record: &Record, wanted: &Listing) -> io::Result<Changes> {
+    if wanted.files.len() + wanted.directory.empty.len() > MAX_ENTRIES {
+        return Err(io::Error::other(format!("there are more than {MAX_ENTRIES} files")));
+    }
+    let mut changes = Changes::default();
+    for (path, copied) in record {
+        if !wanted.files.contains_key(path)
+            && !wanted.directory.is_covered(path)
+            && let Found::File(content) = tree.read(path)?
+            && hash(&content) == copied.hash
+        {
+            changes.removed.insert(path.clone());
+            changes.replaced.insert(path.clone(), content);
+        }
+    }
+    for (path, new) in &wanted.files {
+        let last = record.get(path).map(|copied| &copied.hash);
+        if last == Some(new) {
+            continue;
+        }
+        let is_in_the_way =
+            |old: &String| Path::new(old).starts_with(path) || Path::new(path).starts_with(old);
+        let is_free = match tree.read(path)? {
+            Found::Nothing => true,
+            Found::File(content) if hash(&content) == *new => continue,
+            Found::File(content) if Some(&hash(&content)) == last => {
+                changes.replaced.insert(path.clone(), content);
+                true
+            }
+            // An empty file is the mount point that a secret file has left.
+            Found::File(content) => content.is_empty() && last.is_none(),
+            Found::Other => changes.removed.iter().any(is_in_the_way),
+        };
+        let list = if is_free { &mut changes.written } else { &mut changes.conflicts };
+        list.insert(path.clone());
+    }
+    Ok(changes)
+}
+
+fn read_record(volume: &Path) -> io::Result<Record> {
+    match fs::read(volume.join(RECORD_FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Record::new()),
+        // Without the record, all files count as written by containers.
+        read => Ok(serde_json::from_slice(&read?).unwrap_or_default()),
+    }
+}
+
+/// Carries the changes out, and notes them in the record.
+fn write(
+    tree: &Tree,
+    changes: &mut Changes,
+    files: &BTreeMap<String, ProjectFile>,
+    record: &mut Record,
+) -> io::Result<()> {
+    changes.removed.iter().try_for_each(|path| tree.remove(path))?;
+    for (path, file) in files {
+        let copied = Copied { hash: hash(&file.content), is_executable: file.is_executable };
+        if changes.conflicts.contains(path) || record.get(path) == Some(&copied) {
+            continue;
+        }
+        let had_mode = record.get(path).is_some_and(|last| last.is_executable) == file.is_executable;
+        let is_due = match tree.read(path)? {
+            // A container has added files to a directory that the project has replaced.
+            Found::Other if changes.written.contains(path) => {
+                changes.conflicts.insert(path.clone());
+                continue;
+            }
+            Found::File(content) if content == file.content => !had_mode,
+            _ => changes.written.contains(path),
+        };
+        if is_due {
+            tree.write(path, &file.content, file.is_executable)?;
+        }
+        record.insert(path.clone(), copied);
+    }
+    Ok(())
+}
+
+impl NamedVolumes {
+    /// The files that have changed both in a project and in its volume.
+    pub(crate) fn find_conflicts(
+        &self,
+        path: &VolumePath,
+        wanted: &Listing,
+    ) -> Result<BTreeSet<String>, NamedVolumeError> {
+        let volume = self.directory(path);
+        let data = volume.join("data");
+        if !data.exists() {
+            return Ok(BTreeSet::new());
+        }
+        let changes = Tree::open(&data).and_then(|tree| compare(&tree, &read_record(&volume)?, wanted));
+        Ok(changes.map_err(|error| failed("compare the project's files with", &data, error))?.conflicts)
+    }
+
+    /// Updates an [opened](Self::open) volume. Returns the relative paths of the project's files and directories.
+    pub(crate) fn copy_project(
+        &self,
+        path: &VolumePath,
+        about: &CopiedDirectory,
+        files: &BTreeMap<String, ProjectFile>,
+    ) -> Result<BTreeSet<PathBuf>, NamedVolumeError> {
+        let _guard = lock(&LOCK);
+        let volume = self.directory(path);
+        let failure = |error: io::Error| failed("copy the project's files to", &volume, error);
+        let tree = Tree::open(&volume.join("data")).map_err(failure)?;
+        let before = read_record(&volume).map_err(failure)?;
+        let mut record = before.clone();
+        // An empty source removes nothing.
+        let known = if files.is_empty() { &Record::new() } else { &before };
+        let hashes = files.iter().map(|(path, file)| (path.clone(), hash(&file.content)));
+        let wanted = Listing { directory: about.clone(), files: hashes.collect() };
+        let mut changes = compare(&tree, known, &wanted).map_err(failure)?;
+        self.keep_replaced(path, &changes.replaced)?;
+        record.retain(|path, _| files.is_empty() || files.contains_key(path) || about.is_covered(path));
+        write(&tree, &mut changes, files, &mut record).map_err(failure)?;
+        for empty in &about.empty {
+            match tree.directory(Path::new(empty), true) {
+                Err(error) if !is_obstructed(&error) => return Err(failure(error).into()),
+                _ => {}
+            }
+        }
+        if !changes.conflicts.is_empty() {
+            // `tepui apply` refuses these, but a restart or a rollback must not fail.
+            tracing::warn!(volume = %path, files = ?changes.conflicts, "keeping files that a container has changed");
+        }
+        if record != before {
+            let json = serde_json::to_vec(&record).map_err(|error| failure(error.into()))?;
+            Directories::write_in(&volume, || replace_bytes(&volume.join(RECORD_FILE), &json))?;
+        }
+        let all = files.keys().chain(&about.empty).flat_map(|path| Path::new(path).ancestors());
+        Ok(all.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned).collect())
+    }
+
+    /// Puts the old copies of files into the trash, as a volume `NAME.replaced`.
+    fn keep_replaced(
+        &self,
+        path: &VolumePath,
+        files: &BTreeMap<String, Vec<u8>>,
+    ) -> Result<(), NamedVolumeError> {
+        if files.is_empty() {
+            return Ok(());
+        }
+        // After a crash, the agent's next start deletes what is in this directory.
+        let staging = self.paths.work_dir().join(DESTROYED).join(hex::encode(random::<8>()));
+        Directories::default().make(&staging)?;
+        let written = Tree::open(&staging).and_then(|tree| {
+            files.iter().try_for_each(|(file, content)| tree.write(&format!("data/{file}"), content, false))
+        });
+        written.map_err(|error| failed("write", &staging, error))?;
+        let name = format!("{path}.replaced").parse().unwrap_or_else(|_| path.clone());
+        Trash::new(&self.paths).add_named(&name, &staging, None)?;
+        NamedVolumes::request_scan();
+        Ok(())
+    }
+}
