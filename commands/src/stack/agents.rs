@@ -37,7 +37,10 @@ impl AgentState {
     /// Whether tasks may mount this path of the host; `None` if that is unknown.
     pub fn allows_host_path(&self, path: &str) -> Option<bool> {
         let mut dirs = self.settings.as_ref()?.host_path_volume_dirs.split(',').map(str::trim);
-        Some(dirs.any(|dir| !dir.is_empty() && Path::new(path).starts_with(dir)))
+        Some(
+            self.settings.as_ref()?.host_access.contains("paths")
+                || dirs.any(|dir| !dir.is_empty() && Path::new(path).starts_with(dir)),
+        )
     }
 
     /// Whether its containers get the cluster's DNS; `None` if that is unknown.

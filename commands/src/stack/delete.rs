@@ -91,8 +91,10 @@ async fn plan(
     for key in defined.iter().filter(|key| snapshot.objects.contains_key(*key) && !keys.contains(key)) {
         warn(format_args!("{key} stays, because it doesn't belong to the stack {}", stack.name));
     }
-    let agents = if destroys {
-        agents::fetch(&clients.master, &crate::volume::named::Records::fetch(&clients.master).await?).await?
+    let records = crate::volume::named::Records::fetch(&clients.master).await?;
+    let has_replica_volumes = records.all().any(|record| model::replicas::replica_of(&record.path).is_some());
+    let agents = if destroys || has_replica_volumes {
+        agents::fetch(&clients.master, &records).await?
     } else {
         Vec::new()
     };

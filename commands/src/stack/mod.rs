@@ -18,6 +18,7 @@ mod placement;
 mod plan;
 mod ports;
 mod prepare;
+mod project_files;
 mod pull_secret;
 mod removal;
 mod rollout;

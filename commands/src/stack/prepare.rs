@@ -182,6 +182,7 @@ pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -
         placement::check_agents(&stack, &agents, !clients.is_joined, &mut findings);
     }
     let placed = placement::place(&mut stack, &snapshot, &agents, &records, options.force, &mut findings);
+    let directories = super::project_files::list(&stack);
     let secrets = secrets::resolve(&clients.master, &mut stack, &mut findings).await?;
     let located = Located { stack: &stack, nodes: &nodes };
     let mut changes = dry_run::compare(clients, located, &snapshot, &secrets, &mut findings).await?;
@@ -228,6 +229,7 @@ pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -
         removal,
         passwords,
     };
+    super::project_files::check(&clients.master, &plan, &directories, &agents, &mut findings).await;
     plan::check_deployments(&plan, &snapshot, &mut findings);
     note_outages(&plan, &snapshot, &mut findings);
     findings.report(options.strict).map(|()| plan)

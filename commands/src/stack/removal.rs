@@ -7,6 +7,7 @@ use api::definition::Container;
 use command_line::print::visible;
 use compose::stack::{Kind, Stack};
 use model::named_volumes::NamedVolume;
+use model::replicas::{is_of_app, replica_of};
 use serde_json::{Value, json};
 
 use super::agents::AgentState;
@@ -84,8 +85,32 @@ impl Removal {
                 None => removal.deleted.push(key.clone()),
             }
         }
+        removal.add_replica_volumes(selection, &staying, agents);
         removal.add_named_volumes(selection, snapshot, &staying, agents);
         removal
+    }
+
+    /// Anonymous volumes go to the trash with their service, even without `--volumes`.
+    fn add_replica_volumes(
+        &mut self,
+        selection: &Selection<'_>,
+        staying: &BTreeMap<Key, &Value>,
+        agents: &[AgentState],
+    ) {
+        let group = format!("/{}", selection.stack.name);
+        let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect();
+        let is_removed = |path: &&String| {
+            // An earlier `delete` may have been interrupted, or have missed an agent.
+            let is_left = !selection.is_stack_kept
+                && replica_of(path).is_some()
+                && path.rsplit_once('/').is_some_and(|(parent, _)| parent == group)
+                && !staying.keys().any(|key| is_of_app(path, &key.id));
+            (is_left || self.deleted.iter().any(|key| is_of_app(path, &key.id))) && !mounted.contains(*path)
+        };
+        for state in agents {
+            let own = state.volumes.iter().flatten().filter(is_removed);
+            self.volumes.extend(own.map(|path| PlacedVolume::new(path, state)));
+        }
     }
 
     fn add_named_volumes(
@@ -106,7 +131,7 @@ impl Removal {
             }
         }
         let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect();
-        paths.retain(|path| !mounted.contains(path));
+        paths.retain(|path| !mounted.contains(path) && replica_of(path).is_none());
         let remark = |path: &String| format!("volume {path} stays; `tepui volume delete {path}` removes it");
         if !selection.destroys {
             return self.remarks.extend(paths.iter().filter(|_| !self.deleted.is_empty()).map(remark));
@@ -115,7 +140,7 @@ impl Removal {
         let directory = format!("/{}", selection.stack.name);
         let is_left = |path: &&String| {
             let is_inside = path.rsplit_once('/').is_some_and(|(parent, _)| parent == directory);
-            is_inside && !paths.contains(*path) && !mounted.contains(*path)
+            is_inside && replica_of(path).is_none() && !paths.contains(*path) && !mounted.contains(*path)
         };
         self.remarks.extend(
             agents.iter().flat_map(|state| state.volumes.iter().flatten()).filter(is_left).map(remark),
@@ -134,8 +159,10 @@ impl Removal {
         self.deleted.is_empty() && self.stopped.is_empty() && self.volumes.is_empty()
     }
 
+    /// The number of volumes whose removal needs a confirmation.
     pub fn destroyed_count(&self) -> usize {
-        self.persistent.len() + self.volumes.len()
+        self.persistent.len()
+            + self.volumes.iter().filter(|volume| replica_of(&volume.path).is_none()).count()
     }
 
     /// A line for each change.

@@ -78,7 +78,7 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
     for remark in &removal.remarks {
         print::note(format_args!("{name}: {}", visible(remark)));
     }
-    if removal.destroyed_count() > 0 {
+    if removal.destroyed_count() > 0 || !removal.volumes.is_empty() {
         print::note(format_args!("{name}: `tepui volume restore` gets volumes back from the trash"));
     }
     Ok(())

@@ -10,7 +10,7 @@ use super::keeper::KeeperConnection;
 use super::outcome::{blocking, failed, failure_of, invalid};
 use super::start::{Prepared, Start};
 use super::volumes::Mounts;
-use super::{declared, parameters, policy, spec};
+use super::{declared, parameters, policy, process, spec};
 use crate::cdi::Edits;
 use crate::config::Config;
 use crate::logic::{Event, LaunchFailure};
@@ -27,6 +27,12 @@ pub(super) async fn launch(
     // Like the operator's variables, those of devices override the image's, but not the task's.
     for (name, value) in edits.env {
         config.to_mut().environment.entry(name).or_insert(value);
+    }
+    let mut labels = start.task.labels.iter().flat_map(|all| &all.labels);
+    let is_service =
+        process::is_docker(start.task.container.as_ref()) && labels.any(|label| label.key == STACK_LABEL);
+    if is_service && start.confinement.may_be_host_root() && start.confinement.restrictions().is_none() {
+        config.to_mut().use_docker_privileges();
     }
     let mut spec = spec::spec(&config, &start.launch, prepared).map_err(invalid)?;
     if spec.rootfs.is_image() && start.confinement.may_be_host_root() {
@@ -45,8 +51,7 @@ pub(super) async fn launch(
     spec.data_volumes = mounts.managed;
     spec.secret_modes = FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
     // Mesos writes the output of checks to the task's log, and Docker doesn't.
-    spec.captures_check_output =
-        start.task.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == STACK_LABEL);
+    spec.captures_check_output = is_service;
     declared::apply(&config, &start.task, prepared.image.map(|(image, _)| image), &mut spec)
         .map_err(invalid)?;
     start.reports.send(Event::ContainerPrepared { container: start.container().clone() });

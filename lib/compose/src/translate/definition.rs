@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::definition::{
     AppDefinition, Container, Docker, JobDefinition, JobSecret, Scalars, SecretSource, Volume,
 };
+use model::project_files::COPIED_LABEL;
 use serde_json::{Value, json};
 
 use super::deploy::{self, Exclusive, Replicas};
@@ -14,7 +15,7 @@ use super::parameters::{self, Parameters};
 use super::ports::{Labels, Ports};
 use super::resources::Resources;
 use super::service::{Service, Services, scalar};
-use super::{health, keys, order, placement};
+use super::{anonymous, health, keys, order, placement};
 use crate::Node;
 use crate::stack::LABEL;
 
@@ -81,11 +82,13 @@ impl<'a> Workload<'a> {
         let node = self.service.node;
         let has_fixed_port = self.network == Network::Host || self.ports.fixed().next().is_some();
         let exclusive = Exclusive { is_pinned: self.is_pinned(), has_fixed_port };
-        let stops_first = deploy::stops_first(self.service, self.replicas, exclusive);
+        let stops_first =
+            !self.mounts.anonymous.is_empty() || deploy::stops_first(self.service, self.replicas, exclusive);
         let mut volumes = self.mounts.volumes.clone();
         for external in volumes.iter_mut().filter_map(|volume| volume.external.get_mut()) {
             external.shared = (!stops_first).into();
         }
+        volumes.extend(anonymous::volumes(self.service, &self.mounts));
         let mut secrets = BTreeMap::new();
         for (number, (target, file)) in self.mounts.files.iter().enumerate() {
             let name = format!("file{number}");
@@ -134,6 +137,7 @@ impl<'a> Workload<'a> {
     pub fn job(&self, name: &str) -> Value {
         let node = self.service.node;
         let mut parameters = Parameters(self.parameters.0.clone());
+        self.mounts.anonymous.keys().for_each(|target| parameters.add("volume", target));
         parameters.add("stop-timeout", &self.grace_period().to_string());
         if node.flag("privileged") {
             parameters.add("privileged", "true");
@@ -187,6 +191,8 @@ impl<'a> Workload<'a> {
 
     fn labels(&self) -> Scalars {
         let own = self.labels.iter().map(|(key, value)| (*key, value.as_str().unwrap_or_default()));
+        let copied = (!self.mounts.copied.is_empty()).then(|| json!(self.mounts.copied).to_string());
+        let own = own.chain(copied.as_deref().map(|json| (COPIED_LABEL, json)));
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         let added = [("TEPUI_PORT_VARIABLES", "false"), (LABEL, &self.service.context.stack)];
         own.chain(network::labels(self))

@@ -43,6 +43,8 @@ pub(super) struct Reader {
     targets: BTreeSet<String>,
     bytes: usize,
     entries: usize,
+    /// The paths in the container of the empty directories that were read.
+    pub empty: BTreeSet<String>,
 }
 
 impl Reader {
@@ -94,7 +96,9 @@ impl Reader {
             return Err(FileError::Special);
         }
         self.count_entry()?;
-        for entry in fs::read_dir(source)? {
+        let mut entries = fs::read_dir(source)?.peekable();
+        self.empty.extend(entries.peek().is_none().then(|| target.to_owned()));
+        for entry in entries {
             let entry = entry?;
             let path = entry.path();
             let below = format!("{}/{}", target.trim_end_matches('/'), entry.file_name().to_string_lossy());

@@ -2,6 +2,7 @@
 //!
 //! The result depends only on the project, the files that it mounts, and the [`Options`].
 
+mod anonymous;
 mod definition;
 mod deploy;
 mod files;

@@ -103,9 +103,9 @@ pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Ve
     let mut apps = Vec::new();
     for (name, how) in service.node.map("depends_on") {
         let Some(other) = services.get(name).filter(|other| !other.is_job) else { continue };
-        if how.text("condition") == Some("service_healthy") && health::test(other.node).is_none() {
+        if how.text("condition") == Some("service_healthy") && health::is_missing(other) {
             let message = format!(
-                "it waits only until {name} runs, since an image's HEALTHCHECK isn't used; give {name} a healthcheck.test"
+                "it waits only until {name} runs, since that has no health check; give {name} a healthcheck.test"
             );
             service.warn(how, &message);
         }
