@@ -40,5 +40,5 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         Some(version) => Update::ToVersion { version: version.to_owned(), changes: Changes::default() },
         None => Update::Rollback,
     };
-    execute(flags, &app_of(matches)?, update)
+    execute(flags, &app_of(matches)?, update, false)
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use http::StatusCode;
+use model::image_pull::RESOLVED_FIELD;
 use scheduling::json::ObjectNames;
 use scheduling::with_warnings;
 use serde_json::{Value, json};
@@ -231,6 +232,16 @@ impl ApiRequest {
     pub(super) fn app_version(&self, id: &PathId, version: &str) -> Result<Response, Refusal> {
         let version: Version = version.parse().map_err(|error| Refusal::new(404, format!("{error}")))?;
         let app = self.view().past_app_json(id, version);
-        Ok(ok(&app.ok_or_else(|| Refusal::no_app(id, Some(version)))?))
+        Ok(self.past_version(id, version, app.ok_or_else(|| Refusal::no_app(id, Some(version)))?))
+    }
+
+    /// The response with a version's definition. On request it has the version's images, which it keeps if sent back.
+    pub(super) fn past_version(&self, id: &PathId, version: Version, mut definition: Value) -> Response {
+        let past =
+            self.view().past_app(id, version).filter(|_| self.parameters.embed(Embed::default()).images);
+        if let Some(images) = past.map(|(spec, _)| spec.resolved_images()).filter(|all| !all.is_empty()) {
+            definition[RESOLVED_FIELD] = json!(images);
+        }
+        ok(&definition)
     }
 }

@@ -22,6 +22,7 @@ mod failing_agents;
 mod health;
 mod instance_tasks;
 mod kill;
+mod late_pins;
 mod launch_delay;
 mod moves;
 mod named_volumes;
@@ -180,6 +181,7 @@ impl State {
                 self.report_readiness(&instance, out);
             }
             Event::Check(CheckEvent::Quotas(quotas)) => self.quotas = quotas,
+            Event::Check(CheckEvent::Resolved(order, image)) => self.on_resolved(&order, *image, out),
             Event::Check(CheckEvent::Pull(order, response)) => {
                 self.on_pull_response(now, &order, response, out);
             }

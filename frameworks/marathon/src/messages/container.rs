@@ -9,7 +9,9 @@ use wire::v1;
 use wire::v1::network_info::{IpAddress, PortMapping, Protocol};
 
 use super::environment::{Port, ports};
-use crate::logic::spec::{BRIDGE_NAME, ContainerType, IP_ADDRESS, Network, NetworkMode, exposes};
+use crate::logic::spec::{
+    BRIDGE_NAME, ContainerType, IP_ADDRESS, Network, NetworkMode, Spec, Volume, exposes,
+};
 use crate::logic::{Launch, PortRequest};
 
 /// Maximum length of a label in a host name.
@@ -33,7 +35,7 @@ pub(super) fn container(
         DockerSettings { network, port_mappings, privileged: Some(docker.privileged), parameters }
     });
     let pull = container.docker.as_ref().is_some_and(|docker| docker.force_pull_image);
-    let volumes = container.volumes.iter().filter_map(|volume| volume.to_wire(pull)).collect();
+    let volumes = container.volumes.iter().filter_map(|volume| volume_to_wire(spec, volume, pull)).collect();
     Some(container_info(docker, volumes, networks(launch, container.r#type, ports)))
 }
 
@@ -48,6 +50,12 @@ pub(super) fn number_replica(container: &mut v1::ContainerInfo, launch: &Launch,
         container.hostname =
             Some(service.chars().take(MAX_HOSTNAME - suffix.len()).chain(suffix.chars()).collect());
     }
+}
+
+fn volume_to_wire(spec: &Spec, volume: &Volume, pull: bool) -> Option<v1::Volume> {
+    let Some(name) = &volume.image else { return volume.to_wire(pull) };
+    let (name, pull) = spec.launched_image(name, pull);
+    Volume { image: Some(name), ..volume.clone() }.to_wire(pull)
 }
 
 /// The labels that tell the agent which mapped ports are for ingress or VIPs: those without a `hostPort` are internal,

@@ -16,6 +16,7 @@ use crate::logic::spec::{Fetch, HealthCheck, HealthProtocol, IpProtocol, Paramet
 pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let Launch { id, instance, spec, resources, .. } = launch;
     let (ports, docker) = (ports(launch), spec.docker());
+    let image = docker.map(|docker| launch.spec.launched_image(&docker.image, docker.force_pull_image));
     let parameters = docker.into_iter().flat_map(|docker| &docker.parameters);
     let (mut options, for_agent) = model::docker::split(parameters.map(Parameter::as_pair));
     let environment = variables(launch, std::mem::take(&mut options.env));
@@ -31,8 +32,8 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
                 None if docker.is_some() => Command::Arguments(spec.args.clone()),
                 None => Command::Program(spec.args.clone()),
             },
-            image: docker.map(|docker| docker.image.clone()),
-            pull: docker.is_some_and(|docker| docker.force_pull_image),
+            pull: image.as_ref().is_some_and(|(_, force)| *force),
+            image: image.map(|(name, _)| name),
             environment: environment.into_iter().collect(),
             user: spec.user.clone(),
             limits: spec.resource_limits.unwrap_or_default().to_wire(),

@@ -106,6 +106,11 @@ impl<'a> Field<'a> {
         self.value.is_none_or(Value::is_null)
     }
 
+    /// The value as it was sent.
+    pub fn raw(&self) -> Option<&'a Value> {
+        self.value
+    }
+
     pub fn is_text(&self) -> bool {
         self.value.is_some_and(Value::is_string)
     }

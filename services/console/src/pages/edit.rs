@@ -86,7 +86,7 @@ impl Target {
                 let is_pod = now["pod"].is_object();
                 match request.parameter("version") {
                     Some(version) => {
-                        let past = format!("{path}/versions/{}", encode(version));
+                        let past = format!("{path}/versions/{}?embed=resolvedImages", encode(version));
                         let mut past: Value = marathon.get(&past).await?;
                         // As in `tepui app rollback`, the current number of instances is kept.
                         let scaling = if is_pod { &mut past["scaling"] } else { &mut past };

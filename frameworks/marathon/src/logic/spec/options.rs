@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::labels::INSTANCES_LABEL;
 use api::labels::RESTART_LABEL;
 use model::endpoints::PORT_VARIABLES_LABEL;
+use model::image_pull::PIN_LABEL;
 use model::time::{format_duration, parse_duration};
 
 const PREFIX: &str = "TEPUI_";
@@ -19,7 +20,7 @@ const RESTART_WINDOW: &str = "TEPUI_RESTART_WINDOW";
 const HEALTH_RETRIES: &str = "TEPUI_HEALTH_RETRIES";
 const UPDATE_PARALLELISM: &str = "TEPUI_UPDATE_PARALLELISM";
 const UPDATE_ORDER: &str = "TEPUI_UPDATE_ORDER";
-const NAMES: [&str; 13] = [
+const NAMES: [&str; 14] = [
     INSTANCES_LABEL,
     DRAIN_DELAY,
     READY_DELAY,
@@ -27,6 +28,7 @@ const NAMES: [&str; 13] = [
     DEPLOYMENT_FAILURES,
     ON_FAILURE,
     PULL_FIRST,
+    PIN_LABEL,
     PORT_VARIABLES_LABEL,
     RESTART_LABEL,
     RESTART_WINDOW,
@@ -65,6 +67,8 @@ pub struct Options {
     pub stops_first: Option<bool>,
     /// Whether old instances stay until their agents have the new images; by default they do.
     pub pull_first: Option<bool>,
+    /// Whether all instances of a version run one digest; by default they do.
+    pub pin_images: Option<bool>,
 }
 
 /// Which instances are launched again after they exit. By default all are.
@@ -97,6 +101,7 @@ impl Options {
                     .map(|timeout| options.deployment_timeout = Some(timeout)),
                 DEPLOYMENT_FAILURES => number(value).map(|most| options.deployment_failures = Some(most)),
                 ON_FAILURE => on_failure(value).map(|then| options.on_failure = then),
+                PIN_LABEL => boolean(value).map(|is_on| options.pin_images = Some(is_on)),
                 PULL_FIRST => boolean(value).map(|is_on| options.pull_first = Some(is_on)),
                 RESTART_LABEL => restart(value).map(|policy| options.restart = policy),
                 RESTART_WINDOW => {
