@@ -65,3 +65,21 @@ pub fn apply(defaults: Defaults, table: &[Flag], values: &mut FlagValues) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use model::flags::FlagGroup as _;
+
+    use super::*;
+
+    #[test]
+    fn an_agents_own_flags_narrow_the_default_host_access() {
+        let mut values = FlagValues::default();
+        values.set("host_path_volume_dirs", "/srv");
+        values.set("allow_privileged", "false");
+        apply(Defaults::Legacy, agent::Flags::table(), &mut values);
+        assert_eq!(values.given("host_access"), None);
+        apply(Defaults::Production, agent::Flags::table(), &mut values);
+        assert_eq!(values.given("host_access"), Some("capabilities,devices,namespaces"));
+    }
+}

@@ -208,3 +208,76 @@ impl NamedVolumes {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::paths::Paths;
+
+    struct Fixture {
+        work: tempfile::TempDir,
+        volumes: NamedVolumes,
+        path: VolumePath,
+        data: PathBuf,
+    }
+
+    impl Fixture {
+        fn new() -> Fixture {
+            let work = tempfile::tempdir().unwrap();
+            let volumes = NamedVolumes::new(&Paths::new(work.path()));
+            let path: VolumePath = "/shop/bind.src".parse().unwrap();
+            volumes.create(&path).unwrap();
+            let data = volumes.open(&path, |_| Ok(false)).unwrap();
+            Fixture { work, volumes, path, data }
+        }
+
+        /// Copies files given as `path=content`. Returns the conflicts.
+        fn copy(&self, files: &str) -> Vec<String> {
+            let pairs = || files.split_whitespace().map(|pair| pair.split_once('=').unwrap());
+            let hashes = pairs().map(|(path, text)| (path.to_owned(), hash(text.as_bytes())));
+            let listing = Listing { files: hashes.collect(), ..Listing::default() };
+            let conflicts = self.volumes.find_conflicts(&self.path, &listing).unwrap();
+            let files = pairs().map(|(path, text)| {
+                (path.to_owned(), ProjectFile { content: text.into(), is_executable: false })
+            });
+            self.volumes.copy_project(&self.path, &listing.directory, &files.collect()).unwrap();
+            conflicts.into_iter().collect()
+        }
+
+        fn read(&self, path: &str) -> String {
+            fs::read_to_string(self.data.join(path)).unwrap_or_else(|_| "-".to_owned())
+        }
+    }
+
+    #[test]
+    fn only_unmodified_copies_are_updated_or_removed() {
+        let volume = Fixture::new();
+        fs::write(volume.data.join("updated"), "").unwrap();
+        assert!(volume.copy("updated=1 dir/removed=1 db=1 both=1 dropped=1").is_empty());
+        for path in ["db", "both", "dropped", "own"] {
+            fs::write(volume.data.join(path), "mine").unwrap();
+        }
+        volume.copy("");
+        assert_eq!(volume.read("dir/removed"), "1");
+        assert_eq!(volume.copy("updated=2 dir=2 db=1 both=2 own=2"), ["both", "own"]);
+        assert_eq!(["updated", "dir"].map(|path| volume.read(path)), ["2"; 2]);
+        assert_eq!(["db", "both", "dropped", "own"].map(|path| volume.read(path)), ["mine"; 4]);
+        let [old] = Trash::new(&volume.volumes.paths).list().try_into().unwrap();
+        assert_eq!(old.volume, "/shop/bind.src.replaced");
+        for path in ["data/updated", "data/dir/removed"] {
+            assert_eq!(fs::read_to_string(old.path.join(path)).unwrap(), "1");
+        }
+    }
+
+    #[test]
+    fn symlinks_in_the_volume_are_not_followed() {
+        let volume = Fixture::new();
+        let outside = volume.work.path().join("outside");
+        fs::create_dir(&outside).unwrap();
+        std::os::unix::fs::symlink(&outside, volume.data.join("dir")).unwrap();
+        std::os::unix::fs::symlink(outside.join("file"), volume.data.join("file")).unwrap();
+        assert_eq!(volume.copy("dir/a=1 file=1"), ["dir/a", "file"]);
+        assert!(Tree::open(&volume.data).unwrap().write("../a", b"1", false).is_err());
+        assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
+    }
+}

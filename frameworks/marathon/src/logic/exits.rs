@@ -2,7 +2,7 @@
 //!
 //! A finished instance keeps its place in the app's count until the app is changed or scaled, or its delay is reset.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::{InstanceId, Uuid, Version};
 use model::{TaskState, Timestamp};
@@ -17,6 +17,8 @@ use super::state::{InstanceState, State, instances_of};
 pub struct Exits {
     /// Whether each finished instance succeeded. The key keeps a repeated status from counting twice.
     finished: BTreeMap<Uuid, bool>,
+    /// Their numbers, which no other instance takes over.
+    pub(super) replicas: BTreeSet<u32>,
     /// The number of restarts, and the time of the first.
     attempts: u32,
     since: Version,
@@ -77,6 +79,7 @@ impl State {
         let is_final = is_done || is_exhausted;
         if is_final {
             exits.finished.insert(id.uuid, has_succeeded);
+            exits.replicas.extend(record.replica);
         } else {
             exits.attempts += 1;
         }

@@ -151,7 +151,7 @@ impl State {
     /// Whether a recent offer fits another instance of an app.
     fn has_room(&self, now: Timestamp, id: &PathId, app: &App, goal: &Goal) -> bool {
         let spread = Spread::new(&self.instances, &self.reservations, id, app, goal);
-        let places = self.volumes.places(&self.settings, &self.instances, id, goal);
+        let places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal);
         let mut recent = self.last_offers.values().filter(|last| now.since(last.at) <= MAX_OFFER_AGE);
         recent.any(|last| {
             last.kept_for_gpus(&self.settings, &goal.spec).is_none()

@@ -15,7 +15,7 @@ use scheduling::{Agent, ExternalVolume, KnownVolumes};
 use super::records::RecordChange;
 use super::replicas::free_replicas;
 use super::spec::{Constraint, Operator, SharedSpec, Spec};
-use super::state::{Goal, Instance, InstanceState, Settings, State, View};
+use super::state::{AppState, Goal, Instance, InstanceState, Settings, State, View};
 use super::{Effect, Target};
 
 /// Stored record of the hosts where an app has used each of its named volumes, by the volume's path.
@@ -151,11 +151,12 @@ impl NamedVolumes {
     pub fn places(
         &self,
         settings: &Settings,
+        apps: &CowMap<PathId, AppState>,
         instances: &CowMap<InstanceId, InstanceState>,
         id: &PathId,
         goal: &Goal,
     ) -> VolumePlaces {
-        let mut free = free_replicas(instances, id, goal).into_iter().flatten();
+        let mut free = free_replicas(apps, instances, id, goal).into_iter().flatten();
         let first = self.places_of(settings, id, goal, free.next().unwrap_or(1));
         VolumePlaces {
             others: free.map(|replica| self.places_of(settings, id, goal, replica)).collect(),

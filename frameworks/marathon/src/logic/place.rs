@@ -340,7 +340,7 @@ impl State {
         // A choice that depends on the values of all agents must compare all offers.
         let limit =
             if spec.constraints.is_empty() { MAX_CANDIDATES.max(launch.count as usize) } else { count };
-        let mut places = self.volumes.places(&settings, &self.instances, id, &goal);
+        let mut places = self.volumes.places(&settings, &self.apps, &self.instances, id, &goal);
         let order = (round.start..round.start + count).map(|i| i % count);
         let offers: &mut [Candidate] = &mut round.candidates;
         // Agents with the images are compared in addition to others, since they may have instances already.
@@ -387,7 +387,7 @@ impl State {
                 offers[i].launches.push(launched);
             }
             spread.add(spec, &offers[i].offer.agent, true);
-            places = self.volumes.places(&settings, &self.instances, id, &goal);
+            places = self.volumes.places(&settings, &self.apps, &self.instances, id, &goal);
             launch.count -= 1;
             best.push(Reverse(rank(&spread, offers, i)));
         }

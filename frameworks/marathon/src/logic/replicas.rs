@@ -11,7 +11,7 @@ use scheduling::Agent;
 
 use super::Effect;
 use super::spec::Spec;
-use super::state::{Goal, InstanceState, State, instances_of};
+use super::state::{AppState, Goal, InstanceState, State, instances_of};
 
 /// Maximum number of an app's replicas whose volumes are compared with the offers of one round.
 const MAX_WAITING: usize = 64;
@@ -27,16 +27,18 @@ impl Spec {
     }
 }
 
-/// The replicas whose volumes no instance uses, not even a stopping or unreachable one. `None` if the app has no such
-/// volumes, or one copy on each agent.
+/// The unfinished replicas whose volumes no instance uses, not even a stopping or unreachable one. `None` if the app has
+/// no such volumes, or one copy on each agent.
 pub(super) fn free_replicas(
+    apps: &CowMap<PathId, AppState>,
     instances: &CowMap<InstanceId, InstanceState>,
     id: &PathId,
     goal: &Goal,
 ) -> Option<Vec<u32>> {
     let count = goal.count.number().filter(|_| goal.spec.has_replica_volumes())?;
-    let taken: BTreeSet<u32> =
+    let mut taken: BTreeSet<u32> =
         instances_of(instances, id).map(|(_, one)| one.record.replica.unwrap_or(1)).collect();
+    taken.extend(apps.get(id).iter().flat_map(|app| &app.record.exits.replicas));
     Some((1..=count).filter(|number| !taken.contains(number)).take(MAX_WAITING).collect())
 }
 
@@ -45,7 +47,10 @@ impl State {
     pub(super) fn next_replica(&self, id: &PathId, goal: &Goal, agent: &Agent) -> Option<u32> {
         let count = goal.count.number().filter(|_| goal.spec.is_numbered())?;
         if goal.spec.has_replica_volumes() {
-            return self.volumes.places(&self.settings, &self.instances, id, goal).replica_on(agent);
+            return self
+                .volumes
+                .places(&self.settings, &self.apps, &self.instances, id, goal)
+                .replica_on(agent);
         }
         // A single instance keeps its host name, even if it starts beside its predecessor.
         let others =
@@ -56,7 +61,7 @@ impl State {
 
     /// Limits a number of launches to the replicas whose volumes are free.
     pub(super) fn limit_to_replicas(&self, id: &PathId, goal: Option<&Goal>, launches: u32) -> u32 {
-        let free = goal.and_then(|goal| free_replicas(&self.instances, id, goal));
+        let free = goal.and_then(|goal| free_replicas(&self.apps, &self.instances, id, goal));
         free.map_or(launches, |free| launches.min(u32::try_from(free.len()).unwrap_or(u32::MAX)))
     }
 

@@ -230,6 +230,43 @@ fn services_that_share_data_are_pinned_together() {
 }
 
 #[test]
+fn volumes_and_health_check_of_an_image_outlast_a_registry_outage() {
+    let image = json!({
+        "volumes": ["/state/", "/cache", "/data/inner", "/sys/fs/cgroup"],
+        "healthcheck": {"test": ["CMD-SHELL", "ready"], "interval": 2_000_000_000_u64, "timeout": 1},
+    });
+    let images = [("web".to_owned(), serde_json::from_value(image).unwrap())].into();
+    let yaml = web("volumes: ['data:/data', /own], tmpfs: [/cache], healthcheck: {timeout: 7s}");
+    let translate =
+        |options| Shop::with(&[]).translate(&yaml, &options).unwrap().objects.remove(0).definition;
+    let app = translate(Options { images, ..Options::default() });
+    let volumes = app["container"]["volumes"].as_array().unwrap().iter();
+    let names: Vec<&str> = volumes.map(|one| one["external"]["name"].as_str().unwrap()).collect();
+    assert_eq!(names, ["shop/data", "shop/anon.web_own.1", "shop/anon.web_state.1"]);
+    let check = &app["healthChecks"][0];
+    assert_eq!(
+        json!([check["command"]["value"], check["intervalSeconds"], check["timeoutSeconds"]]),
+        json!(["ready", 2, 7])
+    );
+    let later =
+        translate(Options { deployed: [("web".to_owned(), app.clone())].into(), ..Options::default() });
+    assert_eq!([&later["container"], &later["healthChecks"]], [&app["container"], &app["healthChecks"]]);
+}
+
+#[test]
+fn writable_directory_is_copied_without_secrets_and_may_be_missing_later() {
+    let yaml = web("volumes: ['./src:/src'], secrets: [{source: key, target: /src/key}]")
+        + "secrets: {key: {external: true}}";
+    let mut stack = Shop::with(&[("src/a", "1")]).translate(&yaml, &Options::default()).unwrap();
+    stack.name_secret(0, "aa");
+    let app = stack.objects.remove(0).definition;
+    assert_eq!(app["labels"]["tepui.copied-files"], r#"{"/src":{"except":["key"]}}"#);
+    let options = Options { deployed: [("web".to_owned(), app.clone())].into(), ..Options::default() };
+    let later = Shop::with(&[]).translate(&yaml, &options).unwrap().objects.remove(0).definition;
+    assert_eq!([&later["container"], &later["secrets"]], [&app["container"], &app["secrets"]]);
+}
+
+#[test]
 fn project_files_become_secret_entries() {
     let shop = Shop::with(&[("conf/run.sh", "date"), ("conf/cache/big", "hidden"), ("other/run.sh", "id")]);
     fs::set_permissions(shop.0.path().join("conf/run.sh"), fs::Permissions::from_mode(0o700)).unwrap();
@@ -254,7 +291,7 @@ fn project_files_become_secret_entries() {
     let expected =
         json!({"file0": {"source": "/shop/stack-run.sh-aa"}, "file1": {"source": "/shop/stack-run.sh-bb"}});
     assert_eq!(app["secrets"], expected);
-    assert_eq!(app["container"]["volumes"][0]["containerPath"], "/conf/run.sh");
+    assert_eq!(app["container"]["volumes"][1]["containerPath"], "/conf/run.sh");
     assert!(parameters(app).contains(&"tmpfs=/conf:mode=755".to_owned()));
     assert_eq!(stack.placement_sets, []);
 }

@@ -144,9 +144,9 @@ impl View {
 
     fn cause(&self, now: Timestamp, id: &PathId, app: &AppState, with_offers: bool) -> String {
         let goal = app.record.active.as_ref().filter(|_| app.missing.is_some());
-        if let Some(obstacle) =
-            goal.and_then(|goal| self.volumes.places(&self.settings, &self.instances, id, goal).obstacle())
-        {
+        if let Some(obstacle) = goal.and_then(|goal| {
+            self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal).obstacle()
+        }) {
             return obstacle;
         }
         let failure = app.last_failure.as_ref().filter(|_| app.restarts.is_recent(now));

@@ -195,7 +195,8 @@ impl View {
     /// Adds for each agent why it doesn't fit.
     fn add_agents(&self, now: Timestamp, id: &PathId, spec: &Spec, explained: Explanation) -> Explanation {
         let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
-        let places = goal.map(|goal| self.volumes.places(&self.settings, &self.instances, id, goal));
+        let places =
+            goal.map(|goal| self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal));
         if let Some(obstacle) = places.as_ref().and_then(|places| places.obstacle()) {
             return explained.with_remedy(format!("No agent fits, because {obstacle}."));
         }

@@ -50,7 +50,10 @@ impl View {
             (STUCK, why.to_owned())
         } else if let Some(constraint) = self.pinning_constraint(spec, instance) {
             (STUCK, format!("only this agent meets its constraint {constraint}; change that, or {stop}"))
-        } else if self.volumes.places(&self.settings, &self.instances, app, goal).has_at_most(count as usize)
+        } else if self
+            .volumes
+            .places(&self.settings, &self.apps, &self.instances, app, goal)
+            .has_at_most(count as usize)
         {
             let how = "to move it, copy their data and add a hostname constraint that excludes this agent";
             (STUCK, format!("its named volumes are on this agent; {how}, or {stop}"))
