@@ -23,7 +23,11 @@ pub fn state(app: &App) -> &'static str {
         "deploying"
     } else if app.instances == 0 {
         "suspended"
-    } else if app.tasks_running < app.instances {
+    } else if app.progress.failed > 0 {
+        "failed"
+    } else if app.progress.finished >= app.instances {
+        "finished"
+    } else if app.tasks_running + app.progress.finished < app.instances {
         "waiting"
     } else if app.tasks_unhealthy > 0 {
         "unhealthy"
@@ -150,6 +154,13 @@ pub fn outcome(app: Option<&App>, version: &str) -> Result<String, String> {
         return Err(format!("the change was rolled back{}", why.unwrap_or_default()));
     }
     let App { instances: wanted, tasks_running: running, .. } = *app;
+    if app.progress.failed > 0 {
+        return Err(format!("it has failed, and isn't restarted: {}", app.progress.exit_message));
+    }
+    let wanted = wanted.saturating_sub(app.progress.finished);
+    if wanted == 0 && app.progress.finished > 0 {
+        return Ok("finished".to_owned());
+    }
     if running < wanted {
         let explain = |failure| format!(": {failure}; `tepui app logs {}` shows what it printed", app.id);
         let why = app.failure_since(version).map(explain).unwrap_or_default();

@@ -1,19 +1,25 @@
 //! `tepui delete`: removes a stack, and keeps its data unless told otherwise.
 
-use std::process::ExitCode;
+use std::collections::BTreeSet;
 
+use anyhow::bail;
 use clap::{ArgMatches, Command};
-use command_line::flags::FlagSet;
+use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
-use command_line::print;
-use compose::stack::Stack;
+use command_line::print::{self, visible};
+use compose::stack::Kind;
+use model::stacks::StackChange;
 
 use super::files::{self, Source};
+use super::placement::PlacedVolume;
 use super::prepare::{self, Defined, Options};
-use super::removal::{Removal, Selection};
+use super::record::Lease;
+use super::removal::{Removal, Selection, named_volumes};
 use super::snapshot::{Key, Snapshot};
-use super::{Clients, RunFlags, ServerFlags, agents, invalid, secrets, teardown, warn, with_timeout};
+use super::{
+    Clients, RunFlags, ServerFlags, agents, invalid, legacy, origin, secrets, teardown, warn, with_timeout,
+};
 use crate::compose::args;
 
 model::flags! {
@@ -36,52 +42,90 @@ pub fn describe(command: Command) -> Command {
         )
 }
 
+/// What `tepui compose down` adds to the flags.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Request {
+    pub volumes: bool,
+    pub yes: bool,
+    /// Also remove what is no longer in the files.
+    pub orphans: bool,
+}
+
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
+    execute(&flags, crate::compose::options(matches)?, Request::default())
+}
+
+pub fn execute(flags: &Flags, project: compose::Options, mut request: Request) -> CommandResult {
     let own: RunFlags = flags.typed();
-    let destroys = own.volumes.get()?;
-    let is_confirmed = own.yes.get()?;
+    request.volumes |= own.volumes.get()?;
+    request.yes |= own.yes.get()?;
+    let seizes = own.force_unlock.get()?;
     let timeout = own.timeout.get()?;
-    let source = match files::name_without_files(matches)? {
+    let source = match files::name_without_files(&project)? {
         Some(name) => Source::named(name),
-        None => files::read(matches)?,
+        None => files::read(project, &[])?,
     };
+    let name = &source.name();
     block_on(async {
-        let clients = Clients::connect(&flags).await?;
+        let clients = Clients::connect(flags).await?;
+        let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
-            let snapshot = Snapshot::fetch(&clients).await?;
-            let Defined { stack, findings, .. } =
-                prepare::define(&clients, &snapshot, source, &Options::default(), &[]).await?;
-            // Invalid definitions are missing from the stack, and an empty one stands for all of it.
-            if !findings.errors.is_empty() {
-                return Err(invalid(findings.errors));
-            }
-            let removal = plan(&clients, &snapshot, &stack, destroys).await?;
+            with_timeout(timeout, lease.acquire(seizes)).await?;
+            let (removal, last_change) = Box::pin(plan(&clients, &source, request)).await?;
             let _ = print::text(&removal.describe());
-            teardown::confirm(&removal, is_confirmed)?;
+            teardown::confirm(&removal, request.yes).await?;
             let changes = async {
-                teardown::run(&clients, &stack.name, &removal).await?;
-                secrets::prune(&clients, &stack.name).await
+                teardown::run(&clients, name, &removal).await?;
+                secrets::prune(&clients, name).await
             };
             with_timeout(timeout, Box::pin(changes)).await?;
             let outcome = if removal.is_empty() { "nothing to delete" } else { "deleted" };
-            anyhow::Ok(print::line(&format!("{}: {outcome}", stack.name))?)
+            let _ = print::line(&format!("{name}: {outcome}"));
+            Ok(last_change)
         };
-        Box::pin(work).await.map(|()| ExitCode::SUCCESS).map_err(failed)
+        lease.guard(Box::pin(work)).await.map_err(failed)
     })
 }
 
-/// Selects the objects of the files, or all of the stack if it was only named.
+/// Selects the objects of the files, or all of the stack if it was only named. Also returns what happens to its record.
 async fn plan(
     clients: &Clients,
-    snapshot: &Snapshot,
-    stack: &Stack,
-    destroys: bool,
-) -> anyhow::Result<Removal> {
+    source: &Source,
+    request: Request,
+) -> anyhow::Result<(Removal, StackChange)> {
+    let destroys = request.volumes;
+    let snapshot = &Snapshot::fetch(clients).await?;
+    let record =
+        clients.master.find_stacks(&source.name()).await?.unwrap_or_default().pop().unwrap_or_default();
+    let options = Options::default().with_stored(record.settings);
+    let Defined { stack, findings, .. } = prepare::define(clients, snapshot, source, &options, &[]).await?;
+    let stack = &stack;
+    // Invalid definitions are missing from the stack, and an empty one stands for all of it.
+    if !findings.errors.is_empty() {
+        return Err(invalid(findings.errors));
+    }
+    let is_named = stack.objects.is_empty();
+    if !is_named && let Some(other) = origin::find_other(&record.origin, &origin::of(source)) {
+        let name = &stack.name;
+        bail!(
+            "the stack {name} belongs to another project, {}; `tepui delete -p {name}` deletes it anyway",
+            visible(other)
+        );
+    }
     snapshot.check_jobs(stack, true)?;
-    let defined: Vec<Key> = stack.objects.iter().map(Key::of).collect();
-    let (keys, others): (Vec<Key>, Vec<Key>) =
-        snapshot.owned_by(&stack.name).cloned().partition(|key| defined.is_empty() || defined.contains(key));
+    let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
+    // A service may have been deployed as a job and be an app now, or the reverse.
+    for json in
+        source.project().into_iter().flat_map(|project| legacy::deployed(project, snapshot).into_values())
+    {
+        defined.extend(json["id"].as_str().map(|id| Key::new(Kind::App, id)));
+        defined.extend(json["name"].as_str().map(|name| Key::new(Kind::Job, name)));
+    }
+    let (keys, others): (Vec<Key>, Vec<Key>) = snapshot
+        .owned_by(&stack.name)
+        .cloned()
+        .partition(|key| is_named || request.orphans || defined.contains(key));
     for key in others.iter().filter(|key| !snapshot.objects[*key].is_stopped()) {
         warn(format_args!(
             "{key} stays, because it isn't in the files; `tepui delete -p {}` removes all",
@@ -99,5 +143,22 @@ async fn plan(
         Vec::new()
     };
     let selection = Selection { keys, stack, is_stack_kept: false, destroys };
-    Ok(Removal::plan(&selection, snapshot, &agents))
+    let mut removal = Removal::plan(&selection, snapshot, &agents);
+    // The record knows the volumes that no definition names any more.
+    let mut volumes = options.settings.volumes;
+    let staying = snapshot.objects.iter().filter(|(key, _)| !selection.keys.contains(key));
+    let mounted: BTreeSet<String> = staying.flat_map(|(_, deployed)| named_volumes(&deployed.json)).collect();
+    let directory = format!("/{}/", stack.name);
+    for path in
+        volumes.difference(&mounted).filter(|path| destroys && is_named && path.starts_with(&directory))
+    {
+        removal.add_volume(
+            path,
+            agents.iter().filter(|state| state.has_volume(path)).map(|state| PlacedVolume::new(path, state)),
+        );
+    }
+    volumes.retain(|path| {
+        records.all().any(|one| one.path == *path) && removal.volumes.iter().all(|one| one.path != *path)
+    });
+    Ok((removal, if others.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release }))
 }

@@ -1,32 +1,40 @@
 //! `tepui apply`, `diff` and `delete`: manage a stack that native definitions or Compose files describe.
 //!
 //! [`files`] reads the files, and [`snapshot`] the cluster. [`prepare`] has the servers validate the stack, and makes a
-//! plan with the pure functions of [`plan`], [`placement`] and [`removal`]. [`rollout`] carries it out. There is no state
-//! file: a label on each object names its stack.
+//! plan with the pure functions of [`plan`], [`placement`] and [`removal`]. [`rollout`] carries it out. A label on each
+//! object names its stack, and the master keeps the stack's [`record`].
 
 mod agents;
 pub mod apply;
+mod capacity;
 pub mod delete;
 pub mod diff;
 mod dry_run;
 mod files;
 #[cfg(test)]
 mod fixtures;
+mod legacy;
+mod mount_diff;
 pub mod native;
 mod networks;
+mod origin;
 mod placement;
 mod plan;
 mod ports;
 mod prepare;
+mod privileges;
 mod project_files;
 mod pull_secret;
+pub(crate) mod record;
 mod removal;
 mod rollout;
 mod secrets;
+mod services;
 mod snapshot;
 mod subnet;
 mod succession;
 mod teardown;
+mod watch;
 
 use std::future::Future;
 use std::time::Duration;
@@ -55,17 +63,20 @@ model::flags! {
     pub struct PlanFlags {
         /// Remove the stack's apps, pods, jobs and networks that are no longer in the files.
         prune: bool,
-        /// Take over apps, pods and jobs that belong to no stack, or to another one.
+        /// Take over apps, pods and jobs that belong to no stack, or to another one, and a stack of another project.
         adopt: bool,
         /// Start over with empty volumes in place of missing ones, or those that an unreachable agent may have.
         force: bool,
         /// Treat warnings as errors.
         strict: bool,
-        /// Compose: publish ports on any free port of the agent, instead of the given ones.
+        /// Resolve the tags of all images again, and deploy those that have moved.
+        pull: bool,
+        /// Compose: publish ports on any free port of the agent, instead of the given ones. The stack keeps it.
         dynamic_ports: bool,
-        /// Compose: memory limit of services without one, in MB or as a size such as 1G. Default: unlimited.
+        /// Compose: memory limit of services without one, in MB or as a size such as 1G, or none. The stack keeps it.
         default_memory_limit: Option<String>,
-        /// Secret with Docker's config.json for pulling the images, instead of that of `tepui image login`.
+        /// Secret with Docker's config.json for pulling the images, instead of that of `tepui image login`, or none.
+        /// The stack keeps it.
         pull_secret: Option<String>,
     }
 
@@ -75,6 +86,8 @@ model::flags! {
         volumes: bool,
         /// Don't ask before volumes are destroyed.
         yes: bool,
+        /// Take over from another command that is changing the stack, instead of waiting for it.
+        force_unlock: bool,
         /// Stop waiting after this time, with exit code 1. Running the command again resumes it.
         timeout: Option<Duration>,
     }
@@ -136,10 +149,10 @@ fn invalid(mut problems: Vec<Problem>) -> anyhow::Error {
     super::compose::invalid(Problems(problems))
 }
 
-async fn with_timeout(
+async fn with_timeout<T>(
     limit: Option<Duration>,
-    work: impl Future<Output = anyhow::Result<()>>,
-) -> anyhow::Result<()> {
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
     let Some(limit) = limit else { return work.await };
     let expired = |_| anyhow!("not finished after {limit:?}; run the command again to resume");
     tokio::time::timeout(limit, work).await.map_err(expired)?

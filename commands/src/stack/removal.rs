@@ -132,7 +132,7 @@ impl Removal {
         }
         let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect();
         paths.retain(|path| !mounted.contains(path) && replica_of(path).is_none());
-        let remark = |path: &String| format!("volume {path} stays; `tepui volume delete {path}` removes it");
+        let remark = |path: &String| remark_about(path);
         if !selection.destroys {
             return self.remarks.extend(paths.iter().filter(|_| !self.deleted.is_empty()).map(remark));
         }
@@ -155,6 +155,13 @@ impl Removal {
         }
     }
 
+    /// Also destroys these copies of a volume.
+    pub fn add_volume(&mut self, path: &str, copies: impl Iterator<Item = PlacedVolume>) {
+        self.remarks.retain(|remark| *remark != remark_about(path));
+        self.volumes.retain(|volume| volume.path != path);
+        self.volumes.extend(copies);
+    }
+
     pub fn is_empty(&self) -> bool {
         self.deleted.is_empty() && self.stopped.is_empty() && self.volumes.is_empty()
     }
@@ -175,6 +182,10 @@ impl Removal {
             .chain(self.volumes.iter().map(|volume| format!("- volume {} on {}", volume.path, volume.host)));
         lines.map(|line| visible(&line) + "\n").collect()
     }
+}
+
+fn remark_about(path: &str) -> String {
+    format!("volume {path} stays; `tepui volume delete {path}` removes it")
 }
 
 /// The definitions that exist after the removal.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::json::Embed;
 use super::server::{ApiRequest, ok};
-use crate::logic::{PathId, View};
+use crate::logic::{PathId, Spec, View};
 
 /// The response is sent after this time even without a change.
 const MAX_WAIT: Duration = Duration::from_secs(1);
@@ -45,13 +45,17 @@ impl ApiRequest {
 }
 
 fn status(view: &View, now: Timestamp, name: &str) -> Status {
-    let deployments: Vec<String> = view.deployments.keys().map(ToString::to_string).collect();
+    let is_own = |spec: &Spec| spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
+    let changing = view.deployments.values().flat_map(|deployment| deployment.unfinished.keys());
+    let own = changing
+        .filter(|id| view.apps.get(*id).is_some_and(|app| app.specs.values().any(|spec| is_own(spec))));
+    let unfinished: Vec<&str> = own.map(PathId::as_str).collect();
     let mut hasher = DefaultHasher::new();
-    deployments.hash(&mut hasher);
+    unfinished.hash(&mut hasher);
     let mut changes_in = MAX_WAIT;
     let mut apps = Vec::new();
     for (id, _, goal) in view.run_specs_below(&PathId::root()) {
-        if goal.spec.labels.get(STACK_LABEL).is_none_or(|stack| stack != name) {
+        if !is_own(&goal.spec) {
             continue;
         }
         let Some(mut app) = view.as_app_json(now, id, Embed { progress: true, ..Embed::SINGLE }) else {
@@ -69,7 +73,7 @@ fn status(view: &View, now: Timestamp, name: &str) -> Status {
         }
         apps.push(app);
     }
-    let mut body = json!({"token": format!("{:x}", hasher.finish()), "deployments": deployments});
+    let mut body = json!({"token": format!("{:x}", hasher.finish()), "unfinished": unfinished});
     body["apps"] = apps.into();
     Status { body, changes_in }
 }

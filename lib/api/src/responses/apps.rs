@@ -64,8 +64,8 @@ crate::responses! {
         /// How much longer the running instances must last to count as working.
         watch_millis: u64,
     }
-    /// `/overview/stack`. `token` changes with the content.
-    struct StackStatus { token: String, apps: Vec<App>, deployments: Vec<String> }
+    /// `/overview/stack`. `token` changes with the content. `unfinished` has the ids that a deployment is still changing or deleting.
+    struct StackStatus { token: String, apps: Vec<App>, unfinished: Vec<String> }
     #[serde(rename_all = "camelCase")]
     struct VersionInfo { last_config_change_at: Option<String> }
 

@@ -15,7 +15,7 @@ use super::parameters::{self, Parameters};
 use super::ports::{Labels, Ports};
 use super::resources::Resources;
 use super::service::{Service, Services, scalar};
-use super::{anonymous, health, keys, order, placement};
+use super::{anonymous, health, keys, lifecycle, order, placement};
 use crate::Node;
 use crate::stack::LABEL;
 
@@ -82,8 +82,10 @@ impl<'a> Workload<'a> {
         let node = self.service.node;
         let has_fixed_port = self.network == Network::Host || self.ports.fixed().next().is_some();
         let exclusive = Exclusive { is_pinned: self.is_pinned(), has_fixed_port };
+        // Scaling must not change the strategy, so Marathon makes the exception for a single instance.
+        let replicas = if self.service.is_legacy() { self.replicas } else { Replicas::Count(2) };
         let stops_first =
-            !self.mounts.anonymous.is_empty() || deploy::stops_first(self.service, self.replicas, exclusive);
+            !self.mounts.anonymous.is_empty() || deploy::stops_first(self.service, replicas, exclusive);
         let mut volumes = self.mounts.volumes.clone();
         for external in volumes.iter_mut().filter_map(|volume| volume.external.get_mut()) {
             external.shared = (!stops_first).into();
@@ -123,7 +125,7 @@ impl<'a> Workload<'a> {
             dependencies: self.dependencies.clone().into(),
             networks: self.network.of_app().into(),
             health_checks: health::check(self.service).into_iter().collect(),
-            upgrade_strategy: deploy::upgrade_strategy(node, self.replicas, stops_first).into(),
+            upgrade_strategy: deploy::upgrade_strategy(self.service, replicas, stops_first).into(),
             kill_grace_period: self.grace_period().into(),
             labels: labels.into(),
             secrets: secrets.into(),
@@ -131,7 +133,10 @@ impl<'a> Workload<'a> {
             ..AppDefinition::default()
         };
         self.ports.add_to(&mut app, &self.network);
-        app.to_json()
+        lifecycle::add_to(&mut app, self.service, stops_first);
+        let mut json = app.to_json();
+        lifecycle::set_delay(&mut json, self.service);
+        json
     }
 
     pub fn job(&self, name: &str) -> Value {
@@ -197,6 +202,7 @@ impl<'a> Workload<'a> {
         let added = [("TEPUI_PORT_VARIABLES", "false"), (LABEL, &self.service.context.stack)];
         own.chain(network::labels(self))
             .chain(added)
+            .chain((!self.service.is_legacy()).then_some((api::labels::STACK_FORMAT_LABEL, "2")))
             .map(|(key, value)| (key.to_owned(), value.into()))
             .collect()
     }

@@ -8,6 +8,7 @@ mod deploy;
 mod files;
 mod health;
 mod keys;
+mod lifecycle;
 mod mounts;
 mod network;
 mod order;
