@@ -154,7 +154,8 @@ const REQUESTS: &[(&str, &str)] = &[
     (
         "/images/pull",
         "POST: `{image, force, secret, path, agents}`; returns up to 1000 `holders` and each agent's `state`: \
-         `pulling` (repeat the request), `present` or `failed` (reported once), `unreachable`, `unsupported`",
+         `pulling` (repeat the request), `present` or `failed` (reported once), `unreachable`, `unsupported`. With \
+         `resolve_only`: `image` (digest and configuration), `message`, `is_outage`",
     ),
     (
         "/monitor/history",

@@ -20,6 +20,7 @@ mod named_volumes;
 mod networks;
 mod overdue;
 mod overview;
+mod pins;
 mod pod_definitions;
 mod pods;
 mod pulls;
