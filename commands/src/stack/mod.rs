@@ -13,6 +13,7 @@ mod dry_run;
 mod files;
 #[cfg(test)]
 mod fixtures;
+mod images;
 mod legacy;
 mod mount_diff;
 pub mod native;

@@ -19,6 +19,7 @@ use security::access::Rule;
 use super::agents::{self, AgentState};
 use super::dry_run::{self, Located};
 use super::files::{self, Source};
+use super::images::{self, Images};
 use super::plan::{self, Plan};
 use super::removal::{self, Removal, Selection, Stop};
 use super::services::ServiceSelection;
@@ -134,8 +135,10 @@ pub(super) async fn define(
         Source::Compose(project) => project,
         Source::Native(native) => {
             let findings = Findings { errors: native.errors.clone(), ..Findings::default() };
+            let mut stack = native.stack.clone();
+            stack.objects.iter_mut().filter(|_| options.pull).for_each(images::pull);
             return Ok(Defined {
-                stack: native.stack.clone(),
+                stack,
                 nodes: native.nodes.clone(),
                 files: native.files.clone(),
                 findings,
@@ -175,16 +178,28 @@ pub(super) async fn define(
         legacy::drop_refused(project, &mut translation);
     }
     let mut stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
-    options.selection.complete(&mut stack, project, snapshot);
-    removal::label_external_volumes(&mut stack);
     let homes: Vec<String> = roles.iter().flatten().map(|(_, path)| path.to_string()).collect();
     // At once, since the first refused request ends the command.
     advise_home(&name, &homes).into_iter().for_each(warn);
-    let findings = Findings {
-        errors: Vec::new(),
-        warnings: std::mem::take(&mut stack.warnings),
-        notes: std::mem::take(&mut stack.notes),
+    let mut findings = Findings::default();
+    let mut pulled = options.settings.pulled.clone();
+    pulled.extend(project.services.keys().filter(|_| options.pull).cloned());
+    let inputs = images::Inputs {
+        project,
+        draft: &stack,
+        translation: &translation,
+        has_agents: !agents.is_empty(),
+        pulled: &pulled,
+        secret: options.settings.pull_secret.clone(),
     };
+    let images = Box::pin(Images::choose(clients, &inputs, &mut findings)).await?;
+    translation.images = images.declared();
+    stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
+    images.pin(&mut stack);
+    options.selection.complete(&mut stack, project, snapshot);
+    removal::label_external_volumes(&mut stack);
+    findings.warnings.append(&mut stack.warnings);
+    findings.notes.append(&mut stack.notes);
     let variables = project.environment.iter();
     let passwords =
         variables.filter(|(name, value)| status::is_secret(name) && value.len() >= MIN_SECRET_LENGTH);
