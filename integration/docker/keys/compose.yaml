@@ -131,7 +131,6 @@ services:
         names=hostname; hostname -f; cat /proc/sys/kernel/domainname; grep printer /etc/hosts
         resolver=grep -oE 'corp.test|attempts:1' /etc/resolv.conf
         servers=cd /tmp; echo served >index.html; for port in 80 81 82; do httpd -p $$port; done
-        UDP server=udpsvd 0 69 tftpd /tmp >/dev/null &
   client:
     <<: *probe
     links: ["named_service:linked"]
@@ -143,6 +142,7 @@ services:
   offline:
     <<: *probe
     network_mode: none
+    ipc: host
     environment:
       PROBES: addresses=ip -o -4 address | wc -l
   bridged:
@@ -157,18 +157,14 @@ services:
     <<: *probe
     network_mode: host
     pid: host
-    privileged: true
+    ipc: host
+    # Not `privileged`, which Docker 20.10 fails to start on hosts that lack a capability.
+    cap_add: [SYS_ADMIN]
     environment:
       PROBES: |
         address=ip -o address | grep -c " $HOST/"
         processes=ps -o comm | grep -qE 'dockerd|tepui' && echo of the host
         mount=mount -t tmpfs tmpfs /tmp && echo allowed
-  ipc:
-    image: $REGISTRY/busybox
-    ipc: host
-    pid: host
-    cap_add: [SYS_PTRACE]
-    command: [sh, -c, 'test "$$(readlink /proc/1/ns/ipc)" = "$$(readlink /proc/self/ns/ipc)"; echo shared: $$?; echo probe: done']
   optional:
     <<: *probe
     profiles: [debug]

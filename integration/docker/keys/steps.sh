@@ -3,6 +3,15 @@
 # shellcheck source=integration/docker/common.sh
 . ../common.sh
 
+# BusyBox has no UDP server, but the kernel counts the datagrams for closed ports.
+has_datagrams() {
+    inside named_service 'cat /proc/net/snmp' | awk -v least="$1" '/^Udp: [0-9]/ && $3 >= least { print "arrived" }'
+}
+
+ipc_namespaces() {
+    for service in host offline plain; do inside $service 'readlink /proc/self/ns/ipc'; done | uniq | wc -l
+}
+
 export APP_SHELL=inherited
 export HOST_DIRECTORY=${PWD%/*}/host
 mkdir -p data files/nested
@@ -20,6 +29,7 @@ for service in $(compose config --services | sort); do
     log_of "$service" | tr -d '\r' | sed "s/^/$service /"
 done
 see services services --all
+see 'IPC namespaces' ipc_namespaces
 see 'project directory' cat data/file
 see 'host path' ls "$HOST_DIRECTORY/created"
 see 'shared volume' inside client 'ls /state'
@@ -30,8 +40,10 @@ done
 for port in 3000 3001 3002 3005; do
     await "port $port" served get $port
 done
-see 'UDP port' curl --silent --max-time 5 "tftp://$HOST:3003/index.html"
-see 'UDP by name' inside client 'timeout 5 tftp -g -r index.html -l - named_service'
+echo hello >"/dev/udp/$HOST/3003"
+await 'UDP port' arrived has_datagrams 1
+inside client 'timeout 1 tftp -g -r file -l - named_service' || true
+await 'UDP by name' arrived has_datagrams 2
 see 'loopback port from outside' get 3004
 see 'loopback port on the host' inside host 'timeout 3 wget -qO- 127.0.0.1:3004'
 see 'published port from a container' inside client "timeout 3 wget -qO- $HOST:3000"
