@@ -9,7 +9,7 @@ use http::Method;
 
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::update::PullFlag;
-use super::{app_argument, app_of};
+use super::{app_argument, app_or_service};
 
 model::flags! {
     pub struct RestartFlags {
@@ -27,7 +27,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
     let options = ChangeOptions::read(flags)?;
     let pull = flags.typed::<RestartFlags>().pull.get()?;
     run_async(async {

@@ -10,7 +10,7 @@ use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable};
 use model::overview::AppRow;
 
-use super::{app_argument, app_of, expose, status, volumes};
+use super::{app_argument, app_or_service, expose, status, volumes};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 const MAX_VERSIONS: usize = 6;
@@ -27,7 +27,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
     let as_json = flags.json()?;
     run_async(async {
         let app = marathon.app(&id).await?;

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::rollback::ToVersionFlag;
-use super::{app_argument, app_of, group_file, status};
+use super::{app_argument, app_or_service, group_file, status};
 use crate::scheduler::definition::{file_argument, read_file, refuse_unknown};
 
 model::shared_flags! {
@@ -65,7 +65,7 @@ pub(super) enum Update {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let id = app_of(matches)?;
+    let id = app_or_service(flags, matches)?;
     let given = read_file(matches)?;
     if let Some(group) = given.as_ref().filter(|given| group_file::defines_group(given)) {
         return group_file::update(flags, matches, &id, group);

@@ -50,11 +50,11 @@ pub struct Request {
     pub scale: BTreeMap<String, u32>,
     pub recreate: bool,
     pub no_recreate: bool,
-    pub pull: bool,
     pub prune: bool,
     /// Also start the services that have finished with success.
     pub rerun: bool,
     pub wait: Wait,
+    pub timeout: Option<std::time::Duration>,
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
@@ -63,11 +63,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> CommandResult {
-    let Request { services, no_deps, scale, recreate, no_recreate, pull, prune, rerun, wait } = request;
+    let Request { services, no_deps, scale, recreate, no_recreate, prune, rerun, wait, timeout } = request;
     let own: RunFlags = flags.typed();
     let selection = ServiceSelection { named: services, no_deps, scale, recreate, no_recreate };
     let mut options = Options { volumes: own.volumes.get()?, selection, ..Options::read(flags)? };
-    options.pull |= pull;
     options.prune |= prune;
     if options.volumes && !options.prune {
         return Err(usage("--volumes destroys the data of what --prune removes; give both, or neither"));
@@ -75,7 +74,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
     let is_dry_run = flags.typed::<ApplyFlags>().dry_run.get()?;
     let is_confirmed = own.yes.get()?;
     let seizes = own.force_unlock.get()?;
-    let timeout = own.timeout.get()?;
+    let timeout = own.timeout.get()?.or(timeout);
     forbid_core_files();
     let source = files::read(project, &options.selection.named)?;
     let name = &source.name();

@@ -44,7 +44,9 @@ pub fn describe(command: Command) -> Command {
 
 /// What `tepui compose down` adds to the flags.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Request {
+pub struct Request<'a> {
+    /// Only these services; empty for all.
+    pub services: &'a [String],
     pub volumes: bool,
     pub yes: bool,
     /// Also remove what is no longer in the files.
@@ -56,7 +58,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     execute(&flags, crate::compose::options(matches)?, Request::default())
 }
 
-pub fn execute(flags: &Flags, project: compose::Options, mut request: Request) -> CommandResult {
+pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_>) -> CommandResult {
     let own: RunFlags = flags.typed();
     request.volumes |= own.volumes.get()?;
     request.yes |= own.yes.get()?;
@@ -92,7 +94,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request) -
 async fn plan(
     clients: &Clients,
     source: &Source,
-    request: Request,
+    request: Request<'_>,
 ) -> anyhow::Result<(Removal, StackChange)> {
     let destroys = request.volumes;
     let snapshot = &Snapshot::fetch(clients).await?;
@@ -122,17 +124,23 @@ async fn plan(
         defined.extend(json["id"].as_str().map(|id| Key::new(Kind::App, id)));
         defined.extend(json["name"].as_str().map(|name| Key::new(Kind::Job, name)));
     }
-    let (keys, others): (Vec<Key>, Vec<Key>) = snapshot
-        .owned_by(&stack.name)
-        .cloned()
-        .partition(|key| is_named || request.orphans || defined.contains(key));
-    for key in others.iter().filter(|key| !snapshot.objects[*key].is_stopped()) {
+    let is_whole = request.services.is_empty();
+    let is_selected = |key: &Key| match is_whole {
+        true => is_named || request.orphans || defined.contains(key),
+        false => {
+            request.services.iter().any(|name| compose::translate::ids(&stack.name, name).contains(&key.id))
+        }
+    };
+    let (keys, others): (Vec<Key>, Vec<Key>) = snapshot.owned_by(&stack.name).cloned().partition(is_selected);
+    for key in others.iter().filter(|key| is_whole && !snapshot.objects[*key].is_stopped()) {
         warn(format_args!(
             "{key} stays, because it isn't in the files; `tepui delete -p {}` removes all",
             stack.name
         ));
     }
-    for key in defined.iter().filter(|key| snapshot.objects.contains_key(*key) && !keys.contains(key)) {
+    for key in
+        defined.iter().filter(|key| is_whole && snapshot.objects.contains_key(*key) && !keys.contains(key))
+    {
         warn(format_args!("{key} stays, because it doesn't belong to the stack {}", stack.name));
     }
     let records = crate::volume::named::Records::fetch(&clients.master).await?;

@@ -61,7 +61,9 @@ pub(super) fn read(mut options: compose::Options, services: &[String]) -> Result
     // Like standard input, the pipe of `-f <(...)` can be read only once, and has no directory to name the stack.
     let is_pipe = |path: &PathBuf| path.metadata().is_ok_and(|file| file.file_type().is_fifo());
     let stdin = options.files.iter().position(|path| path == Path::new(STDIN));
-    if let Some(index) = stdin.or_else(|| options.files.iter().position(is_pipe)) {
+    if options.stdin.is_none()
+        && let Some(index) = stdin.or_else(|| options.files.iter().position(is_pipe))
+    {
         let path = std::mem::replace(&mut options.files[index], STDIN.into());
         options.stdin = Some(compose::read(&path).map_err(failed)?);
     }

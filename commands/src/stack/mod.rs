@@ -18,6 +18,7 @@ mod legacy;
 mod mount_diff;
 pub mod native;
 mod networks;
+pub(crate) mod one_off;
 mod origin;
 mod placement;
 mod plan;
@@ -35,7 +36,7 @@ mod snapshot;
 mod subnet;
 mod succession;
 mod teardown;
-mod watch;
+pub(crate) mod watch;
 
 use std::future::Future;
 use std::time::Duration;
@@ -94,18 +95,18 @@ model::flags! {
     }
 }
 
-struct Clients {
-    marathon: Marathon,
-    chronos: Chronos,
-    master: Master,
+pub(crate) struct Clients {
+    pub marathon: Marathon,
+    pub chronos: Chronos,
+    pub master: Master,
     /// Whether this is a cluster of `tepui server`, which always has Chronos and DNS.
     is_joined: bool,
     /// Whether nothing says that the cluster has a Chronos.
-    is_chronos_optional: bool,
+    pub is_chronos_optional: bool,
 }
 
 impl Clients {
-    async fn connect(flags: &Flags) -> Result<Clients, CommandError> {
+    pub async fn connect(flags: &Flags) -> Result<Clients, CommandError> {
         let connection = Connection::new(flags);
         let marathon = connection.marathon()?;
         let chronos = connection.chronos()?;

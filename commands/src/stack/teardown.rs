@@ -8,6 +8,7 @@ use anyhow::{Context as _, ensure};
 use api::PathId;
 use api::definition::{AppDefinition, PodDefinition, Scalars};
 use api::labels::INSTANCES_LABEL;
+use client::stack_apps::STOPPED_LABEL;
 use client::{Accepted, Marathon, app_path, escape, pod_path};
 use command_line::print::{self, visible};
 use compose::stack::Kind;
@@ -17,7 +18,6 @@ use tokio::time::Instant;
 
 use super::removal::{Removal, Stop};
 use super::snapshot::Key;
-use super::snapshot::STOPPED_LABEL;
 use super::watch::{self, Feed};
 use super::{Clients, MAX_PARALLEL};
 use crate::volume;

@@ -95,7 +95,7 @@ impl<'a> Feed<'a> {
 }
 
 /// Waits until the instances of deleted or suspended apps have terminated.
-pub(super) async fn stopped(marathon: &Marathon, stack: &str, mut open: Vec<&str>) -> anyhow::Result<()> {
+pub(crate) async fn stopped(marathon: &Marathon, stack: &str, mut open: Vec<&str>) -> anyhow::Result<()> {
     let mut feed = Feed::new(marathon, stack);
     let mut notes = Notes::default();
     let began = Instant::now();
@@ -111,7 +111,7 @@ pub(super) async fn stopped(marathon: &Marathon, stack: &str, mut open: Vec<&str
 
 /// An app or pod that is awaited.
 #[derive(Default)]
-pub(super) struct Target {
+pub(crate) struct Target {
     /// The version of the change that this command has made to it.
     sent: Option<String>,
     /// It may start before a dependency accepts connections, and exit until then.
@@ -274,7 +274,7 @@ async fn describe_failure(marathon: &Marathon, app: &App, why: &str) -> String {
 }
 
 /// Waits until all targets have reached a state at the same time, and returns the stack's apps.
-pub(super) async fn apps(
+pub(crate) async fn apps(
     marathon: &Marathon,
     stack: &str,
     mut targets: BTreeMap<String, Target>,

@@ -37,7 +37,11 @@ pub(super) fn table(tasks: &[&Task], agents: &[Agent], now: f64, is_wide: bool) 
 fn age(task: &Task, now: f64) -> String {
     let times = task.statuses.iter().filter_map(|status| status.timestamp);
     let Some(begin) = times.min_by(f64::total_cmp) else { return "-".to_owned() };
-    let seconds = (now - begin).max(0.0);
+    rounded_duration((now - begin).max(0.0))
+}
+
+/// Seconds in a single unit.
+pub(crate) fn rounded_duration(seconds: f64) -> String {
     let (size, unit) = match seconds {
         s if s < 120.0 => (1.0, 's'),
         s if s < 7200.0 => (60.0, 'm'),

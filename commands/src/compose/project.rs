@@ -1,0 +1,152 @@
+//! Maps the names of a project's services to the apps, jobs and tasks of its stack.
+
+use std::collections::BTreeMap;
+
+use anyhow::anyhow;
+use api::{InstanceId, PathId};
+use clap::ArgMatches;
+use client::{Task, has_label};
+use command_line::flags::all_values;
+use command_line::invocation::{CommandError, failed};
+use command_line::print::visible;
+use compose::Options;
+use compose::stack::LABEL;
+use compose::translate::{ids, stack_name};
+use security::access::PATH_LABEL;
+
+use super::invalid;
+use crate::task::names::JOB_PREFIX;
+
+/// A stack, and the services of it that a command is about.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Scope {
+    pub stack: String,
+    /// Empty for all.
+    pub selected: Vec<String>,
+    /// The names of the known services, by their ids as apps and as jobs.
+    names: BTreeMap<String, String>,
+}
+
+impl Scope {
+    /// All services of a stack whose files are unknown.
+    pub fn of_stack(name: &str) -> Scope {
+        Scope { stack: stack_name(name), ..Scope::default() }
+    }
+
+    fn add<'a>(&mut self, services: impl IntoIterator<Item = &'a String>) {
+        for name in services {
+            self.names.extend(ids(&self.stack, name).map(|id| (id, name.clone())));
+        }
+    }
+
+    pub(super) fn of_project(
+        project: &compose::Project,
+        selected: Vec<String>,
+    ) -> Result<Scope, CommandError> {
+        let known = || project.services.keys().chain(&project.disabled);
+        if let Some(unknown) = selected.iter().find(|name| !known().any(|known| known == *name)) {
+            let known = known().map(String::as_str).collect::<Vec<_>>().join(", ");
+            return Err(failed(anyhow!(visible(&format!(
+                "no service '{unknown}'; the project has: {known}"
+            )))));
+        }
+        let mut scope = Scope { selected, ..Scope::of_stack(&project.name) };
+        scope.add(known());
+        Ok(scope)
+    }
+
+    /// Reads the argument `service`.
+    pub(super) fn read(matches: &ArgMatches, options: &Options) -> Result<Scope, CommandError> {
+        Scope::select(all_values(matches, "service"), options)
+    }
+
+    /// Compose: with `-p` and without `-f`, no file is read.
+    pub(super) fn select(selected: Vec<String>, options: &Options) -> Result<Scope, CommandError> {
+        let Some(name) = options.name.as_ref().filter(|_| options.files.is_empty()) else {
+            return Scope::of_project(&compose::load(options).map_err(invalid).map_err(failed)?, selected);
+        };
+        let mut scope = Scope::of_stack(name.trim());
+        scope.add(&selected);
+        Ok(Scope { selected, ..scope })
+    }
+
+    /// The name of the service with this app id or job name.
+    pub(super) fn name_of(&self, id: &str) -> String {
+        let prefixes = [format!("/{}/", self.stack), format!("{}-", self.stack.replace('/', "-"))];
+        let derived = prefixes.iter().find_map(|prefix| id.strip_prefix(prefix)).unwrap_or(id);
+        self.names.get(id).map_or(derived, String::as_str).to_owned()
+    }
+
+    pub(super) fn has(&self, service: &str) -> bool {
+        self.selected.is_empty() || self.selected.iter().any(|name| name == service)
+    }
+
+    /// The tasks of each selected service, in the given order.
+    pub fn tasks<'a>(&self, all: &'a [Task]) -> BTreeMap<String, Vec<&'a Task>> {
+        let mut services = BTreeMap::<String, Vec<&Task>>::new();
+        for task in all {
+            if let Some(name) = self.service_of(task).filter(|name| self.has(name)) {
+                services.entry(name).or_default().push(task);
+            }
+        }
+        services
+    }
+
+    fn service_of(&self, task: &Task) -> Option<String> {
+        let is_labeled = has_label(&task.labels, (LABEL, &self.stack));
+        if let Some(job) = task.name.strip_prefix(JOB_PREFIX) {
+            // Earlier versions don't label the tasks of jobs.
+            let is_in_group = has_label(&task.labels, (PATH_LABEL, &format!("/{}/{job}", self.stack)));
+            return (is_labeled || is_in_group).then(|| self.name_of(job));
+        }
+        InstanceId::of_task(&task.id).filter(|_| is_labeled).map(|id| self.name_of(id.app.as_str()))
+    }
+}
+
+/// The tasks that have not terminated, in the order in which replicas are numbered.
+pub(super) fn replicas<'a>(tasks: &[&'a Task]) -> Vec<&'a Task> {
+    let mut active: Vec<&Task> = tasks.iter().copied().filter(|task| !task.is_terminal()).collect();
+    active.sort_by(|a, b| a.id.cmp(&b.id));
+    active
+}
+
+/// The app id and the job name of a service of the project in the current directory, if there is one of this name.
+pub(crate) fn local_service(name: &str) -> Option<(PathId, String)> {
+    let options = Options { stdin: Some(Vec::new()), ..super::default_options().ok()? };
+    let project = (!name.contains('/')).then(|| compose::load(&options))?.ok()?;
+    let scope = Scope::of_project(&project, vec![name.to_owned()]).ok()?;
+    let [app, job] = ids(&scope.stack, name);
+    Some((PathId::new(&app), job))
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn tasks_are_grouped_by_service_and_other_stacks_are_left_out() {
+        let instance = |app: &str, stack: &str| {
+            let id = format!("{app}.2c2ab1f6-5d4e-4f6b-9a3c-0d9f1e6b7a58");
+            json!({"id": id, "labels": [{"key": LABEL, "value": stack}]})
+        };
+        let run = |group: &str, job: &str| {
+            let labels = json!([{"key": PATH_LABEL, "value": format!("{group}/{job}")}]);
+            json!({"name": format!("{JOB_PREFIX}{job}"), "labels": labels})
+        };
+        let tasks: Vec<Task> = view(&json!([
+            instance("shop_my-db", "shop"),
+            instance("shop_orphan", "shop"),
+            instance("shop_blog_web", "shop/blog"),
+            run("/shop", "shop-migrate"),
+            run("/shop-two", "shop-two-seed"),
+        ]));
+        let mut scope = Scope::of_stack("shop");
+        scope.add(&["My_DB".to_owned()]);
+        assert_eq!(Vec::from_iter(scope.tasks(&tasks).into_keys()), ["My_DB", "migrate", "orphan"]);
+        scope.selected = vec!["migrate".to_owned()];
+        assert_eq!(Vec::from_iter(scope.tasks(&tasks).into_keys()), ["migrate"]);
+    }
+}
