@@ -34,7 +34,7 @@ pub(super) struct Rules {
     pub local: Ports,
     pub hosts: BTreeSet<Ipv4Addr>,
     pub ranges: Vec<Subnet>,
-    /// The input chains of other firewalls.
+    /// The input chains of other firewalls, and the port rules of their forward chains.
     pub firewalls: Vec<Vec<Decision>>,
 }
 

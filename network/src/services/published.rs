@@ -26,7 +26,7 @@ use crate::firewall::{self, NeededPorts, Obstacle};
 use crate::kernel::netlink::{Netlink, filter_socket, route_socket};
 use crate::manager::Networks;
 use crate::plugin::hold;
-use crate::ports::{Protocol, Service};
+use crate::ports::{PortMapping, Protocol, Service};
 use crate::vip::host_ports::HostPorts;
 
 pub(super) struct Publisher {
@@ -52,6 +52,15 @@ fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
         }
     }
     all
+}
+
+/// The container ports to which a published port leads.
+fn targets(port: Service, wanted: &Wanted<'_>) -> Vec<PortMapping> {
+    let all = wanted.get(&port).into_iter().flatten().flat_map(|(instance, _)| &instance.ports);
+    all.filter(|one| one.port == u32::from(port.port) && one.udp == (port.protocol == Protocol::Udp))
+        .map(|one| u16::try_from(one.container_port).unwrap_or(port.port))
+        .map(|container_port| PortMapping { protocol: port.protocol, host_port: port.port, container_port })
+        .collect()
 }
 
 impl Backends<SocketAddrV4> {
@@ -106,7 +115,7 @@ impl Publisher {
             }
         }
         // Ports are filtered before they are redirected, also after a flush of the ruleset.
-        networks.ports.set_published(self.held.keys().map(|port| (port.protocol, port.port)).collect());
+        networks.ports.set_published(self.held.keys().flat_map(|port| targets(*port, &wanted)).collect());
         networks.filter_ports()?;
         let elsewhere = |to: SocketAddrV4| (!host.is_here(*to.ip())).then_some(to);
         let remote = routes.iter().map(|(port, backends)| (*port, backends.filter_map(elsewhere)));

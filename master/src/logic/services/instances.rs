@@ -87,17 +87,17 @@ fn is_udp(port: &v1::Port) -> bool {
 }
 
 fn ports(state: &State, framework: &Framework, task: &Task) -> Vec<link::ServicePort> {
-    let published = Publication::of_task(task.info.discovery.as_deref()).filter(|(published, port)| {
+    let ports = Publication::of_task(task.info.discovery.as_deref()).filter_map(|(published, port)| {
         // Any other port of the host is another server's.
-        mappings_of(state, task)
-            .any(|mapping| mapping.host_port == port.number && mapping.is_udp == is_udp(port))
-            && state.claims.table.admits(framework, task, &Claim::port(published.port))
-    });
-    let ports = published.map(|(published, port)| link::ServicePort {
-        port: published.port.into(),
-        udp: is_udp(port),
-        host_port: port.number,
-        address: published.address.map(Ipv4Addr::to_bits),
+        let mapping = mappings_of(state, task)
+            .find(|mapping| mapping.host_port == port.number && mapping.is_udp == is_udp(port))?;
+        state.claims.table.admits(framework, task, &Claim::port(published.port)).then(|| link::ServicePort {
+            port: published.port.into(),
+            udp: is_udp(port),
+            host_port: port.number,
+            address: published.address.map(Ipv4Addr::to_bits),
+            container_port: mapping.container_port,
+        })
     });
     ports.collect()
 }
