@@ -177,6 +177,7 @@ impl Http {
             Ok(Err(error)) => Err(RegistryError::Unreachable {
                 registry: peer.registry.clone(),
                 what: request.what.clone(),
+                proxy: error.url().filter(|_| !peer.loopback).and_then(super::clients::proxy_for),
                 source: Arc::new(error.without_url()),
             }),
             Err(_) => Err(self.stalled(peer, &request.what, 0, 0)),

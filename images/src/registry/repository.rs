@@ -259,7 +259,12 @@ impl Repository {
                 }
                 None => {
                     let source = Arc::new(error.without_url());
-                    return RegistryError::Unreachable { registry, what: what.to_owned(), source };
+                    return RegistryError::Unreachable {
+                        registry,
+                        what: what.to_owned(),
+                        proxy: None,
+                        source,
+                    };
                 }
             },
             other => return self.failed(what, other),

@@ -222,7 +222,7 @@ impl View {
             );
         }
         if unfit.len() < offers.len() {
-            return explained.with_remedy("An agent fits, so this should take only moments.");
+            return explained.with_remedy("An agent's last offer fits. If nothing starts, `tepui agents list` shows whether that agent still takes tasks.");
         }
         let rows: Vec<ExplanationRow> = if unfit.len() > MAX_AGENTS {
             let mut alike: BTreeMap<&str, usize> = BTreeMap::new();
