@@ -1,7 +1,7 @@
 //! `/stacks`: lists the records of stacks, and changes one under its lease.
 
 use http::{Method, Response};
-use model::stacks::{StackList, StackRecord, StackRequest};
+use model::stacks::{StackChange, StackList, StackRecord, StackRequest};
 use security::Caller;
 use security::access::{Action, Object, Path};
 use serde_json::json;
@@ -25,7 +25,11 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let example = r#"{"name": "shop", "lease": "ID", "change": "acquire"}"#;
     let change: StackRequest = api.read_json(request, example).await?;
     serving::audit::set_target([format!("/{}", change.name)]);
-    operator::operate(api, OperatorAction::Stack(change.into()), caller).await
+    let is_routine =
+        matches!(change.change, StackChange::Acquire | StackChange::Renew | StackChange::Release);
+    let response = operator::operate(api, OperatorAction::Stack(change.into()), caller).await?;
+    serving::audit::set_is_change(!(is_routine && response.status().is_success()));
+    Ok(response)
 }
 
 fn list(view: &ClientView<'_>, name: &str) -> Response<Body> {

@@ -208,6 +208,7 @@ impl State {
                 agent: None,
                 state: TaskState::Gone,
                 is_agent_gone: true,
+                is_interrupted: false,
                 facts: None,
                 healthy: None,
                 message: "Its host has registered as another agent".to_owned(),

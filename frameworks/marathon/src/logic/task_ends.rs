@@ -33,6 +33,7 @@ impl State {
         let is_over = instance.tasks.iter().all(|task| task.has_ended());
         // Stored before the instance is removed, or the next leader might launch it again.
         let is_final = (is_over || status.state != TaskState::Finished)
+            && !status.is_interrupted
             && self.record_exit(now, id, &instance, status.state, out);
         if is_over {
             self.instances.remove(id);

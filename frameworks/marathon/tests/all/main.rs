@@ -27,6 +27,7 @@ mod pulls;
 mod queue;
 mod resident;
 mod resident_data;
+mod restart_policies;
 mod restarts;
 mod roles;
 mod rollbacks;

@@ -67,7 +67,8 @@ fn plain_service_becomes_an_app_without_limits_on_the_stack_network() {
     assert_eq!(app["container"]["portMappings"], json!([]));
     assert_eq!(
         app["labels"],
-        json!({"tepui.stack": "shop", "tepui.aliases": "my_web", "TEPUI_PORT_VARIABLES": "false"})
+        json!({"tepui.stack": "shop", "tepui.aliases": "my_web", "TEPUI_PORT_VARIABLES": "false",
+            "tepui.stack.format": "2", "TEPUI_RESTART": "on-failure", "TEPUI_UPDATE_PARALLELISM": "1"})
     );
     assert_eq!(
         parameters(app),
@@ -100,7 +101,7 @@ fn jobs_split_the_stack_into_phases() {
         "services:
           db: {image: db, restart: 'no', healthcheck: {test: [CMD, ready]}}
           migrate: {image: app, depends_on: {db: {condition: service_healthy}}}
-          seed: {image: app, restart: 'no', depends_on: {migrate: {condition: service_completed_successfully}}}
+          seed: {image: app, deploy: {mode: replicated-job}, depends_on: {migrate: {condition: service_completed_successfully}}}
           web: {image: app, depends_on: [seed], links: ['db:postgres']}",
     );
     let order: Vec<_> = stack.objects.iter().map(|one| (one.id.as_str(), one.phase, one.one_shot)).collect();
@@ -146,19 +147,27 @@ fn resource_requests_never_exceed_limits() {
 }
 
 #[test]
-fn updates_are_stop_first_when_two_instances_would_conflict() {
-    for (keys, minimum, surplus) in [
-        ("init: true", 0.0, 0.0),
-        ("deploy: {update_config: {order: start-first}}", 1.0, 1.0),
-        ("scale: 3", 1.0, 0.333_334),
-        ("scale: 3, ports: ['80:80']", 1.0, 0.333_334),
-        ("volumes: ['data:/data'], deploy: {replicas: 4, update_config: {parallelism: 2}}", 0.5, 0.0),
+fn restart_policies_and_updates_become_labels() {
+    for (keys, label, value) in [
+        ("restart: 'no'", "RESTART", "no"),
+        ("restart: unless-stopped", "RESTART", "always"),
+        ("restart: 'on-failure:3'", "RESTART", "on-failure:3"),
+        ("deploy: {restart_policy: {max_attempts: 2}}", "RESTART", "always:2"),
+        ("deploy: {update_config: {order: start-first}}", "UPDATE_ORDER", "start-first"),
+        ("volumes: ['data:/data'], scale: 4", "UPDATE_ORDER", "stop-first"),
+        ("deploy: {update_config: {parallelism: 2}}", "UPDATE_PARALLELISM", "2"),
+        ("deploy: {update_config: {failure_action: rollback}}", "DEPLOYMENT_FAILURES", "0"),
+        ("deploy: {update_config: {monitor: 1m}}", "READY_DELAY", "60"),
     ] {
-        let strategy = &app(keys)["upgradeStrategy"];
-        let shares =
-            ["minimumHealthCapacity", "maximumOverCapacity"].map(|key| strategy[key].as_f64().unwrap());
-        assert_eq!(shares, [minimum, surplus], "{keys}");
+        assert_eq!(app(keys)["labels"][format!("TEPUI_{label}")], value, "{keys}");
     }
+    let mut scaled = app("scale: 1");
+    scaled["instances"] = json!(3);
+    assert_eq!(scaled, app("scale: 3"), "scaling restarts nothing");
+    let options =
+        Options { deployed: [("web".to_owned(), json!({"id": "/shop/web"}))].into(), ..Options::default() };
+    let edited = Shop::with(&[]).translate(&web("tty: true"), &options).unwrap();
+    assert!(edited.objects[0].definition["labels"]["TEPUI_RESTART"].is_null(), "it keeps restarting");
 }
 
 #[test]
@@ -206,7 +215,7 @@ fn services_that_share_data_are_pinned_together() {
     let mut stack = stack(
         "services:
           a: {image: x, volumes: ['one:/1'], deploy: {placement: {constraints: ['node.hostname != h.1']}}}
-          b: {image: x, volumes: ['one:/1', './certs:/certs'], restart: 'no'}
+          b: {image: x, volumes: ['one:/1', './certs:/certs'], deploy: {mode: replicated-job}}
           c: {image: x, volumes: ['./certs:/certs:ro', '/srv:/srv']}
           d: {image: x, volumes: ['/srv/www:/www:ro']}
           e: {image: x, volumes: ['two:/2']}
@@ -271,7 +280,7 @@ fn project_files_become_secret_entries() {
     let shop = Shop::with(&[("conf/run.sh", "date"), ("conf/cache/big", "hidden"), ("other/run.sh", "id")]);
     fs::set_permissions(shop.0.path().join("conf/run.sh"), fs::Permissions::from_mode(0o700)).unwrap();
     let yaml = "services:
-          job: {image: x, restart: 'no', volumes: ['./conf/run.sh:/run.sh'], secrets: [key]}
+          job: {image: x, deploy: {mode: replicated-job}, volumes: ['./conf/run.sh:/run.sh'], secrets: [key]}
           web: {image: x, volumes: ['./conf:/conf:ro', /conf/cache, './other/run.sh:/run.sh']}\n\
         secrets: {key: {external: true}}";
     let mut stack = shop.translate(yaml, &Options::default()).unwrap();
@@ -301,7 +310,6 @@ fn settings_without_effect_get_one_warning_with_their_line() {
     for (keys, words) in [
         ("build: .", "build has no effect"),
         ("logging: {driver: syslog}", "logging has no effect"),
-        ("restart: on-failure", "exit code 0"),
         ("security_opt: ['apparmor=web']", "'apparmor=web' has no effect"),
         ("environment: {A: '{{.Task.Slot}}'}", "templates"),
         ("networks: {default: {ipv4_address: 10.0.0.1}}", "ipv4_address has no effect"),
@@ -333,6 +341,7 @@ fn settings_that_cannot_work_get_one_error_with_their_line() {
         ("volumes: ['data:/data'], deploy: {mode: global}", "mode: global"),
         ("volumes_from: ['container:db']", "same named volumes"),
         ("network_mode: 'container:vpn'", "pod"),
+        ("restart: sometimes", "not a restart policy"),
         ("runtime: runsc", "remove the key"),
         ("mem_limit: 64m, mem_reservation: 1g", "above its limit"),
     ] {
@@ -351,7 +360,7 @@ fn settings_that_cannot_work_get_one_error_with_their_line() {
 
 #[test]
 fn stack_can_be_nested_in_a_group() {
-    let yaml = b"services: {web: {image: app, volumes: [data:/d]}, init: {image: app, restart: 'no'}}\nvolumes: {data: }";
+    let yaml = b"services: {web: {image: app, volumes: [data:/d]}, init: {image: app, deploy: {mode: replicated-job}}}\nvolumes: {data: }";
     let load = crate::Options {
         directory: "/".into(),
         files: vec!["-".into()],

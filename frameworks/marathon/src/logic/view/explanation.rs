@@ -64,6 +64,14 @@ impl View {
             Explanation::new(format!("waits until the apps that it depends on run: {others}"))
         } else if counts.tasks_staged > 0 {
             self.starting(id, counts.tasks_staged)
+        } else if app.record.exits.finished() > 0 {
+            let finished = app.record.exits.finished();
+            Explanation::new(format!(
+                "{finished} of its instances have exited, and its restart policy doesn't restart them"
+            ))
+            .with_remedy(format!(
+                "`tepui app logs {id}` shows their output, and `tepui app restart {id}` starts them again."
+            ))
         } else if let Some(explained) = restored() {
             explained
         } else {

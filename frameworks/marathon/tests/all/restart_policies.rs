@@ -1,0 +1,69 @@
+//! Tests restart policies, and the updates of Compose services.
+
+use std::time::Duration;
+
+use marathon::logic::{Event, PathId, Request, Status};
+use model::TaskState::{self, Failed, Finished, Gone, Killed};
+use serde_json::json;
+
+use crate::scheduler::{Scheduler, kills};
+
+fn running(policy: &str, instances: u32) -> Scheduler {
+    let mut scheduler = Scheduler::new();
+    let labels = json!({"TEPUI_RESTART": policy, "TEPUI_UPDATE_PARALLELISM": "1", "TEPUI_DRAIN_DELAY": "0"});
+    scheduler.put("/web", json!({"cmd": "run 1", "instances": instances, "labels": labels}));
+    scheduler.finish_deployment();
+    scheduler
+}
+
+/// The number of runs, up to 5, if each ends in this state and is followed by a failover.
+fn runs(policy: &str, state: TaskState) -> usize {
+    let mut scheduler = running(policy, 1);
+    for run in 1..5 {
+        scheduler.report(&scheduler.instances("/web")[0], state);
+        scheduler = scheduler.fail_over(Duration::from_secs(10));
+        if scheduler.run_all().is_empty() {
+            return run;
+        }
+    }
+    5
+}
+
+#[test]
+fn policies_limit_restarts_across_failovers() {
+    for (policy, expected) in [
+        ("always", [5, 5, 5, 5]),
+        ("no", [1, 1, 5, 5]),
+        ("on-failure", [1, 5, 5, 5]),
+        ("on-failure:2", [1, 3, 5, 5]),
+    ] {
+        assert_eq!([Finished, Failed, Killed, Gone].map(|state| runs(policy, state)), expected, "{policy}");
+    }
+}
+
+#[test]
+fn a_reboot_is_not_an_exit_and_a_failed_app_is_a_problem_until_it_is_started() {
+    let mut scheduler = running("no", 1);
+    let status = scheduler.status(&scheduler.instances("/web")[0], Failed);
+    scheduler.step(Event::Status(Status { is_interrupted: true, ..status }));
+    scheduler.wait(5);
+    let second = scheduler.run_all().remove(0).id;
+    scheduler.report(&second, Failed);
+    assert_eq!(scheduler.view().problems(scheduler.now)[0].kind, "app_exited");
+    scheduler.request(Request::ResetDelay(PathId::new("/web"))).0.unwrap();
+    assert_eq!(scheduler.run_all().len(), 1);
+}
+
+#[test]
+fn an_update_that_exits_stops_none_of_several_instances() {
+    let mut scheduler = running("no", 3);
+    let mut effects = scheduler.put("/web", json!({"cmd": "run 2"}));
+    for state in [Failed, Finished, Failed, Finished] {
+        let launches = scheduler.offer(&["cpus:64;mem:64000;ports:[31000-32000]"]);
+        assert_eq!(launches.len(), 1);
+        effects.extend(scheduler.report(&launches[0].id, state));
+        effects.extend(scheduler.wait(10));
+    }
+    assert!(kills(&effects).is_empty());
+    assert_eq!(kills(&running("no", 1).put("/web", json!({"cmd": "run 2"}))).len(), 1);
+}
