@@ -15,6 +15,8 @@ mod order;
 mod parameters;
 mod placement;
 mod ports;
+#[cfg(test)]
+mod released;
 mod resources;
 mod service;
 #[cfg(test)]
