@@ -12,6 +12,7 @@ services:
       PROBES: |
         first process=test $$$$ = 1 && echo command || echo init
         resolver=grep nameserver /etc/resolv.conf
+        shm=stat -f -c %b /dev/shm
         own name=ip -o address | grep -c " $$(hostname -i)/"
         capabilities=grep -E '^Cap(Eff|Bnd)' /proc/self/status
         restrictions=grep -E '^(NoNewPrivs|Seccomp):' /proc/self/status
@@ -73,6 +74,7 @@ services:
     environment:
       PROBES: |
         tmpfs=stat -f -c '%T %b' /scratch; stat -c %a /scratch
+        shm=stat -f -c %b /dev/shm
         ulimits=ulimit -Sn; ulimit -Hn; ulimit -Hc
         sysctl=cat /proc/sys/net/core/somaxconn
         restrictions=grep -E '^(CapEff|CapBnd|NoNewPrivs|Seccomp|Cpus_allowed_list):' /proc/self/status

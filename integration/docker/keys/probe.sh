@@ -23,7 +23,6 @@ see directory pwd
 see umask umask
 see environment 'env | grep -E "^(APP_.*|HOME|PATH|TERM|HOST|PORT)=" | sort'
 see writable 'writable / /state /scratch /dev/shm'
-see shm 'df -k /dev/shm | tail -n 1 | tr -s " " | cut -d " " -f 2'
 see devices 'ls /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/ptmx /dev/stdout /dev/extra'
 echo "$PROBES" | while IFS='=' read -r name script; do
     [ -z "$name" ] || see "$name" "$script"

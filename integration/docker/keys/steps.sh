@@ -50,7 +50,7 @@ see 'published port from a container' inside client "timeout 3 wget -qO- $HOST:3
 see 'own service name' inside named_service 'timeout 3 wget -qO- named_service'
 
 see 'exec defaults' inside process 'id -u; pwd; env | grep APP_BOTH; exit 7'
-see 'exec flags' compose exec -T -u web -w /tmp -e APP_A=1 plain sh -c 'id -u; pwd; env | grep APP_; cat' <<<input
+see 'exec flags' compose exec -T -u web -w /tmp -e APP_A=1 plain sh -c 'id -u; pwd; env | grep ^APP_; cat' <<<input
 see 'run with mounts' compose run --rm -T --entrypoint 'sh -c' -e APP_A=1 mounting \
     'cat /data/file /run/secrets/password -; env | grep APP_A; wget -qO- nickname; exit 3' <<<input
 see 'run in a profile' compose run --rm -T --entrypoint id -u web optional -u
