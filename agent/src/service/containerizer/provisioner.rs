@@ -10,6 +10,7 @@ use images::{
     DockerConfig, Fence, Image, ImageConfig, ImageName, ImageStore, PrunePolicy, PullError, PullOptions,
 };
 use model::image_pull::Resolution;
+use model::problems::{Problem, Subject};
 use model::{ContainerId, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
 use security::access::Rule;
@@ -300,9 +301,12 @@ impl Provisioner {
             keep: self.inventory.leased_for_teams(),
             ..PrunePolicy::default()
         };
-        if let Err(why) = self.prune_with(&[], policy).await {
-            tracing::warn!("can't remove unused images: {why}");
-        }
+        let problem = self.prune_with(&[], policy).await.err().map(|why| {
+            let cause = format!("can't remove unused images: {why}");
+            let remedy = "repair the image store before its disk fills up; the agent keeps trying";
+            Problem::warning("image_gc_failed", Subject::this_host(), cause, remedy)
+        });
+        serving::problems::set("garbage collection of images", problem);
     }
 }
 

@@ -123,7 +123,7 @@ fn find(config: &Config, paths: &Paths, volume: &Resource) -> Result<PersistentV
     let directory = VolumeDir::of(paths, volume).and_then(|directory| directory.find()).map_err(|error| {
         let id = volume.volume_id().unwrap_or_default();
         let why = error.chain();
-        failed(format!("The persistent volume '{id}' is missing: {why}. Restore it, or destroy the volume"))
+        failed(format!("The persistent volume '{id}' is missing: {why}. Check that its disk is mounted"))
     })?;
     let mount = volume.kind.disk.as_ref().and_then(|disk| disk.volume.as_ref());
     Ok(PersistentVolume {
