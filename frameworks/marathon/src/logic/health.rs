@@ -94,6 +94,9 @@ impl State {
     ) {
         let Some(instance) = self.instances.get_mut(id) else { return };
         let Some(definition) = instance.spec.health_checks.get(check).cloned() else { return };
+        if result.is_err() && instance.is_unproven(check) && !instance.is_checked_by_agent(check) {
+            return;
+        }
         let (before, was_alive) = (instance.health(), instance.is_alive());
         instance.take_result(now, check, result);
         let failed = instance.checks.get(check).is_some_and(|check| check.failures > 0);
@@ -179,12 +182,18 @@ impl InstanceState {
         self.spec.has_port_of(check) && !container.is_some_and(|name| self.record.finished.contains(name))
     }
 
+    /// Whether a check may be one that an adopted instance was not launched with.
+    fn is_unproven(&self, index: usize) -> bool {
+        let is_recorded = self.record.healthy.is_some() && self.spec.health_checks.len() == 1;
+        self.record.adopted && !is_recorded && !self.checks.get(index).is_some_and(CheckState::has_result)
+    }
+
     /// The worst health of all checks.
     pub fn health(&self) -> Health {
         let made =
             self.spec.health_checks.iter().enumerate().filter(|(_, check)| self.is_check_active(check));
         let known = |i| self.checks.get(i).map_or(Health::Unknown, |check: &CheckState| check.health);
-        made.map(|(i, _)| known(i)).min().unwrap_or(Health::Healthy)
+        made.filter(|(i, _)| !self.is_unproven(*i)).map(|(i, _)| known(i)).min().unwrap_or(Health::Healthy)
     }
 
     /// Whether all last checks passed. None without checks, or before their first results.

@@ -220,7 +220,11 @@ impl State {
                 self.volumes.last_hosts.insert(id.clone(), record);
             }
         }
+        let has_takeover = update.paths.values().flatten().any(|copy| !copy.taken_over_by.is_empty());
         self.volumes.known.apply(update);
+        if has_takeover {
+            self.hold_displaced_apps(out);
+        }
         // An offer that was declined may fit now.
         if self.pending.iter().any(|(id, launch)| !self.volume_paths(id, &launch.goal.spec).is_empty()) {
             self.offer_demand.requests.increase();
