@@ -132,8 +132,8 @@ fn report_closing(before: &AccessRecord, after: &AccessRecord) {
         print::note(visible(&format!("granted: {grant}")));
     }
     print::note(
-        "closed the cluster: everyone is no longer admin. Servers that connect later need a grant, such as: tepui access \
-         grant marathon edit",
+        "RBAC is now on: users have only the roles that you grant. Servers that connect later also need one, such as: \
+         tepui access grant marathon edit",
     );
 }
 

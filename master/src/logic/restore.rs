@@ -29,9 +29,7 @@ impl RegistryState {
         self.volumes.unlisted = None;
         self.volumes.records.values_mut().for_each(|record| record.taken_over_by.clear());
         let seconds = now.micros().unsigned_abs() / 1_000_000;
-        let grants = Arc::make_mut(&mut self.grants);
-        grants.restored_at = Some(seconds);
-        grants.tokens.mark_restored(seconds);
+        Arc::make_mut(&mut self.grants).mark_restored(seconds);
     }
 }
 

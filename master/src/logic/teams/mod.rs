@@ -127,7 +127,7 @@ fn tasks_at<'a>(state: &'a State, path: &'a Path) -> impl Iterator<Item = String
 }
 
 /// The first few of some names, for a message.
-fn named(names: &[String]) -> String {
+pub(super) fn named(names: &[String]) -> String {
     const MAX_NAMED: usize = 10;
     let first = names[..names.len().min(MAX_NAMED)].join(", ");
     match names.len().saturating_sub(MAX_NAMED) {
