@@ -121,6 +121,9 @@ pub fn change(change: &FieldChange) -> String {
     let show = |value: &Value| match value {
         Value::Null => "(none)".to_owned(),
         value if is_hidden || has_credentials(value) => "(not shown)".to_owned(),
+        Value::String(text) if field.starts_with("digest of ") => {
+            text.chars().take("sha256:".len() + 12).collect()
+        }
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };

@@ -177,6 +177,10 @@ impl Images {
         for (service, at) in services.iter_mut().zip(locations).filter(|(one, _)| one.needs_registry()) {
             service.choice =
                 found[&service.image].clone().choose(&service.image, service.choice.image.take());
+            if found[&service.image].image.is_none() && (service.is_pulled || service.key.kind == Kind::App) {
+                let why = format!("no connected agent is new enough to look up the image {}", service.image);
+                service.choice.warning.get_or_insert(why);
+            }
             let Some(warning) = &service.choice.warning else { continue };
             if service.choice.is_refused && service.force && service.has_same_name {
                 findings.errors.push(at.problem(warning));

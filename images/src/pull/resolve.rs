@@ -17,6 +17,8 @@ use crate::source::{BlobSource, SourceError};
 use crate::store::StoreState;
 
 const TIMEOUT: Duration = Duration::from_secs(7);
+/// For the retries after a 5xx or 429.
+const RETRY_TIME: Duration = Duration::from_secs(3);
 /// For this time, a registry that hasn't responded at all gets only the short timeout.
 const SILENCE_MEMORY: Duration = Duration::from_secs(60);
 const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -60,6 +62,9 @@ pub(crate) async fn resolve(
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     let no_response = || RegistryError::Silent { registry: registry.clone() };
     let contact = tokio::time::timeout(if was_silent { SHORT_TIMEOUT } else { TIMEOUT }, source.head()).await;
+    let is_overloaded = matches!(&contact, Ok(Err(error)) if error.is_outage());
+    let deadline =
+        if is_overloaded { deadline.min(tokio::time::Instant::now() + RETRY_TIME) } else { deadline };
     let failure = match contact {
         Err(_) => {
             lock(&pull.store.silent_registries).entry(registry.clone()).or_insert_with(Instant::now);
@@ -77,7 +82,14 @@ pub(crate) async fn resolve(
     let may_use_store = error.is_outage() || !pull.options.force;
     let mut found = None;
     if let Some((outage, resolver)) = error.outage().zip(PeerSource::resolver(&pull.store)) {
-        let from_peers = async { describe(&pull, &resolver.look_up(&source, outage).await?).await.ok() };
+        let from_peers = async {
+            let peers = resolver.look_up(&source, outage).await?;
+            let pinned = RegistryRef { digest: peers.expected_digest().cloned(), ..reference.clone() };
+            match stored(&pull, ImageName::Registry(pinned)).await {
+                None => describe(&pull, &peers).await.ok(),
+                found => found,
+            }
+        };
         found = tokio::time::timeout(SHORT_TIMEOUT, Box::pin(from_peers)).await.ok().flatten();
     }
     if found.is_none() && may_use_store {

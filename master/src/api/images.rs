@@ -42,15 +42,14 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         .map_err(|denied| refusals::refusal(&api.guard, &denied, READWRITE))?;
     // Clients poll, so only the requests that start a pull are recorded.
     audit::set_is_change(false);
-    // An image that was pulled ahead by its tag is probably the pinned one.
-    let names = [key.image.as_str(), unpinned(&key.image)].map(ImageHash::of);
+    // Until an agent has the digest, one that has pulled the tag ahead probably has the same image.
+    let [exact, tag] = [key.image.as_str(), unpinned(&key.image)].map(ImageHash::of);
     let (resolve_only, prefer_stored) = (request.resolve_only, request.prefer_stored);
     let select = move |_: &_, view: &View| {
         let agents = select_agents(view, &request.agents)?;
-        let others = view
-            .agents
-            .iter()
-            .filter(|(id, row)| names.iter().any(|name| row.images.contains(*name)) && !agents.contains(*id));
+        let image = if view.agents.iter().any(|(_, row)| row.images.contains(exact)) { exact } else { tag };
+        let others =
+            view.agents.iter().filter(|(id, row)| row.images.contains(image) && !agents.contains(*id));
         let holders: Vec<String> = others.take(MAX_HOLDERS).map(|(id, _)| id.to_string()).collect();
         Some((Vec::from_iter(agents), holders))
     };

@@ -207,6 +207,9 @@ impl Provisioner {
         })?;
         // From now on the container keeps the image in the store.
         self.inventory.release(&image.name);
+        if let Ok(tag) = self.store.name(model::image_pull::unpinned(name)) {
+            self.inventory.release(&tag);
+        }
         Ok(if snapshot.lower.is_empty() {
             Rootfs::Directory(snapshot.upper)
         } else {

@@ -64,7 +64,17 @@ impl ApiRequest {
         };
         let late = |_| Resolution { image: None, message: "no response in time".to_owned(), is_outage: true };
         let resolution = timeout_at(deadline, ask).await.unwrap_or_else(late);
-        resolution.choose(&order.image.name, current)
+        let name = &order.image.name;
+        let is_unsupported = resolution.image.is_none() && resolution.message.is_empty();
+        let is_unknown = current.is_none();
+        let mut choice = resolution.choose(name, current);
+        // What runs may be anything.
+        choice.is_moved |= lookup.is_pull && order.image.force && is_unknown && choice.image.is_some();
+        if is_unsupported && order.image.force && (lookup.is_pull || !is_unknown) {
+            choice.warning =
+                Some(format!("{name} may be outdated: no connected agent is new enough to resolve tags"));
+        }
+        choice
     }
 
     /// Marathon: with `forcePullImage`, users deploy by pushing an image and killing a task. The kill goes ahead even

@@ -22,7 +22,7 @@ pub struct Lookup {
     /// Whether instances run that name, so that their agents know the current image.
     pub is_running: bool,
     /// Whether the user asked for the tag's current image.
-    is_pull: bool,
+    pub is_pull: bool,
     /// Whether the change replaces the instances in any case.
     replaces: bool,
 }
@@ -89,8 +89,7 @@ impl Lookup {
             return Err(Refusal::new(422, format!("{id}: {}", choice.warning.unwrap_or_default())).about(id));
         }
         let Some(target) = change.apps.get_mut(id).and_then(|app| app.target.as_mut()) else { return Ok(()) };
-        let is_first = self.is_pull && self.current.is_none() && !self.is_running && choice.image.is_some();
-        if self.replaces || choice.is_moved || is_first {
+        if self.replaces || choice.is_moved {
             // Without a digest, the agents' forced pulls fail in the same way, and the old instances stay.
             let image = choice.image.filter(|_| !choice.is_refused);
             target.spec.set_image(wanted.name.clone(), image.unwrap_or_default());

@@ -7,7 +7,7 @@ use model::image_pull::{PullRequest, ROUTE, Resolution};
 use scheduling::{LoopHandle, MasterClient, TermEnd};
 use sdk::http::HttpRequest;
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::logic::{CheckEvent, Event, PullOrder, State};
 
@@ -29,7 +29,7 @@ pub(crate) async fn resolve(master: &MasterClient, order: &PullOrder, prefer_sto
 pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> TermEnd {
     let mut views = event_loop.views();
     let mut tried: BTreeMap<_, Instant> = BTreeMap::new();
-    while views.changed().await.is_ok() {
+    while !matches!(timeout(RETRY_PAUSE, views.changed()).await, Ok(Err(_))) {
         tried.retain(|_, at| at.elapsed() < RETRY_PAUSE);
         let orders = event_loop.view().missing_digests();
         for order in orders {
