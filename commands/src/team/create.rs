@@ -1,5 +1,6 @@
 //! `tepui team create`: creates a team, or adds what an existing one lacks.
 
+use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
 use command_line::connection::{self, ChronosFlag, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags, repeatable};
@@ -71,7 +72,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let exists = before.team_records.contains_key(name);
         let is_namesake = !exists && before.was_team_deleted(&path);
         if is_namesake && !force {
-            refuse_leftovers(&schedulers.definitions(&workloads, &path).await.unwrap_or_default())?;
+            let found = schedulers.definitions(&workloads, &path).await;
+            refuse_leftovers(
+                &found.context("failed to list the deleted team's apps and jobs; --force skips that")?,
+            )?;
         }
         let grants = settings.submit(&master, TeamChange::Create).await?;
         if exists && before.team_users(name) != grants.team_users(name) {

@@ -132,7 +132,7 @@ const REQUESTS: &[(&str, &str)] = &[
     ),
     (
         "/access/teams",
-        "GET: the bytes that each team stores. POST: `{create: SETTINGS}`, `{update: SETTINGS}` or `{delete: {name}}`, with `force`. SETTINGS has `name`, \
+        "GET: the bytes that each team stores. POST: `{create: SETTINGS}`, `{update: SETTINGS}` or `{delete: {name}}`, with `force`. Deleting a team or reusing its name needs `checked=true`, which confirms that it has no apps or jobs. SETTINGS has `name`, \
          `members`, `add`, `remove`, `admins`, `quota`, `clear_quota`, `allow`, `deny`, `subnet`, `adopt_secrets`",
     ),
     (
