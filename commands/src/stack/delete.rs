@@ -152,6 +152,7 @@ async fn plan(
     };
     let selection = Selection { keys, stack, is_stack_kept: false, destroys };
     let mut removal = Removal::plan(&selection, snapshot, &agents);
+    removal.note_unreachable(records.all());
     // The record knows the volumes that no definition names any more.
     let mut volumes = options.settings.volumes;
     let staying = snapshot.objects.iter().filter(|(key, _)| !selection.keys.contains(key));

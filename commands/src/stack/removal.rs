@@ -8,6 +8,7 @@ use command_line::print::visible;
 use compose::stack::{Kind, Stack};
 use model::named_volumes::NamedVolume;
 use model::replicas::{is_of_app, replica_of};
+use model::volumes::VolumeRecord;
 use serde_json::{Value, json};
 
 use super::agents::AgentState;
@@ -110,6 +111,17 @@ impl Removal {
         for state in agents {
             let own = state.volumes.iter().flatten().filter(is_removed);
             self.volumes.extend(own.map(|path| PlacedVolume::new(path, state)));
+        }
+    }
+
+    /// Names the anonymous volumes that can't go to the trash. A new service of that name would wait for them.
+    pub fn note_unreachable<'a>(&mut self, records: impl Iterator<Item = &'a VolumeRecord>) {
+        for VolumeRecord { id, path, host, agent_id, .. } in records {
+            if self.deleted.iter().any(|key| is_of_app(path, &key.id))
+                && !self.volumes.iter().any(|one| one.path == *path && one.agent_id == *agent_id)
+            {
+                self.remarks.push(format!("volume {path} stays on {host}; delete the stack again when that is back, or run `tepui volume forget {id}`"));
+            }
         }
     }
 

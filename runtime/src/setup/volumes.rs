@@ -34,6 +34,8 @@ const VOLUME: &str = "the volume";
 /// A prepared mount, and its path in the container.
 struct ReadyVolume {
     target: PathBuf,
+    /// A read-only tmpfs stays writable until it has the mount points of other volumes.
+    is_sealed_last: bool,
     is_dir: bool,
     mount: OwnedFd,
 }
@@ -112,6 +114,11 @@ impl VolumeMounter<'_> {
         around.iter().try_for_each(|volume| self.attach(volume))?;
         show_sandbox()?;
         others.iter().try_for_each(|volume| self.attach(volume))?;
+        for volume in around.iter().chain(&others).filter(|volume| volume.is_sealed_last) {
+            self.mounts
+                .make_read_only(volume.mount.as_fd())
+                .map_err(|error| failed(&volume.target, &error))?;
+        }
         devices.into_iter().map(as_device).collect()
     }
 
@@ -164,11 +171,12 @@ impl VolumeMounter<'_> {
                 users.map_data(self.mounts, mount.as_fd(), path)?;
             }
         }
-        if volume.read_only {
+        let is_sealed_last = volume.read_only && matches!(volume.source, VolumeSource::Memory(_));
+        if volume.read_only && !is_sealed_last {
             self.mounts.restrict(mount.as_fd(), RDONLY).map_err(failed)?;
         }
         let is_dir = file_type(&mount).map_err(|errno| failed(errno.into()))? == FileType::Directory;
-        Ok(ReadyVolume { target, is_dir, mount })
+        Ok(ReadyVolume { target, is_sealed_last, is_dir, mount })
     }
 
     /// Whether the command can write to directories of all users.

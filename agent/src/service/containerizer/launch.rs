@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::secrets::FileMode;
 use model::services::STACK_LABEL;
-use runtime::{LaunchError, Network, Runtime};
+use runtime::{LaunchError, Network, Runtime, Volume, VolumeSource};
 
 use super::keeper::KeeperConnection;
 use super::outcome::{blocking, failed, failure_of, invalid};
@@ -46,6 +46,9 @@ pub(super) async fn launch(
     }
     spec.device_edits = edits.devices;
     spec.volumes = mounts.volumes;
+    if is_service {
+        spec.volumes.iter_mut().for_each(seal_project_directory);
+    }
     spec.owned_volumes = mounts.owned;
     spec.owned_files = mounts.copied;
     spec.data_volumes = mounts.managed;
@@ -61,4 +64,15 @@ pub(super) async fn launch(
     })?;
     KeeperConnection::new(handle.into_stream())
         .map_err(|error| failed(format!("Failed to connect to the container's keeper: {error}")))
+}
+
+/// A read-only directory of a Compose project is a tmpfs with secret files in it. Its mode marks it, since earlier
+/// versions refuse the option `ro`.
+fn seal_project_directory(volume: &mut Volume) {
+    if let VolumeSource::Memory(directory) = &mut volume.source
+        && directory.mode == 0o555
+    {
+        directory.mode = 0o755;
+        volume.read_only = true;
+    }
 }

@@ -319,8 +319,12 @@ impl Builder<'_> {
                 }
             }
         } else {
-            // Like a bind mount, it hides the image's files.
-            self.add_tmpfs(mount.node, mount.target, "mode=755");
+            // Like a bind mount, it hides the image's files. Agents make it read-only if its mode is.
+            self.add_tmpfs(
+                mount.node,
+                mount.target,
+                if service.is_legacy() { "mode=755" } else { "mode=555" },
+            );
         }
     }
 

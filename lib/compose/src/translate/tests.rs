@@ -301,7 +301,7 @@ fn project_files_become_secret_entries() {
         json!({"file0": {"source": "/shop/stack-run.sh-aa"}, "file1": {"source": "/shop/stack-run.sh-bb"}});
     assert_eq!(app["secrets"], expected);
     assert_eq!(app["container"]["volumes"][1]["containerPath"], "/conf/run.sh");
-    assert!(parameters(app).contains(&"tmpfs=/conf:mode=755".to_owned()));
+    assert!(parameters(app).contains(&"tmpfs=/conf:mode=555".to_owned()));
     assert_eq!(stack.placement_sets, []);
 }
 

@@ -4,6 +4,7 @@
 mod addresses;
 mod images;
 mod shop;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
