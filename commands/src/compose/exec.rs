@@ -40,7 +40,7 @@ pub(super) fn describe_process(command: Command) -> Command {
         switch("no_tty", "Allocate no terminal. Default: only if you use one").short('T').alias("no_TTY"),
         switch("tty", "No effect").short('t').hide(true),
         argv.required(true)
-            .value_name("SERVICE COMMAND")
+            .value_names(["SERVICE", "COMMAND"])
             .help("Name of the service, then the command with its arguments"),
     ])
 }

@@ -40,13 +40,18 @@ async fn rows(clients: &Clients) -> anyhow::Result<Vec<[String; 4]>> {
         *stacks.entry(name_of(&job)).or_default().entry("jobs").or_default() += 1;
     }
     let records = clients.master.stacks().await?;
+    let now = jiff::Timestamp::now().as_duration().as_secs_f64();
     let rows = stacks.into_iter().map(|(name, states)| {
         // A stack has no record if only earlier versions have applied it.
         let record = records.iter().find(|record| record.name == name).cloned().unwrap_or_default();
         let states: Vec<String> =
             states.iter().rev().map(|(state, count)| format!("{state}({count})")).collect();
-        let result =
-            record.last_result.map_or("", |last| if last.is_success { "succeeded" } else { "failed" });
+        let result = match record.last_result {
+            _ if record.lease.is_some_and(|lease| lease.expires > now) => "in progress",
+            Some(last) if last.is_success => "succeeded",
+            Some(_) => "failed",
+            None => "",
+        };
         let origin = record.origin;
         let origin = if origin.repository.is_empty() { origin.directory } else { origin.repository };
         [name, states.join(", "), result.to_owned(), origin]

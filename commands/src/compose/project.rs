@@ -1,6 +1,6 @@
 //! Maps the names of a project's services to the apps, jobs and tasks of its stack.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::anyhow;
 use api::{InstanceId, PathId};
@@ -25,6 +25,8 @@ pub(crate) struct Scope {
     pub selected: Vec<String>,
     /// The names of the known services, by their ids as apps and as jobs.
     names: BTreeMap<String, String>,
+    /// The `depends_on` of each service. Apps record only their dependencies on other apps.
+    dependencies: BTreeMap<String, Vec<String>>,
 }
 
 impl Scope {
@@ -52,6 +54,11 @@ impl Scope {
         }
         let mut scope = Scope { selected, ..Scope::of_stack(&project.name) };
         scope.add(known());
+        for (name, node) in &project.services {
+            scope
+                .dependencies
+                .insert(name.clone(), node.map("depends_on").map(|(name, _)| name.to_owned()).collect());
+        }
         Ok(scope)
     }
 
@@ -75,6 +82,19 @@ impl Scope {
         let prefixes = [format!("/{}/", self.stack), format!("{}-", self.stack.replace('/', "-"))];
         let derived = prefixes.iter().find_map(|prefix| id.strip_prefix(prefix)).unwrap_or(id);
         self.names.get(id).map_or(derived, String::as_str).to_owned()
+    }
+
+    /// The ids of the apps that an app depends on, directly or through other services.
+    pub(super) fn dependencies_of(&self, app: &str) -> BTreeSet<String> {
+        let mut found = BTreeSet::new();
+        let mut open = vec![self.name_of(app)];
+        while let Some(service) = open.pop() {
+            for name in self.dependencies.get(&service).into_iter().flatten() {
+                let [id, _] = ids(&self.stack, name);
+                open.extend(found.insert(id).then(|| name.clone()));
+            }
+        }
+        found
     }
 
     pub(super) fn has(&self, service: &str) -> bool {

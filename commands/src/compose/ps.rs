@@ -50,7 +50,7 @@ impl Row {
             name: format!("{service}-1"),
             project: scope.stack.clone(),
             service,
-            image: image.unwrap_or_default().to_owned(),
+            image: image.and_then(|image| image.split('@').next()).unwrap_or_default().to_owned(),
             state: "created",
             status: "Waiting".to_owned(),
             ..Row::default()

@@ -18,7 +18,7 @@ use super::up::with_pull_policy;
 use super::{redundant, switch};
 use crate::run::options::{RunOptions, environment};
 use crate::run::session;
-use crate::stack::one_off::{Prepared, prepare};
+use crate::stack::one_off::{ONE_OFF_LABEL, Prepared, prepare};
 use crate::stack::{PlanFlags, ServerFlags};
 
 model::flags! {
@@ -38,7 +38,6 @@ pub(super) fn describe(command: Command) -> Command {
             "The container has the service's image, environment, mounts and network, but no ports, and is always \
              removed. Dependencies that don't run are started first.\n\nExample: tepui compose run web ./manage.py migrate",
         )
-        .mut_arg("argv", |argv| argv.value_name("SERVICE [COMMAND]"))
         .mut_arg("prune", |prune| prune.hide(true))
         .args([
             switch("detach", "Print the task's id once it runs, and leave it running").short('d'),
@@ -83,12 +82,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     // The standard output belongs to the command.
     let prepared =
         print::as_notes(|| prepare(flags, options.clone(), &service, matches.get_flag("no_deps")))?;
-    let Prepared { object, command_length } = match prepared {
+    let Prepared { object, node } = match prepared {
         Ok(prepared) => prepared,
         Err(interrupted) => return Ok(interrupted),
     };
     let mut job = one_off::as_job(&object);
-    set_command(&mut job, command_length, entrypoint, command);
+    set_command(&mut job, node.list("command").len(), entrypoint, command);
+    if node.get("hostname").is_none() {
+        // The default is the service's name, which must lead to the service.
+        job.container.edit().parameters.edit().retain(|parameter| parameter.key.as_str() != "hostname");
+    }
     for key in ["user", "workdir"] {
         if let Some(value) = matches.get_one::<String>(key) {
             set_parameter(&mut job, key, value);
@@ -100,6 +103,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     task.base.environment.retain(|(name, _)| variables.iter().all(|(given, _)| given != name));
     task.base.environment.extend(variables);
     task.labels.push((PATH_LABEL.to_owned(), format!("{path}-one-off")));
+    task.labels.push((ONE_OFF_LABEL.0.to_owned(), ONE_OFF_LABEL.1.to_owned()));
     let options = RunOptions {
         secrets: one_off::secrets(&job),
         hostname: pinned_host(&object.definition).map(str::to_owned),

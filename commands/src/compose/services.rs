@@ -41,6 +41,9 @@ impl Services {
     pub async fn fetch(clients: &Clients, scope: &Scope) -> anyhow::Result<Services> {
         let mut apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(&scope.stack);
         apps.retain(|app| scope.has(&scope.name_of(&app.id)));
+        for WithJson { typed: app, .. } in &mut apps {
+            app.dependencies.extend(scope.dependencies_of(&app.id));
+        }
         let mut jobs = all_jobs(clients).await?;
         jobs.retain(|job| job["labels"][LABEL] == scope.stack && scope.has(&scope.name_of(job_name(job))));
         Ok(Services { apps, jobs })

@@ -78,12 +78,17 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             let _ = print::text(&removal.describe());
             teardown::confirm(&removal, request.yes).await?;
             let changes = async {
+                if matches!(last_change, StackChange::Delete(_)) {
+                    Box::pin(super::one_off::stop_all(&clients.master, name)).await?;
+                }
                 teardown::run(&clients, name, &removal).await?;
                 secrets::prune(&clients, name).await
             };
             with_timeout(timeout, Box::pin(changes)).await?;
             let outcome = if removal.is_empty() { "nothing to delete" } else { "deleted" };
-            let _ = print::line(&format!("{name}: {outcome}"));
+            let subject =
+                if request.services.is_empty() { name.clone() } else { request.services.join(", ") };
+            let _ = print::line(&format!("{subject}: {outcome}"));
             Ok(last_change)
         };
         lease.guard(Box::pin(work)).await.map_err(failed)

@@ -1,12 +1,15 @@
-//! Prepares `tepui compose run`: applies everything that a service needs, but not the service itself.
+//! The one-off containers of `tepui compose run`: applies what they need, and stops them with their stack.
 
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use client::{Master, has_label};
 use command_line::flags::Flags;
 use command_line::invocation::{CommandError, block_on, failed, usage};
+use command_line::print::{self, visible};
 use command_line::process::forbid_core_files;
-use compose::stack::Object;
+use compose::Node;
+use compose::stack::{LABEL, Object};
 use compose::translate::ids;
 use model::stacks::StackChange;
 
@@ -16,11 +19,14 @@ use super::services::ServiceSelection;
 use super::watch::Wait;
 use super::{Clients, files, rollout};
 
+/// Marks the task of a one-off container.
+pub(crate) const ONE_OFF_LABEL: (&str, &str) = ("tepui.stack.one_off", "true");
+
 pub(crate) struct Prepared {
     /// The service as `apply` would deploy it.
     pub object: Object,
-    /// How many of its arguments are its `command`. Those before belong to its `entrypoint`.
-    pub command_length: usize,
+    /// The service in the project.
+    pub node: Node,
 }
 
 /// The inner error is the exit code after a signal. Services that run are not updated.
@@ -34,7 +40,7 @@ pub(crate) fn prepare(
     forbid_core_files();
     let source = files::read(project, &named)?;
     let project = source.project().ok_or_else(|| usage("the files are not a Compose project"))?;
-    let command_length = project.services.get(service).map_or(0, |node| node.list("command").len());
+    let node = project.services.get(service).cloned().unwrap_or_default();
     let selection = ServiceSelection { named, no_deps, no_recreate: true, ..ServiceSelection::default() };
     let options = Options { selection, prune: false, ..Options::read(flags)? };
     let name = &source.name();
@@ -50,14 +56,40 @@ pub(crate) fn prepare(
             let object = object.context("the service is not in the stack")?.clone();
             plan.skipped.insert(object.id.clone());
             plan.twins.retain(|key| !own.contains(&key.id));
-            lease
-                .update(StackChange::Begin { origin: plan.origin.clone(), settings: plan.settings.clone() })
-                .await?;
+            // The record keeps the result and the settings of the last `apply`, if there was one.
+            let records = clients.master.find_stacks(name).await?.unwrap_or_default();
+            let is_new = records.iter().all(|record| record.last_result.is_none());
+            if is_new {
+                lease
+                    .update(StackChange::Begin {
+                        origin: plan.origin.clone(),
+                        settings: plan.settings.clone(),
+                    })
+                    .await?;
+            }
             Box::pin(rollout::run(&clients, &plan, Wait::Healthy, false)).await?;
-            prepared = Some(Prepared { object, command_length });
-            Ok(StackChange::Release)
+            prepared = Some(Prepared { object, node });
+            let finish =
+                StackChange::Finish { is_success: true, message: format!("prepared a run of {service}") };
+            Ok(if is_new { finish } else { StackChange::Release })
         };
         lease.guard(Box::pin(work)).await.map_err(failed)
     })?;
     Ok(prepared.ok_or(code))
+}
+
+/// Stops the one-off containers of a stack, which would keep its network and volumes in use.
+pub(super) async fn stop_all(master: &Master, stack: &str) -> anyhow::Result<()> {
+    for task in master.tasks().await? {
+        if !task.is_terminal()
+            && has_label(&task.labels, ONE_OFF_LABEL)
+            && has_label(&task.labels, (LABEL, stack))
+        {
+            print::note(format_args!("{}: stopping this one-off container", visible(&task.id)));
+            if let Err(error) = crate::task::stop::stop(master, &task.id).await {
+                super::warn(format_args!("{error:#}"));
+            }
+        }
+    }
+    Ok(())
 }

@@ -8,7 +8,7 @@ mod kill;
 mod list;
 pub(crate) mod logs;
 pub(crate) mod names;
-mod stop;
+pub(crate) mod stop;
 pub(crate) mod table;
 mod top;
 

@@ -105,8 +105,12 @@ done
 see 'exit code' field ExitCode never
 see 'wait for an unhealthy service' step up --wait sick
 see 'unhealthy service' field 'State, .Health' sick
+see 'exit code of an attached up' step up --exit-code-from tests tests
+step down worker
+see 'after down of one service' services worker web
 
-step --profile '*' down
+step run -d --no-deps client sleep 1000
+step --profile '*' down --remove-orphans
 see 'containers after down' count --all
 see 'projects after down' compose ls -q
 see 'port after down' get 3000

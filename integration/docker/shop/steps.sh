@@ -30,6 +30,7 @@ see migration log_of migrate
 see insert sql "insert into orders values ('book')"
 see set redis set basket 7
 see 'one-off client' compose run --rm -T --no-deps migrate -Atc 'select count(*) from orders'
+see 'one-off of a running service' compose run --rm -T --entrypoint psql db -h db -U postgres -Atc 'select 1'
 
 inside db 'killall -QUIT postgres' || true
 redis shutdown nosave >&2 || true

@@ -15,7 +15,7 @@ api::responses! {
 
 impl StackApps {
     /// Lists the apps of all stacks with their instances.
-    pub const PATH: &str = "/v2/apps?embed=apps.tasks&embed=apps.counts&label=tepui.stack";
+    pub const PATH: &str = "/v2/apps?embed=apps.failures&embed=apps.counts&label=tepui.stack";
 
     pub fn of_stack(mut self, name: &str) -> Vec<WithJson<App>> {
         self.apps.retain(|app| label(app, STACK_LABEL) == Some(name));

@@ -17,6 +17,8 @@ use crate::session::PageRequest;
 pub struct Details {
     pub ports: Vec<PortRow>,
     pub last_result: Option<StackResult>,
+    /// The user whose command is changing the stack.
+    pub changed_by: Option<String>,
     /// Whether an app can be started again.
     pub has_stopped: bool,
 }
@@ -48,14 +50,22 @@ impl Details {
                 ports.push(PortRow { app: app.id.clone(), port, hosts });
             }
         }
-        Details { ports, last_result, has_stopped: apps.iter().any(|app| stopped_count(app).is_some()) }
+        Details {
+            ports,
+            last_result,
+            changed_by: None,
+            has_stopped: apps.iter().any(|app| stopped_count(app).is_some()),
+        }
     }
 
     pub async fn read(request: &PageRequest, stack: &str, apps: &[WithJson<App>]) -> Details {
         // Earlier masters have no records.
         let records = request.master().get::<StackList>("/stacks").await.map(|list| list.stacks);
         let record = records.unwrap_or_default().into_iter().find(|record| record.name == stack);
-        Details::new(apps, record.and_then(|record| record.last_result))
+        let record = record.unwrap_or_default();
+        let changed_by =
+            record.lease.filter(|lease| lease.expires > crate::time::now()).map(|lease| lease.user);
+        Details { changed_by, ..Details::new(apps, record.last_result) }
     }
 }
 
