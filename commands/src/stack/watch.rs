@@ -19,7 +19,7 @@ use crate::app::stuck::StuckApps;
 
 /// After a burst, requests are spaced to stay below the default `--restricted_rate_limit`.
 const REQUEST_SPACING: Duration = Duration::from_millis(25);
-const BURST: Duration = Duration::from_secs(1);
+const BURST: Duration = Duration::from_millis(250);
 /// The interval after errors, and for a Marathon without long polling.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Progress is printed only if the wait is noticeable.
@@ -29,6 +29,8 @@ const EXPLAIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_EXPLAINED: usize = 10;
 /// How long an app may fail while its dependencies start.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
+/// How long a rollback is awaited, or an agent for a Compose service.
+const MAX_STALL: Duration = Duration::from_secs(60);
 const MAX_FAILURES: usize = 3;
 
 /// What a command waits for.
@@ -48,12 +50,13 @@ pub(super) struct Feed<'a> {
     marathon: &'a Marathon,
     stack: &'a str,
     token: String,
+    with_apps: bool,
     paced_until: Instant,
 }
 
 impl<'a> Feed<'a> {
     pub fn new(marathon: &'a Marathon, stack: &'a str) -> Feed<'a> {
-        Feed { marathon, stack, token: String::new(), paced_until: Instant::now() }
+        Feed { marathon, stack, token: String::new(), with_apps: true, paced_until: Instant::now() }
     }
 
     /// Returns at once the first time, and later after a change or a second.
@@ -73,7 +76,12 @@ impl<'a> Feed<'a> {
     }
 
     async fn request(&self) -> Result<StackStatus, Error> {
-        let path = format!("/overview/stack?name={}&after={}", escape(self.stack), escape(&self.token));
+        let path = format!(
+            "/overview/stack?name={}&apps={}&after={}",
+            escape(self.stack),
+            self.with_apps,
+            escape(&self.token)
+        );
         match self.marathon.get(&path).await {
             Err(Error::Refused { status: StatusCode::NOT_FOUND, .. }) => {}
             status => return status,
@@ -96,7 +104,7 @@ impl<'a> Feed<'a> {
 
 /// Waits until the instances of deleted or suspended apps have terminated.
 pub(crate) async fn stopped(marathon: &Marathon, stack: &str, mut open: Vec<&str>) -> anyhow::Result<()> {
-    let mut feed = Feed::new(marathon, stack);
+    let mut feed = Feed { with_apps: false, ..Feed::new(marathon, stack) };
     let mut notes = Notes::default();
     let began = Instant::now();
     while !open.is_empty() {
@@ -121,6 +129,7 @@ pub(crate) struct Target {
     since: String,
     failures: BTreeSet<String>,
     first_failure: Option<Instant>,
+    stalled_since: Option<Instant>,
 }
 
 #[derive(PartialEq, Debug)]
@@ -133,6 +142,10 @@ enum Verdict {
 impl Target {
     pub fn new(sent: Option<String>, is_early: bool) -> Target {
         Target { sent, is_early, ..Target::default() }
+    }
+
+    fn has_stalled(&mut self) -> bool {
+        self.stalled_since.get_or_insert_with(Instant::now).elapsed() > MAX_STALL
     }
 
     fn is_tolerated(&self) -> bool {
@@ -159,6 +172,7 @@ impl Target {
             std::cmp::Ordering::Greater => {
                 return Verdict::Failed("it was changed again meanwhile".to_owned());
             }
+            std::cmp::Ordering::Less if is_deploying && !self.has_stalled() => return Verdict::Pending,
             std::cmp::Ordering::Less => return Verdict::Failed(format!("the change was rolled back{cause}")),
         }
         let progress = &app.progress;
@@ -194,7 +208,9 @@ impl Target {
         if self.failures.len() >= MAX_FAILURES && !is_update && !self.is_tolerated() {
             return Verdict::Failed(format!("its instances keep failing{cause}"));
         }
-        if progress.state == "waiting" && !is_deploying {
+        if progress.state != "waiting" {
+            self.stalled_since = None;
+        } else if !is_deploying || app.labels.contains_key(STACK_FORMAT_LABEL) && self.has_stalled() {
             return Verdict::Failed(format!("only {} of {} instances run", app.tasks_running, app.instances));
         }
         Verdict::Pending
@@ -293,6 +309,7 @@ pub(crate) async fn apps(
             app.deployments.clear();
         }
         let by_id: BTreeMap<&String, &App> = all.iter().map(|app| (&app.id, app)).collect();
+        // The failure of a dependency would hold its dependents back for ever.
         let held = all.iter().filter(|app| app.progress.is_held && targets.contains_key(&app.id));
         let needed: BTreeSet<&String> = held.flat_map(|app| &app.dependencies).collect();
         let mut pending = Vec::new();
@@ -302,7 +319,7 @@ pub(crate) async fn apps(
                 errors.push(format!("{id}: it was deleted meanwhile"));
                 continue;
             };
-            match target.judge(app, if needed.contains(id) { wait.max(Wait::Healthy) } else { wait }) {
+            match target.judge(app, if needed.contains(id) { Wait::Works } else { wait }) {
                 Verdict::Done => {}
                 Verdict::Failed(why) => errors.push(describe_failure(marathon, app, &why).await),
                 Verdict::Pending if app.progress.is_held => pending.push(app),

@@ -1,4 +1,5 @@
 //! `GET /overview/stack?name=…&after=TOKEN`: the apps and pods of a stack, as soon as they differ from those of `after`.
+//! With `apps=false` it lists only the ids of the unfinished ones.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::logic::{PathId, Spec, View};
 /// The response is sent after this time even without a change.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 /// A request rests this many times as long as it worked, so that it can't keep a busy scheduler's thread.
-const REST_FACTOR: u32 = 4;
+const REST_FACTOR: u32 = 2;
 
 struct Status {
     body: Value,
@@ -28,12 +29,14 @@ impl ApiRequest {
     pub(super) async fn stack_status(&self) -> Response {
         let name = self.parameters.get("name").unwrap_or_default();
         let after = self.parameters.get("after").unwrap_or_default();
+        let with_apps = self.parameters.is_set("apps", true);
         let event_loop = &self.leader.event_loop;
         let began = Instant::now();
         loop {
             let round = Instant::now();
             let seen = event_loop.view();
-            let Status { body, changes_in } = status(&self.view(), self.now + began.elapsed(), name);
+            let Status { body, changes_in } =
+                status(&self.view(), self.now + began.elapsed(), name, with_apps);
             let left = MAX_WAIT.saturating_sub(began.elapsed());
             if body["token"] != after || left.is_zero() {
                 return ok(&body);
@@ -44,7 +47,7 @@ impl ApiRequest {
     }
 }
 
-fn status(view: &View, now: Timestamp, name: &str) -> Status {
+fn status(view: &View, now: Timestamp, name: &str, with_apps: bool) -> Status {
     let is_own = |spec: &Spec| spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
     let changing = view.deployments.values().flat_map(|deployment| deployment.unfinished.keys());
     let own = changing
@@ -54,7 +57,7 @@ fn status(view: &View, now: Timestamp, name: &str) -> Status {
     unfinished.hash(&mut hasher);
     let mut changes_in = MAX_WAIT;
     let mut apps = Vec::new();
-    for (id, _, goal) in view.run_specs_below(&PathId::root()) {
+    for (id, _, goal) in view.run_specs_below(&PathId::root()).take_while(|_| with_apps) {
         if !is_own(&goal.spec) {
             continue;
         }
