@@ -1,5 +1,6 @@
 //! Formats the state of apps and their instances.
 
+use api::published::{PUBLISH_LABEL, Publication};
 use client::{App, Instance, ResourceSummary, view};
 use model::overview::FieldChange;
 use serde_json::{Value, json};
@@ -69,7 +70,18 @@ pub fn constraints(app: &App) -> Vec<String> {
 /// The address of an app's task, such as `a1:31001,31002`. Without ports on the host it is the host alone, or the first
 /// address in the app's overlay networks.
 pub fn address(app: &App, task: &Instance) -> String {
-    let ports: Vec<String> = task.ports.iter().map(u64::to_string).collect();
+    // The host port behind a published port is internal.
+    let mappings = app.container.port_mappings.get().filter(|all| all.len() == task.ports.len());
+    let published =
+        |index: usize| Publication::parse(mappings?[index].labels.get()?.get(PUBLISH_LABEL)?.as_str()?);
+    let show = |(index, port): (usize, &u64)| match published(index) {
+        Some(Publication { port, address: Some(only) }) if !only.is_unspecified() => {
+            format!("{port} (on {only})")
+        }
+        Some(Publication { port, .. }) => port.to_string(),
+        None => port.to_string(),
+    };
+    let ports: Vec<String> = task.ports.iter().enumerate().map(show).collect();
     let is_named = app.networks.iter().any(|network| !network.name.is_empty());
     if let Some(own) = task.ip_addresses.first().filter(|_| ports.is_empty() && is_named) {
         return own.ip_address.clone();

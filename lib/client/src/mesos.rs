@@ -76,7 +76,12 @@ api::responses! {
         resources: ResourceSummary,
         container: Container,
         statuses: Vec<TaskStatus>,
+        discovery: Discovery,
     }
+    struct Discovery { ports: DiscoveryPorts }
+    struct DiscoveryPorts { ports: Vec<DiscoveryPort> }
+    struct DiscoveryPort { number: u64, labels: PortLabels }
+    struct PortLabels { labels: Vec<Label> }
     struct TaskStatus { timestamp: Option<f64>, healthy: Option<bool>, container_status: ContainerStatus }
     struct ContainerStatus { container_id: ContainerId, network_infos: Vec<NetworkAddresses> }
     struct NetworkAddresses { name: String, ip_addresses: Vec<NetworkAddress> }

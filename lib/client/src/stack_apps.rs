@@ -31,9 +31,12 @@ fn label<'a>(app: &'a App, key: &str) -> Option<&'a str> {
 pub fn ports_of(app: &WithJson<App>, instance: Option<&Instance>) -> Vec<Published> {
     let mut given = instance.into_iter().flat_map(|instance| &instance.ports);
     let mappings = app.json["container"]["portMappings"].as_array().into_iter().flatten().cloned();
+    // Published and ingress ports have an internal host port, too.
+    let has_all = given.clone().count() == mappings.clone().count();
     let ports = mappings.flat_map(|mut mapping| {
-        if mapping["hostPort"].is_number()
+        if (has_all || mapping["hostPort"].is_number())
             && let Some(port) = given.next()
+            && mapping["hostPort"].is_number()
         {
             mapping["hostPort"] = json!(port);
         }

@@ -228,7 +228,8 @@ impl Overlay {
         };
         let mut spec = ContainerSpec::new(id.clone(), Vec::new());
         spec.kind = ContainerKind::Shared;
-        spec.hidden = Some(self.config.sandboxes.clone());
+        // The relay may start before the agent has had a task.
+        spec.hidden = Some(self.config.sandboxes.clone()).filter(|sandboxes| sandboxes.exists());
         spec.isolation = runtime::Isolation {
             network: plugin::bridge_network(&member.network),
             ..self.config.isolation.clone()
