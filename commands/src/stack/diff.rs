@@ -39,7 +39,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 fn compare(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    let options = Options::read(&flags)?;
+    let options = Options { is_diff: true, ..Options::read(&flags)? };
     forbid_core_files();
     let source = files::read(compose::options(matches)?, &[])?;
     let plan = block_on(async {

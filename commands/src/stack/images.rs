@@ -4,6 +4,7 @@
 //! their image's name. Marathon resolves the images of native definitions and of untouched older services itself.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use client::{Master, escape, json_request, view};
 use compose::Project;
@@ -19,6 +20,9 @@ use serde_json::{Value, json};
 use super::snapshot::Key;
 use super::{Clients, Findings, MAX_PARALLEL};
 
+/// Enough for a nearby registry, or to find that it is down.
+const OPTIONAL_WAIT: Duration = Duration::from_millis(80);
+
 /// What decides the images of a project.
 pub(super) struct Inputs<'a> {
     pub project: &'a Project,
@@ -27,6 +31,8 @@ pub(super) struct Inputs<'a> {
     pub translation: &'a translate::Options,
     /// Without agents, only the deployed images are known.
     pub has_agents: bool,
+    /// Whether images can only add warnings, as in the diff of a new stack. Slow registries are then not waited for.
+    pub is_optional: bool,
     /// The services whose tags the user wants resolved again.
     pub pulled: &'a BTreeSet<String>,
     pub secret: Option<String>,
@@ -51,6 +57,8 @@ struct Service {
     /// The deployed image, of whatever name.
     deployed: Option<ImageInfo>,
     choice: ImageChoice,
+    /// Whether its lookup was abandoned.
+    is_skipped: bool,
 }
 
 fn image_fields(kind: Kind, definition: &Value) -> &Value {
@@ -90,6 +98,7 @@ impl Service {
                 ..ImageChoice::default()
             },
             deployed,
+            is_skipped: false,
         }
     }
 
@@ -172,7 +181,12 @@ impl Images {
             requests.entry(service.image.clone()).or_insert_with(|| service.request(inputs, false)).force |=
                 service.force;
         }
-        let found = resolve_all(&clients.master, requests.values().cloned().collect()).await;
+        let found = resolve_all(&clients.master, requests.values().cloned().collect());
+        let limit = if inputs.is_optional { OPTIONAL_WAIT } else { Duration::MAX };
+        let Ok(found) = tokio::time::timeout(limit, found).await else {
+            services.iter_mut().for_each(|service| service.is_skipped = true);
+            return Ok(Images(services));
+        };
         let found: BTreeMap<String, Resolution> = requests.into_keys().zip(found).collect();
         for (service, at) in services.iter_mut().zip(locations).filter(|(one, _)| one.needs_registry()) {
             service.choice =
@@ -216,7 +230,7 @@ impl Images {
                 if service.is_pulled {
                     pull(object);
                 }
-            } else if service.info().is_some() || service.choice.warning.is_some() {
+            } else if service.info().is_some() || service.choice.warning.is_some() || service.is_skipped {
                 object.definition[RESOLVED_FIELD] =
                     json!({&service.image: service.info().unwrap_or_default()});
             }

@@ -43,6 +43,8 @@ pub(super) struct Options {
     pub force: bool,
     pub strict: bool,
     pub pull: bool,
+    /// The plan is only printed.
+    pub is_diff: bool,
     pub selection: ServiceSelection,
     /// Those of the flags; while a plan is made, completed from the stack's record.
     pub settings: StackSettings,
@@ -189,6 +191,7 @@ pub(super) async fn define(
         draft: &stack,
         translation: &translation,
         has_agents: !agents.is_empty(),
+        is_optional: options.is_diff && !options.strict && !options.pull && translation.deployed.is_empty(),
         pulled: &pulled,
         secret: options.settings.pull_secret.clone(),
     };
