@@ -175,10 +175,14 @@ fn check_quota(
     }
 }
 
-/// Refuses to stop running instances if their replacements fit nowhere. New apps may wait for agents.
+/// Refuses to stop running instances if their replacements fit nowhere. New apps count only then, since they could
+/// take the room that is freed; otherwise they may wait for agents.
 fn check_room(demands: &[Demand<'_>], stopped: &[&App], agents: &[AgentState], findings: &mut Findings) {
-    let mut replaced: Vec<&Demand<'_>> =
-        demands.iter().filter(|demand| demand.running() > 0.0 && demand.action.replaces()).collect();
+    let is_replaced = |demand: &Demand<'_>| demand.running() > 0.0 && demand.action.replaces();
+    let stops_any = !stopped.is_empty() || demands.iter().any(is_replaced);
+    let mut apps: Vec<&Demand<'_>> =
+        demands.iter().filter(|demand| stops_any && !demand.object.one_shot).collect();
+    let no_app = App::default();
     let instances_on = |app: &App, state: &AgentState| {
         app.tasks.iter().filter(|task| task.slave_id == state.agent.id).count() as f64
     };
@@ -192,13 +196,15 @@ fn check_room(demands: &[Demand<'_>], stopped: &[&App], agents: &[AgentState], f
     };
     let mut free: Vec<[f64; 4]> = agents.iter().map(unused).collect();
     // Those that shrink make room for the others.
-    replaced.sort_by_key(|demand| RESOURCES.iter().any(|name| demand.growth(name) > TOLERANCE));
-    for demand in replaced {
-        let Some(app) = demand.live else { continue };
+    apps.sort_by_key(|demand| {
+        (!is_replaced(demand), RESOURCES.iter().any(|name| demand.growth(name) > TOLERANCE))
+    });
+    for demand in apps {
+        let app = demand.live.unwrap_or(&no_app);
         let needs = RESOURCES.map(|name| demand.each(name));
         let mut volumes = named_volumes(&demand.object.definition);
         volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
-        let wanted = demand.count().unwrap_or(1.0).min(demand.running());
+        let wanted = demand.count().unwrap_or(1.0);
         let mut missing = wanted;
         let mut places: Vec<_> = agents.iter().zip(&mut free).collect();
         places.sort_by_key(|(state, _)| instances_on(app, state) < 1.0);
@@ -223,9 +229,11 @@ fn check_room(demands: &[Demand<'_>], stopped: &[&App], agents: &[AgentState], f
                 .map(|(name, need)| amount_text(name, need))
                 .collect();
             findings.errors.push(demand.object.location.problem(format!(
-                "{} keeps running as it is: no active agent with its constraints and volumes has room for {missing} of {wanted} new \
+                "the stack keeps running as it is: for {}, \
+                 no active agent with its constraints and volumes has room for {missing} of {wanted} new \
                  instances ({} each); see `tepui agents list`",
-                app.id, amounts.join(", ")
+                demand.object.id,
+                amounts.join(", ")
             )));
         }
     }

@@ -7,7 +7,7 @@ use api::JobName;
 use api::PathId;
 use client::{App, Chronos, History, Marathon, escape, pod_path};
 use command_line::print::{self, visible};
-use compose::stack::{Kind, Object};
+use compose::stack::{Kind, Object, STARTED_LABEL};
 use futures_util::future::join_all;
 use http::Method;
 use serde_json::{Value, json};
@@ -150,15 +150,20 @@ async fn deploy(
     Ok(started)
 }
 
-/// The apps with a dependency that restarts and has no health check. Marathon starts them as soon as that runs, and as
-/// under Compose they may exit until it accepts connections.
+/// The apps with a dependency that restarts and whose health they don't await. Marathon starts them as soon as that
+/// runs, and as under Compose they may exit until it accepts connections.
 fn early_starters(plan: &Plan) -> Vec<PathId> {
-    let is_unchecked = |app: &Object| app.definition["healthChecks"][0].is_null();
-    let unchecked = plan.steps().filter(|(object, action)| action.is_change() && is_unchecked(object));
-    let unchecked: BTreeSet<&str> = unchecked.map(|(object, _)| object.id.as_str()).collect();
+    let changed = plan.steps().filter(|(_, action)| action.is_change());
+    let changed: BTreeMap<&str, &Value> =
+        changed.map(|(object, _)| (object.id.as_str(), &object.definition)).collect();
     let is_early = |app: &&Object| {
+        let started = app.definition["labels"][STARTED_LABEL].as_str().unwrap_or_default();
         let dependencies = app.definition["dependencies"].as_array().into_iter().flatten();
-        dependencies.filter_map(Value::as_str).any(|id| unchecked.contains(id))
+        dependencies.filter_map(Value::as_str).any(|id| {
+            changed.get(id).is_some_and(|other| {
+                other["healthChecks"][0].is_null() || started.split(',').any(|own| own == id)
+            })
+        })
     };
     plan.stack.objects.iter().filter(is_early).map(|app| PathId::new(&app.id)).collect()
 }

@@ -211,7 +211,7 @@ impl Target {
         if progress.state != "waiting" {
             self.stalled_since = None;
         } else if !is_deploying || app.labels.contains_key(STACK_FORMAT_LABEL) && self.has_stalled() {
-            return Verdict::Failed(format!("only {} of {} instances run", app.tasks_running, app.instances));
+            return Verdict::Failed(format!("it finds no agent: {}", status::progress(app)));
         }
         Verdict::Pending
     }
@@ -319,7 +319,10 @@ pub(crate) async fn apps(
                 errors.push(format!("{id}: it was deleted meanwhile"));
                 continue;
             };
-            match target.judge(app, if needed.contains(id) { Wait::Works } else { wait }) {
+            let is_blocking = needed.contains(id)
+                && unfinished.contains(id)
+                && (app.old_count() > 0 || !app.health_checks.is_empty());
+            match target.judge(app, if is_blocking { Wait::Works } else { wait }) {
                 Verdict::Done => {}
                 Verdict::Failed(why) => errors.push(describe_failure(marathon, app, &why).await),
                 Verdict::Pending if app.progress.is_held => pending.push(app),

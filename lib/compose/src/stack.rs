@@ -9,6 +9,8 @@ use crate::{Location, Problem};
 
 /// The label whose value names the stack that owns an object.
 pub const LABEL: &str = "tepui.stack";
+/// Tells Marathon which dependencies of a service need only run, not be healthy.
+pub const STARTED_LABEL: &str = "tepui.stack.after-start";
 /// Number of characters of a digest in the name of a secret entry.
 const DIGEST_LENGTH: usize = 16;
 

@@ -12,6 +12,9 @@ use super::spec::Count;
 use super::state::{AppState, Deployment, Goal, Phase, State, instances_of};
 use super::{Effect, Health, LaunchDelay};
 
+/// Lists the dependencies of a Compose service that need only run, not be healthy.
+const STARTED_LABEL: &str = "tepui.stack.after-start";
+
 /// The steps of a deployment, as the API shows them. The logic itself doesn't need steps.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DeploymentPlan {
@@ -98,7 +101,7 @@ impl State {
             self.release_unless_blocked(id, app, out);
         } else if self.apps.get(app).is_some_and(|app| app.converged) {
             self.finish_app(now, id, app, out);
-        } else if self.is_only_on_trial(app) {
+        } else if self.has_started(app, false) {
             for waiting in self.unblocked_apps(id, app) {
                 self.release_unless_blocked(id, &waiting, out);
             }
@@ -106,15 +109,15 @@ impl State {
         self.break_cycle(id, out);
     }
 
-    /// Whether all instances of a Compose service are new and healthy. Its dependents don't wait for their trial.
-    fn is_only_on_trial(&self, id: &PathId) -> bool {
+    /// Whether all instances of a Compose service are new and run. Its dependents don't wait for their trial.
+    fn has_started(&self, id: &PathId, needs_health: bool) -> bool {
         let Some(goal) = self.desired(id).filter(|goal| goal.spec.is_compose_service()) else { return false };
         let mut count = 0;
         let are_ready = instances_of(&self.instances, id).all(|(_, instance)| {
             count += 1;
             instance.record.config == goal.config
                 && instance.phase == Phase::Running
-                && instance.health() == Health::Healthy
+                && (!needs_health || instance.health() == Health::Healthy)
         });
         are_ready && goal.count == Count::Number(count)
     }
@@ -245,10 +248,12 @@ impl State {
     /// An unfinished app or group of the same deployment that this app depends on. Deleted apps depend on nothing.
     fn missing_dependency(&self, id: DeploymentId, app: &PathId) -> Option<PathId> {
         let unfinished = &self.deployments.get(&id)?.unfinished;
-        self.desired(app)?;
+        let started = self.desired(app)?.spec.labels.get(STARTED_LABEL);
+        let needs_health =
+            |path: &PathId| started.is_none_or(|ids| ids.split(',').all(|id| id != path.as_str()));
         let is_missing = |path: &PathId| {
             !path.contains(app)
-                && !self.is_only_on_trial(path)
+                && !self.has_started(path, needs_health(path))
                 && (unfinished.contains(path) || unfinished.range(path.below()).next().is_some())
         };
         self.dependencies_of(app).into_iter().find(is_missing)

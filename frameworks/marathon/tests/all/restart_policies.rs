@@ -67,3 +67,19 @@ fn an_update_that_exits_stops_none_of_several_instances() {
     assert!(kills(&effects).is_empty());
     assert_eq!(kills(&running("no", 1).put("/web", json!({"cmd": "run 2"}))).len(), 1);
 }
+
+#[test]
+fn dependents_wait_for_health_only_if_they_ask_for_it() {
+    let mut scheduler = Scheduler::new();
+    let apps = json!([
+        {"id": "db", "cmd": "run 1", "labels": {"tepui.stack.format": "2"}, "healthChecks": [{"protocol": "TCP"}]},
+        {"id": "early", "cmd": "run 1", "dependencies": ["/shop/db"], "labels": {"tepui.stack.after-start": "/shop/db"}},
+        {"id": "late", "cmd": "run 1", "dependencies": ["/shop/db"]},
+    ]);
+    scheduler.put_group(json!({"id": "/shop", "apps": apps})).unwrap();
+    let db = scheduler.run_all().remove(0).id;
+    assert_eq!(scheduler.run_all().len(), 1);
+    assert!(scheduler.instances("/shop/late").is_empty());
+    scheduler.check(&db, true);
+    assert_eq!(scheduler.run_all()[0].id.app, PathId::new("/shop/late"));
+}

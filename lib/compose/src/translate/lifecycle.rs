@@ -24,7 +24,11 @@ pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_f
     }
     let order = if must_stop_first { Some("stop-first") } else { update("order").map(|_| "start-first") };
     let parallelism = update("parallelism").and_then(Node::as_i64).unwrap_or(1).max(0);
+    let started = node.map("depends_on").filter(|(_, how)| how.text("condition") == Some("service_started"));
+    let started: Vec<String> =
+        started.map(|(name, _)| super::ids(&service.context.stack, name)).map(|[app, _]| app).collect();
     let labels = [
+        (crate::stack::STARTED_LABEL, (!started.is_empty()).then(|| started.join(","))),
         (RESTART_LABEL, restart(service)),
         (
             "TEPUI_RESTART_WINDOW",
