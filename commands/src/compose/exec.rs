@@ -77,12 +77,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let workdir = matches.get_one::<String>("workdir").map(String::as_str);
     with_master(flags, async |master| {
         let tasks = master.tasks().await?;
-        let active = replicas(&scope.tasks(&tasks).remove(&service).unwrap_or_default());
+        let own = scope.tasks(&tasks).remove(&service).unwrap_or_default();
+        let active = replicas(&own);
         let service = visible(&service);
         ensure!(!active.is_empty(), "the service {service} is not running; see `tepui compose ps -a`");
         let task = match matches.get_one::<u16>("index") {
             Some(index) => active.get(usize::from(*index) - 1),
-            None => active.iter().min_by_key(|task| task.state != "TASK_RUNNING"),
+            // The newest, since an old instance may still be draining after `up -d`.
+            None => own.iter().rfind(|task| task.state == "TASK_RUNNING").or(active.first()),
         };
         let task = task.with_context(|| format!("the highest --index of {service} is {}", active.len()))?;
         exec(&master, &task.id, command, workdir, streams(matches)).await
