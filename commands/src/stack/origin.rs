@@ -41,7 +41,8 @@ fn repository(directory: &Path) -> Option<String> {
         .lines()
         .filter_map(|line| line.split_once(' '))
         .min_by_key(|(key, _)| *key != "remote.origin.url")?;
-    Some(format!("{}#{}", normalize(url), directory.strip_prefix(root).ok()?.display()))
+    let path = directory.strip_prefix(root).ok()?.to_string_lossy();
+    Some(if path.is_empty() { normalize(url) } else { format!("{}#{path}", normalize(url)) })
 }
 
 /// Removes the scheme, credentials and port, which differ between the clones of colleagues and CI.
@@ -57,7 +58,7 @@ fn normalize(url: &str) -> String {
 /// Where the recorded project is, if it is another one.
 pub(super) fn find_other<'a>(recorded: &'a Origin, own: &Origin) -> Option<&'a str> {
     if !recorded.repository.is_empty() && !own.repository.is_empty() {
-        return (recorded.repository != own.repository).then(|| recorded.repository.trim_end_matches('#'));
+        return (recorded.repository != own.repository).then_some(recorded.repository.as_str());
     }
     let differs = recorded.directory != own.directory && recorded.services != own.services;
     (differs && !recorded.directory.is_empty()).then_some(recorded.directory.as_str())
@@ -85,8 +86,8 @@ mod tests {
             directory: directory.to_owned(),
             services: [service.to_owned()].into(),
         };
-        let recorded = origin("r#", "/a", "web");
-        assert_eq!(find_other(&recorded, &origin("r#", "/b", "db")), None);
+        let recorded = origin("r", "/a", "web");
+        assert_eq!(find_other(&recorded, &origin("r", "/b", "db")), None);
         assert_eq!(find_other(&recorded, &origin("r#test", "/a", "web")), Some("r"));
         assert_eq!(find_other(&recorded, &origin("", "/b", "web")), None);
         assert_eq!(find_other(&recorded, &origin("", "/a", "db")), None);
