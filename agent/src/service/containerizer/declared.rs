@@ -8,12 +8,14 @@ use std::path::{Path, PathBuf};
 use images::ImageConfig;
 use model::docker::signal;
 use model::replicas::mount_point;
+use model::user::of_task;
 use runtime::{ContainerKind, ContainerSpec, Network, Volume, VolumeSource};
 use wire::v1;
 
 use super::parameters;
 use super::process::is_docker;
 use crate::config::Config;
+use crate::logic::Launch;
 
 /// File names of programs that expect to be PID 1.
 const INIT_NAMES: [&str; 8] =
@@ -21,14 +23,28 @@ const INIT_NAMES: [&str; 8] =
 /// The same for s6-overlay and the init of a distribution. Elsewhere, `init` is often a setup script.
 const INIT_PATHS: [&str; 4] = ["/init", "/s6-init", "/sbin/init", "/usr/sbin/init"];
 
-/// The image's USER, if it applies.
-pub(super) fn user<'a>(
+/// The user of a container's first process; none for the agent's own user.
+///
+/// Mesos: the command's user, else the framework's; the image's is ignored. Containers of type DOCKER prefer the image's
+/// to the framework's, as Docker does. An empty name means no user, never root.
+pub(super) fn first_user(
     config: &Config,
-    task: &v1::TaskInfo,
-    image: Option<&'a ImageConfig>,
-) -> Option<&'a str> {
+    launch: &Launch,
+    image: Option<&ImageConfig>,
+) -> Result<Option<String>, String> {
+    if !config.switch_user {
+        return Ok(None);
+    }
+    let task = parameters::apply(&launch.task())?;
+    let own = task.command.as_ref().and_then(|command| command.user.as_deref());
     let as_docker = config.images.use_user || is_docker(task.container.as_ref());
-    image.filter(|_| as_docker && !config.images.ignore_runtime)?.user.as_deref()
+    let image = image.filter(|_| as_docker && !config.images.ignore_runtime);
+    let user = of_task(own, of_task(image.and_then(|image| image.user.as_deref()), &launch.framework.user));
+    if user.is_empty() {
+        return Err("No user to run the task as: set user in its CommandInfo or in FrameworkInfo".to_owned());
+    }
+    // Root needs no name: an image may have no user named root.
+    Ok((user != "root").then(|| user.to_owned()))
 }
 
 /// Completes a spec that has its command, host name and volumes.

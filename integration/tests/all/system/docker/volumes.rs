@@ -7,8 +7,7 @@ use integration::{OrFail, needs};
 use super::{Comparison, images};
 use crate::app_commands::assert_contains;
 
-const SHOP: &str = "name: acme/shop
-services:
+const SHOP: &str = "services:
   db:
     image: IMAGE
     entrypoint: [sh, -c, 'echo $$HOSTNAME >>/state/starts; echo starts $$(cat /state/starts); exec sleep 1000']
@@ -30,6 +29,7 @@ fn replica_volumes_and_changed_project_files_are_never_lost() {
     fs::write(user.path("compose.yaml"), SHOP.replace("IMAGE", &image)).or_fail("compose.yaml");
     user.run(&format!("skopeo copy -q --dest-tls-verify=false oci:images/declaring docker://{image}"));
     user.run("tepui team create acme --members=dev --quota=cpus:2,mem:2GiB");
+    user.run("echo COMPOSE_PROJECT_NAME=acme/shop >.env");
     user.run("mkdir -p src/lib conf && echo 1 | tee src/notes src/lib/code conf/a && tepui apply");
     let inside =
         |line: &str| user.try_run(&format!("tepui exec acme/shop/app sh -c '{line}'")).expect(0).stdout;
