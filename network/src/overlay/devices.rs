@@ -134,6 +134,7 @@ impl Overlay {
         let mut devices = lock(&devices);
         if let Some(interface) = devices.interfaces.remove(container)
             && let Some(open) = &devices.open
+            && open.switch.release(&interface).is_err()
         {
             disconnect(open, &interface);
         }

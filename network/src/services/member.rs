@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::{Arc, Weak};
 
 use model::docker::Parameters;
 use model::networks::wanted;
@@ -97,7 +98,7 @@ pub(super) struct OpenMember {
     namespace: NetworkNamespace,
     udp: OwnedFd,
     tcp: OwnedFd,
-    filter: Netlink,
+    filter: Arc<Netlink>,
     /// The rules in the kernel; unknown after a restart or an error.
     written: Option<Addresses>,
 }
@@ -107,7 +108,14 @@ impl OpenMember {
         namespace.run(|| -> io::Result<OpenMember> {
             let (udp, tcp) = open_sockets(LISTENER.into())?;
             let namespace = NetworkNamespace::current()?;
-            Ok(OpenMember { member, namespace, udp, tcp, filter: Netlink::netfilter()?, written: None })
+            Ok(OpenMember {
+                member,
+                namespace,
+                udp,
+                tcp,
+                filter: Arc::new(Netlink::netfilter()?),
+                written: None,
+            })
         })?
     }
 
@@ -117,14 +125,14 @@ impl OpenMember {
     }
 
     /// Writes what has changed, or what the container has removed.
-    pub(super) fn write(&mut self, directory: &Directory) -> Result<(), Errno> {
+    pub(super) fn write(&mut self, directory: &Directory) -> Result<Option<StaleConnections>, Errno> {
         let visible = directory.visible_to(&self.member).into_iter();
         let mut wanted: Addresses =
             visible.map(|one| (one.address, directory.backends(&one.instances))).collect();
         wanted.retain(|_, backends| !backends.serving.is_empty());
         let exists = nftables::has_table(&self.filter, IPV4, TABLE)?;
         if exists && self.written.as_ref() == Some(&wanted) {
-            return Ok(());
+            return Ok(None);
         }
         let before = self.written.take();
         let mut all = Transaction::new(IPV4, TABLE);
@@ -135,26 +143,42 @@ impl OpenMember {
         for (address, Backends { serving, .. }) in &wanted {
             for (index, instance) in serving.iter().enumerate() {
                 all.rule("services", |rule| {
-                    rule.sent_to(*address).one_in(serving.len() - index).translate_address(*instance)
+                    rule.sent_to(*address).one_in(serving.len() - index).translate_address(*instance);
                 });
             }
         }
         all.commit(&self.filter)?;
-        let keeps = |address: &Ipv4Addr, instance: &Ipv4Addr| {
-            wanted.get(address).is_some_and(|now| now.connected.contains(instance))
-        };
         let keeps_all = |before: Addresses| {
-            before.iter().all(|(address, old)| old.connected.iter().all(|one| keeps(address, one)))
+            before
+                .iter()
+                .all(|(address, old)| old.connected.iter().all(|one| leads_to(&wanted, *address, *one)))
         };
-        if exists && !before.is_some_and(keeps_all) {
-            // UDP clients get another instance, and TCP clients a reset instead of silence.
-            conntrack::forget_stale(&self.filter, true, |addressed, reached| {
-                matches!((addressed.address, reached.address), (IpAddr::V4(address), IpAddr::V4(instance))
-                    if address_range().contains(address) && !keeps(&address, &instance))
-            })?;
-        }
+        let has_lost = exists && !before.is_some_and(keeps_all);
+        let stale =
+            has_lost.then(|| StaleConnections { filter: Arc::downgrade(&self.filter), kept: wanted.clone() });
         self.written = Some(wanted);
-        Ok(())
+        Ok(stale)
+    }
+}
+
+fn leads_to(addresses: &Addresses, address: Ipv4Addr, instance: Ipv4Addr) -> bool {
+    addresses.get(&address).is_some_and(|backends| backends.connected.contains(&instance))
+}
+
+/// A container's connections to instances that are gone.
+pub(super) struct StaleConnections {
+    filter: Weak<Netlink>,
+    kept: Addresses,
+}
+
+impl StaleConnections {
+    /// UDP clients get another instance, and TCP clients a reset instead of silence. Takes milliseconds.
+    pub(super) fn forget(&self) -> Result<(), Errno> {
+        let Some(filter) = self.filter.upgrade() else { return Ok(()) };
+        conntrack::forget_stale(&filter, true, |addressed, reached| {
+            matches!((addressed.address, reached.address), (IpAddr::V4(address), IpAddr::V4(instance))
+                if address_range().contains(address) && !leads_to(&self.kept, address, instance))
+        })
     }
 }
 
@@ -168,7 +192,7 @@ fn create(all: &mut Transaction<'_>, has_several_networks: bool) {
     }
     for protocol in [Protocol::Udp, Protocol::Tcp] {
         all.rule("local", |rule| {
-            rule.sent_to(RESOLVER).sent_to_port(protocol, DNS_PORT).translate_to(LISTENER)
+            rule.sent_to(RESOLVER).sent_to_port(protocol, DNS_PORT).translate_to(LISTENER);
         });
     }
     all.base_chain("refuse", "filter", Hook::Output, 0);

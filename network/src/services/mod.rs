@@ -143,11 +143,17 @@ impl Services {
         drop(state);
         let mut problems = Vec::new();
         outcome = outcome.and(publisher.maintain(networks, &with_ports).map(|found| problems = found));
+        let mut stale = Vec::new();
         for container in containers {
             let State { directory: Some(directory), members, .. } = &mut *lock(&self.state) else { break };
             if let Some(open) = members.get_mut(&container) {
-                outcome = outcome.and(open.write(directory).map_err(Error::of_nftables));
+                outcome = outcome
+                    .and(open.write(directory).map(|found| stale.extend(found)).map_err(Error::of_nftables));
             }
+        }
+        for connections in stale {
+            outcome =
+                outcome.and(connections.forget().map_err(Error::of("drop connections to former instances")));
         }
         problems.extend(outcome.err().map(|error| {
             let cause = format!("service addresses or published ports are outdated: {}", error_chain(&error));

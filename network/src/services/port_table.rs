@@ -82,7 +82,7 @@ impl PortTable {
         all.base_chain("arriving", "nat", Hook::Prerouting, -102);
         // A neighbour can address packets to 127.0.0.1, and the kernel would drop them only after the translation.
         all.rule("arriving", |rule| {
-            rule.sent_to_range(Subnet::around(Ipv4Addr::LOCALHOST, 8)).end(Verdict::Return)
+            rule.sent_to_range(Subnet::around(Ipv4Addr::LOCALHOST, 8)).end(Verdict::Return);
         });
         all.base_chain("local", "nat", Hook::Output, -102);
         for chain in ["arriving", "local"] {
