@@ -131,6 +131,7 @@ impl State {
             restore_point: None,
             survivors: Default::default(),
             dirty: Default::default(),
+            published_ports: Default::default(),
             session: 0,
             last_full_reconciliation: Timestamp::ZERO,
             offer_demand: Default::default(),
@@ -203,6 +204,10 @@ impl State {
     /// The second half of a step: reconciles each dirty app and advances its deployment.
     pub fn reconcile_dirty(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         while let Some(app) = self.dirty.pop_first() {
+            self.published_ports.update(
+                &app,
+                self.apps.get(&app).and_then(|it| it.record.desired.as_ref()).map(|goal| &*goal.spec),
+            );
             self.settle_survivors(now, &app, out);
             self.reconcile_app(now, &app, out);
             self.advance_deployment(now, &app, out);

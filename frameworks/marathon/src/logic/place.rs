@@ -177,12 +177,13 @@ impl Candidate {
         &mut self,
         spec: &Spec,
         settings: &Settings,
+        published: &ports::PublishedPorts,
         random: &mut model::random::SeededRng,
     ) -> Option<(Resources, Vec<u16>)> {
         let accepted = accepted(&self.offer.resources, spec, settings);
         let from = accepted.as_ref().unwrap_or(&self.offer.resources);
         let preferred = settings.random_ports.as_ref();
-        let ports = ports::choose(spec, &Amounts::of(from).ports, preferred, random)?;
+        let ports = ports::choose(spec, &published.avoid(spec, Amounts::of(from).ports), preferred, random)?;
         let given = pick_resources(from, spec, &ports)?;
         self.take(&given)?;
         Some((given, ports))
@@ -378,7 +379,9 @@ impl State {
             if spec.is_resident() {
                 let Some(()) = self.reserve(now, id, &goal, &mut offers[i], out) else { continue };
             } else {
-                let Some((resources, ports)) = offers[i].allocate(spec, &settings, &mut self.random) else {
+                let Some((resources, ports)) =
+                    offers[i].allocate(spec, &settings, &self.published_ports, &mut self.random)
+                else {
                     continue;
                 };
                 let (instance, reservation) = (self.new_instance_id(id), None);

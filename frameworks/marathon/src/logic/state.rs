@@ -463,6 +463,7 @@ pub struct State {
     pub(super) restore_point: Option<RestorePoint>,
     pub(super) survivors: Survivors,
     pub(super) dirty: BTreeSet<PathId>,
+    pub(super) published_ports: super::ports::PublishedPorts,
     /// Number of the session with the master.
     pub(super) session: u64,
     /// When the state of all tasks was last requested from the master.
