@@ -368,7 +368,10 @@ impl Builder<'_> {
             return self.service.refuse(mount.node, message);
         }
         if TIME_ZONE_FILES.contains(&&*text) {
-            if !self.service.context.options.time_zone_files {
+            // Only some users can see what agents allow, and the others must not undo their result.
+            let deployed = self.service.deployed().map(definition::Container::of).unwrap_or_default();
+            let is_mounted = deployed.volumes.items().iter().any(|one| one.host_path.as_str() == text);
+            if !self.service.context.options.time_zone_files && !is_mounted {
                 return;
             }
             mount.is_writable = false;
