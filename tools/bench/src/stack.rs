@@ -61,7 +61,8 @@ fn compare(figures: &mut Figures) -> Result<()> {
         command.arg(name).env("HOME", dir).env_remove("XDG_CONFIG_HOME").env_remove("TEPUI_CONTEXT");
         command
     };
-    let server = host.start(&format!("'{}' server --agent '--resources=cpus:8;mem:8192'", binary.display()));
+    let flags = format!("--agent --ip={} '--resources=cpus:8;mem:8192'", host.network.ip);
+    let server = host.start(&format!("'{}' server {flags}", binary.display()));
     wait_until("the login", || {
         let printed = server.stdout();
         let token = printed.split_whitespace().find(|word| word.starts_with("--join=tepui-user@"));
