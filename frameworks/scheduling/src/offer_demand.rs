@@ -9,7 +9,7 @@ use crate::Effect;
 /// The minimum interval on average.
 const MIN_REVIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How far a burst may get ahead of that average, so that apps that start after each other don't wait.
-const MAX_BURST: Duration = Duration::from_secs(20);
+const MAX_BURST: Duration = Duration::from_secs(100);
 /// The minimum interval in a burst, and while a scheduler searches the agents one by one.
 const MIN_SEARCH_INTERVAL: Duration = Duration::from_millis(40);
 
