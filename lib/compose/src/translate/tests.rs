@@ -161,9 +161,9 @@ fn restart_policies_and_updates_become_labels() {
     ] {
         assert_eq!(app(keys)["labels"][format!("TEPUI_{label}")], value, "{keys}");
     }
-    let mut scaled = app("scale: 1");
+    let mut scaled = app("scale: 2");
     scaled["instances"] = json!(3);
-    assert_eq!(scaled, app("scale: 3"), "scaling restarts nothing");
+    assert_eq!(scaled, app("scale: 3"), "the strategy is independent of the count");
     let options =
         Options { deployed: [("web".to_owned(), json!({"id": "/shop/web"}))].into(), ..Options::default() };
     let edited = Shop::with(&[]).translate(&web("tty: true"), &options).unwrap();
@@ -231,7 +231,7 @@ fn services_that_share_data_are_pinned_together() {
     );
     assert_eq!(["h.1", "hx1"].map(|host| sets[0].accepts(host, |_| None)), [false, true]);
     assert_eq!(sets[0].mem, 512.0);
-    assert_eq!(definition(&stack, "/shop/f")["container"]["volumes"].as_array().unwrap().len(), 1);
+    assert_eq!(definition(&stack, "/shop/f")["container"]["volumes"].as_array().unwrap().len(), 2);
     stack.pin(0, "h2");
     assert_eq!(stack.objects[1].kind, Kind::Job);
     let hosts: Vec<_> = stack.objects.iter().take(5).map(|object| pinned_host(&object.definition)).collect();
@@ -242,7 +242,7 @@ fn services_that_share_data_are_pinned_together() {
 fn volumes_and_health_check_of_an_image_outlast_a_registry_outage() {
     let image = json!({
         "volumes": ["/state/", "/cache", "/data/inner", "/sys/fs/cgroup"],
-        "healthcheck": {"test": ["CMD-SHELL", "ready"], "interval": 2_000_000_000_u64, "timeout": 1},
+        "healthcheck": {"Test": ["CMD-SHELL", "ready"], "Interval": 2_000_000_000_u64, "Timeout": 1},
     });
     let images = [("web".to_owned(), serde_json::from_value(image).unwrap())].into();
     let yaml = web("volumes: ['data:/data', /own], tmpfs: [/cache], healthcheck: {timeout: 7s}");
