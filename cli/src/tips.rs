@@ -42,10 +42,6 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("scale", "`tepui app scale APP NUMBER`"),
     ("show", "`tepui app show APP`, `tepui job show JOB`, or `tepui ps -o wide`"),
     ("start", "`tepui run -d IMAGE` starts a task, `tepui app create` an app"),
-    ("up", "`tepui compose up`, or `tepui apply`"),
-    ("down", "`tepui compose down`, or `tepui delete`"),
-    ("stack", "`tepui compose ls` lists the stacks, `tepui apply` deploys one"),
-    ("stacks", "`tepui compose ls`"),
     ("update", "`tepui app update APP`, or `tepui job create FILE` for an existing job"),
     ("version", "`tepui --version`"),
     ("zookeeper", "`tepui ensemble status` shows the servers of ZooKeeper"),
@@ -87,13 +83,10 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("network prune", "`tepui network delete NAME` removes a network that no task uses"),
     ("image build", "build images with another tool and push them to a registry"),
     ("agents show", "`tepui agents list --json`"),
-    ("compose build", "build the images with another tool and push them to a registry"),
-    ("compose cp", "`tepui cp SERVICE:PATH PATH`"),
-    ("compose kill", "`tepui compose stop`"),
-    ("compose port", "`tepui compose ps` lists the ports"),
-    ("compose rm", "`tepui compose down SERVICE`"),
-    ("compose scale", "`tepui compose up -d --scale SERVICE=NUMBER`"),
-    ("compose top", "`tepui top`"),
+    ("compose down", "`tepui delete`"),
+    ("compose logs", "`tepui app logs APP`"),
+    ("compose ps", "`tepui ps`"),
+    ("compose up", "`tepui apply`"),
 ];
 
 /// The tip for an argument that belongs to another command, or that lacks its flag.
@@ -104,14 +97,6 @@ fn misplaced(path: &str, argument: &str) -> Option<&'static str> {
         }
         ("task list" | "app list" | "status" | "apply" | "run", "--server") => {
             Some("`tepui login --join=TOKEN --server=HOST[:PORT]` stores the address for all commands")
-        }
-        ("compose up" | "compose run", "--build") => {
-            Some("build the images with another tool and push them to a registry, then give --pull=always")
-        }
-        (_, "-f" | "--file" | "-p" | "--project_name" | "--profile" | "--env_file")
-            if path.starts_with("compose ") =>
-        {
-            Some("flags that select the project go before the command, as in `tepui compose -f FILE up`")
         }
         _ if argument.starts_with('-') => None,
         ("apply" | "diff", _) => Some("give a file or directory with -f"),

@@ -14,7 +14,6 @@ mod container_io;
 pub mod contexts;
 pub mod explain;
 pub mod frameworks;
-pub mod image_pull;
 pub mod job;
 pub mod key;
 pub mod login;

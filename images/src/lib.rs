@@ -60,7 +60,7 @@ pub use peer::{
     Tracker, Traffic, host_platform,
 };
 pub use progress::{LayerEvent, NoProgress, Progress};
-pub use pull::{PullError, PullOptions, Resolved};
+pub use pull::{PullError, PullOptions};
 pub use push::{PushError, Pushed, push};
 pub use reference::{ArchiveRef, DEFAULT_REGISTRY, ImageName, LayoutRef, NameError, RegistryRef};
 pub use registry::{DockerConfig, DockerConfigError, Mirrors, MirrorsError, RegistryError, list_tags};

@@ -18,10 +18,7 @@ python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart
 libsvn1|/usr/share/doc/libsvn1|libmesos is linked with it
 libcurl4|/usr/lib/$(uname -m)-linux-gnu/libcurl.so.4|libmesos is linked with it
 libsasl2-modules|/usr/share/doc/libsasl2-modules|libmesos logs in with it"
-docker="iptables|/usr/sbin/iptables-nft|writes rules as ufw and Docker do
-libdevmapper1.02.1|/usr/lib/$(uname -m)-linux-gnu/libdevmapper.so.1.02.1|Docker is linked with it"
 tests="$demo
-$docker
 $mesos
 mmdebstrap|/usr/bin/mmdebstrap|a whole Debian as a test image, and systemd for the virtual machine
 qemu-system-x86|/usr/bin/qemu-system-x86_64|a machine with pure cgroup v2
@@ -30,6 +27,7 @@ kmod|/sbin/modprobe|its kernel modules
 e2fsprogs|/sbin/mke2fs|its disk
 iproute2|/sbin/ip|networks of test hosts
 nftables|/usr/sbin/nft|cuts their lines
+iptables|/usr/sbin/iptables-nft|writes rules as ufw and Docker do
 containernetworking-plugins|/usr/lib/cni/bridge|networks of containers by CNI
 bind9-dnsutils|/usr/bin/dig|asks the name server
 default-jre-headless|/usr/bin/java|runs ZooKeeper
@@ -71,7 +69,6 @@ jq|/usr/bin/jq|reads their responses"
 deny='python3|/usr/bin/python3|fetches cargo-deny
 python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart'
 bench="$demo
-$docker
 $mesos
 default-jre-headless|/usr/bin/java|runs ZooKeeper
 zookeeper|/usr/share/java/zookeeper.jar|a real ensemble for several masters
@@ -193,6 +190,4 @@ fi
 if [ "$1" = test ] || [ "$1" = bench ]; then
     "$(dirname "$0")/../../integration/clients/libmesos/install.sh" "$(target_dir)/clients/libmesos" ||
         echo "libmesos could not be installed" >&2
-    "$(dirname "$0")/../../integration/docker/install.sh" "$(target_dir)/clients/docker" ||
-        echo "Docker could not be installed; it needs micromamba" >&2
 fi

@@ -247,14 +247,9 @@ impl Api {
                 need_post(request.method())?;
                 trash::change(self, &query, &caller).await
             }
-            Route::Ports => network::check_ports(self, &query).await,
             Route::Volumes => volumes::list(self, &caller).await,
             Route::ChangeVolumes => {
                 need_post(request.method())?;
-                if query.get("action") == Some("compare") {
-                    let body = self.bodies.read(request).await?;
-                    return volumes::compare(self, &query, &caller, &body).await;
-                }
                 volumes::change(self, &query, &caller).await
             }
             Route::Prometheus if found.rest.is_empty() => self.prometheus(&caller).await,

@@ -61,20 +61,6 @@ pub(super) async fn handle(
     Ok(with_type(StatusCode::OK, media::JSON, json.into()))
 }
 
-/// `/ports`: whether ports can be published on this host.
-pub(super) async fn check_ports(api: &Api, query: &Query) -> Result<Response<Body>, ErrorResponse> {
-    let ports = query.get("ports").unwrap_or_default();
-    let report = match api.context.containers.network() {
-        Some(network) => {
-            network.check_ports(ports).await.map_err(|error| bad_request(error_chain(&error)))?
-        }
-        None => Some(model::services::PortReport::default()),
-    };
-    let report = report
-        .ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "The master has no published ports"))?;
-    Ok(with_type(StatusCode::OK, media::JSON, serde_json::json!(report).to_string().into_bytes().into()))
-}
-
 fn parse_ports(text: &str) -> Result<Vec<u16>, ErrorResponse> {
     let ports: Option<Vec<u16>> = text.split(',').map(|port| port.trim().parse().ok()).collect();
     let ports = ports.filter(|ports| ports.len() <= MAX_PORTS);

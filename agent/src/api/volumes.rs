@@ -1,11 +1,9 @@
-//! `/volumes` lists the agent's named volumes. `POST /api/volumes` creates or deletes one, or compares it with a
-//! directory of a Compose project.
+//! `/volumes` lists the agent's named volumes. `POST /api/volumes` creates or deletes one.
 
 use std::time::Duration;
 
 use http::{Response, StatusCode};
 use model::named_volumes::VolumePath;
-use model::project_files::Listing;
 use security::Caller;
 use security::access::{Action, Object};
 use serde_json::json;
@@ -43,24 +41,6 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
     Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
 }
 
-/// `action=compare&volume=PATH` with a [`Listing`]. The response says something about the data, so viewers get none.
-pub(super) async fn compare(
-    api: &Api,
-    query: &Query,
-    caller: &Caller,
-    body: &[u8],
-) -> Result<Response<Body>, ErrorResponse> {
-    let path = required(query.get("volume"), "volume")?.parse::<VolumePath>().map_err(bad_request)?;
-    serving::audit::set_target([&path.to_string()]);
-    serving::audit::set_summary(format!("compare the volume {path} with a project"));
-    api.permit(caller, vec![(Action::CreateVolume, Object::role(path.role()))])?;
-    let wanted: Listing = serde_json::from_slice(body).map_err(bad_request)?;
-    let store = NamedVolumes::new(&api.context.paths);
-    let conflicts =
-        blocking(move || store.find_conflicts(&path, &wanted)).await?.map_err(|error| refusal(&error))?;
-    Ok(with_type(StatusCode::OK, media::JSON, json!(conflicts).to_string().into()))
-}
-
 /// `action=create&volume=PATH`, or `action=delete&volume=PATH`, which moves the volume to the trash.
 pub(super) async fn change(
     api: &Api,
@@ -96,7 +76,7 @@ pub(super) async fn change(
                 }
             }
         }
-        _ => return Err(bad_request("'action' must be create, delete or compare")),
+        _ => return Err(bad_request("'action' must be create or delete")),
     };
     done.map(|()| empty(StatusCode::OK)).map_err(|error| refusal(&error))
 }

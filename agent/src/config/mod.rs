@@ -29,7 +29,6 @@ mod dirs;
 mod disk_space;
 mod executors;
 mod fetcher;
-mod host_access;
 mod images;
 mod networks;
 mod privileges;
@@ -133,8 +132,6 @@ pub struct Config {
     pub fetcher: Fetcher,
     /// Files and directories of the host that tasks may mount.
     pub host_volumes: HostVolumes,
-    /// What workloads that may run as root on the host get beyond the other settings.
-    pub host_access: Vec<host_access::HostAccess>,
     pub devices: Devices,
     pub networks: network::NetworkSettings,
     /// Path of the sandbox in containers with an image.
@@ -271,7 +268,6 @@ impl Config {
             images: images::images(flags)?,
             fetcher: fetcher::fetcher(flags)?,
             host_volumes: dirs::host_volumes(flags)?,
-            host_access: host_access::HostAccess::read(flags)?,
             devices: devices::devices(flags, isolators.gpus)?,
             networks,
             sandbox_directory: seen_by_tasks(&flags.sandbox_directory)?,

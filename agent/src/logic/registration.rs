@@ -99,7 +99,6 @@ impl State {
             Body::VirtualAddresses(message) => {
                 self.effects.push(Effect::SetVirtualAddresses(Box::new(message)));
             }
-            Body::Services(message) => self.effects.push(Effect::SetServices(Box::new(message))),
             Body::Isolation(message) => self.effects.push(Effect::Isolate(message)),
             Body::ApplyOperation(message) => self.apply_operation(*message),
             Body::AcknowledgeOperation(message) => self.acknowledge_operation(&message),

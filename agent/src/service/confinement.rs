@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use runtime::HostUser;
-use security::access::{AccessPolicy, AccessRecord, Acls, Action, Object, Path, Restrictions, Rule, Subject};
+use security::access::{AccessPolicy, AccessRecord, Acls, Action, Object, Path, Restrictions, Subject};
 
 /// A snapshot of the rules for the processes of one workload. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -35,14 +35,6 @@ impl Confinement {
     /// The workload policy, if one applies.
     pub(crate) fn restrictions(&self) -> Option<Restrictions<'_>> {
         self.grants.restrictions_at(&self.path)
-    }
-
-    /// Whether the workload may run a command as root on the host's own files.
-    pub(crate) fn may_be_host_root(&self) -> bool {
-        self.acls.is_empty()
-            && self
-                .restrictions()
-                .is_none_or(|policy| policy.allows(Rule::NoImage) && policy.allows(Rule::HostUsers))
     }
 
     /// Checks a user by its name.

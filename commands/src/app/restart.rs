@@ -8,13 +8,11 @@ use command_line::invocation::{CommandResult, run_async};
 use http::Method;
 
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
-use super::update::PullFlag;
-use super::{app_argument, app_or_service};
+use super::{app_argument, app_of};
 
 model::flags! {
     pub struct RestartFlags {
         marathon: MarathonFlag,
-        pull: PullFlag,
         change: ChangeFlags,
         connection: connection::ConnectionFlags,
     }
@@ -27,11 +25,10 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
     let options = ChangeOptions::read(flags)?;
-    let pull = flags.typed::<RestartFlags>().pull.get()?;
     run_async(async {
-        let to = format!("{}/restart?pull={pull}{}", app_path(&id), options.query().replace('?', "&"));
+        let to = format!("{}/restart{}", app_path(&id), options.query());
         let answer = marathon.send(Method::POST, &to, None).await?;
         Change::of(answer).finish_apps(&marathon, options, &[id]).await
     })

@@ -8,7 +8,7 @@ use command_line::invocation::CommandResult;
 use super::definition::Changes;
 use super::deployment::ChangeFlags;
 use super::update::{DryRunFlag, Update, execute};
-use super::{app_argument, app_or_service};
+use super::{app_argument, app_of};
 
 model::shared_flags! {
     /// Return to this version, one of those that `tepui app show` lists. The number of instances stays.
@@ -40,5 +40,5 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         Some(version) => Update::ToVersion { version: version.to_owned(), changes: Changes::default() },
         None => Update::Rollback,
     };
-    execute(flags, &app_or_service(flags, matches)?, update, false)
+    execute(flags, &app_of(matches)?, update)
 }

@@ -17,14 +17,12 @@ use serde_json::{Value, json};
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::rollback::ToVersionFlag;
-use super::{app_argument, app_or_service, group_file, status};
+use super::{app_argument, app_of, group_file, status};
 use crate::scheduler::definition::{file_argument, read_file, refuse_unknown};
 
 model::shared_flags! {
     /// Print what would change, and change nothing.
     pub DryRunFlag: bool,
-    /// Deploy the images that the tags refer to now, instead of keeping the deployed digests.
-    pub PullFlag: bool,
 }
 
 model::flags! {
@@ -36,7 +34,6 @@ model::flags! {
         rollback: bool,
         to_version: ToVersionFlag,
         dry_run: DryRunFlag,
-        pull: PullFlag,
         definition: DefinitionFlags,
         change: ChangeFlags,
         connection: connection::ConnectionFlags,
@@ -65,17 +62,17 @@ pub(super) enum Update {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let id = app_or_service(flags, matches)?;
+    let id = app_of(matches)?;
     let given = read_file(matches)?;
     if let Some(group) = given.as_ref().filter(|given| group_file::defines_group(given)) {
         return group_file::update(flags, matches, &id, group);
     }
     let update = read(&id, given, flags, matches)?;
-    execute(flags, &id, update, flags.typed::<UpdateFlags>().pull.get()?)
+    execute(flags, &id, update)
 }
 
 /// Prints the changes of an update, and applies them unless this is a dry run.
-pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool) -> CommandResult {
+pub(super) fn execute(flags: &Flags, id: &PathId, update: Update) -> CommandResult {
     let own: UpdateFlags = flags.typed();
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
@@ -83,10 +80,7 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool) ->
     run_async(async {
         // PUT would create a missing app.
         let current = marathon.app(id).await?;
-        let mut request = update.request(&marathon, id, &current, options).await?;
-        if pull && let ChangeRequest::Put(_, query) | ChangeRequest::PutPod(_, query) = &mut request {
-            query.push_str("&pull=true");
-        }
+        let request = update.request(&marathon, id, &current, options).await?;
         let preview = request.preview(&marathon, id).await?;
         if is_dry_run {
             return print_preview(preview, options);
@@ -145,13 +139,12 @@ fn read(
     let changes = Changes::read(flags, matches)?;
     let rollback = own.rollback.get()?;
     let version = own.to_version.text().map(str::trim);
-    let is_empty = changes.is_empty() && !own.pull.get()?;
     match (given, version) {
-        (None, None) if rollback && is_empty => Ok(Update::Rollback),
+        (None, None) if rollback && changes.is_empty() => Ok(Update::Rollback),
         _ if rollback => Err(usage("--rollback can't be combined with FILE and other changes")),
         (Some(_), Some(_)) => Err(usage("give FILE or --to_version, not both")),
         (None, Some(version)) => Ok(Update::ToVersion { version: version.to_owned(), changes }),
-        (None, None) if is_empty => Err(usage(
+        (None, None) if changes.is_empty() => Err(usage(
             "nothing to change: give FILE, flags such as --image or --cpus, --to_version or --rollback",
         )),
         (given, None) => {
@@ -297,13 +290,13 @@ fn pod_in_version(current: &WithJson<App>, version: &str) -> Value {
     json!({ "version": version, "instances": instances })
 }
 
-/// An app's definition in a version, with the digests that it ran and without its number of instances.
+/// An app's definition in a version, without its number of instances.
 async fn definition_of(
     marathon: &Marathon,
     id: &PathId,
     version: &str,
 ) -> anyhow::Result<Box<AppDefinition>> {
-    let from = format!("{}/versions/{}?embed=resolvedImages", app_path(id), escape(version));
+    let from = format!("{}/versions/{}", app_path(id), escape(version));
     let found = marathon.get::<Value>(&from).await;
     let found = found
         .with_context(|| format!("can't roll back to '{version}'; `tepui app show {id}` lists versions"))?;

@@ -55,8 +55,6 @@ pub struct LogOptions {
     /// Show only output since this time, in milliseconds since 1970.
     since: Option<i64>,
     has_times: bool,
-    /// Print both streams to the standard output.
-    is_merged: bool,
 }
 
 impl LogOptions {
@@ -82,18 +80,7 @@ impl LogOptions {
             since::parse(text, now).ok_or_else(|| own.since.invalid_value(text, expected))
         });
         let (follows, has_times) = (own.follow.get()?, own.timestamps.get()?);
-        Ok(LogOptions { shown, follows, tail, since: since.transpose()?, has_times, is_merged: false })
-    }
-
-    /// All present and future output.
-    pub fn following() -> LogOptions {
-        LogOptions { shown: [true; 2], follows: true, ..LogOptions::default() }
-    }
-
-    /// The same options with both streams on the standard output.
-    #[must_use]
-    pub fn merged(self) -> LogOptions {
-        LogOptions { is_merged: true, ..self }
+        Ok(LogOptions { shown, follows, tail, since: since.transpose()?, has_times })
     }
 
     /// The same options without a limit of lines or time.

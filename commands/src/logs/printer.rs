@@ -296,7 +296,7 @@ impl Writer {
         Writer {
             label,
             has_times: options.has_times,
-            splits: options.shown == [true; 2] && !options.is_merged,
+            splits: options.shown == [true; 2],
             skip: 0,
             skips: [false; 2],
             lines: Default::default(),

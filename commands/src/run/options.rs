@@ -114,7 +114,7 @@ pub const IGNORED: &[&str] =
 /// Default memory limit of a task that is started as in Docker, since users rarely know how much memory an image needs.
 const IMAGE_LIMITS: &str = "mem:1024";
 /// Failover timeout: the master keeps the framework this long after `tepui run` has disconnected.
-pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Failover timeout of a task that was left running, whose scheduler never returns.
 pub const DETACHED_FAILOVER_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -156,10 +156,6 @@ pub struct RunOptions {
     pub hint: Option<String>,
     /// Print only the task's output and errors.
     pub quiet: bool,
-    /// Whether the task is a run of a Compose service, which has the default user of apps.
-    pub is_service: bool,
-    /// The only agent that may run the task.
-    pub hostname: Option<String>,
     /// Seed for ids and random delays.
     pub seed: u64,
 }
@@ -251,8 +247,6 @@ impl RunOptions {
             detach,
             json: own.json.get()?,
             hint,
-            is_service: false,
-            hostname: None,
             quiet: own.quiet.get()?,
             seed: u64::from_le_bytes(seed),
         };

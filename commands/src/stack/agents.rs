@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use client::{Agent, AgentFlags, AgentList, AgentSettings, Master};
-use futures_util::future::{join, join_all};
-use model::services::PortReport;
+use futures_util::future::join_all;
 use serde_json::Value;
 
 use super::MAX_PARALLEL;
@@ -17,8 +16,6 @@ pub(super) struct AgentState {
     pub volumes: Option<Vec<String>>,
     /// `None` if it is unreachable, or the user may not view its flags.
     pub settings: Option<AgentSettings>,
-    /// Whether it or its master is too old for published ports.
-    pub is_old: bool,
 }
 
 impl AgentState {
@@ -37,10 +34,7 @@ impl AgentState {
     /// Whether tasks may mount this path of the host; `None` if that is unknown.
     pub fn allows_host_path(&self, path: &str) -> Option<bool> {
         let mut dirs = self.settings.as_ref()?.host_path_volume_dirs.split(',').map(str::trim);
-        Some(
-            self.settings.as_ref()?.host_access.contains("paths")
-                || dirs.any(|dir| !dir.is_empty() && Path::new(path).starts_with(dir)),
-        )
+        Some(dirs.any(|dir| !dir.is_empty() && Path::new(path).starts_with(dir)))
     }
 
     /// Whether its containers get the cluster's DNS; `None` if that is unknown.
@@ -68,9 +62,6 @@ async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
     let Some(client) = master.client_for(agent).ok().filter(|_| is_connected) else { return state };
     let own = records.all().filter(|record| record.agent_id == agent.id && !record.is_lost());
     state.volumes = Some(own.map(|record| record.path.clone()).collect());
-    let (flags, ports) = join(client.get::<AgentFlags>("/flags"), client.get::<PortReport>("/ports")).await;
-    state.settings = flags.ok().map(|answer| answer.flags);
-    state.is_old =
-        matches!(ports, Err(client::Error::Refused { status, .. }) if status == http::StatusCode::NOT_FOUND);
+    state.settings = client.get::<AgentFlags>("/flags").await.ok().map(|answer| answer.flags);
     state
 }

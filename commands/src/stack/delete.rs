@@ -1,25 +1,19 @@
 //! `tepui delete`: removes a stack, and keeps its data unless told otherwise.
 
-use std::collections::BTreeSet;
+use std::process::ExitCode;
 
-use anyhow::bail;
 use clap::{ArgMatches, Command};
-use command_line::flags::{FlagSet, Flags};
+use command_line::flags::FlagSet;
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
-use command_line::print::{self, visible};
-use compose::stack::Kind;
-use model::stacks::StackChange;
+use command_line::print;
+use compose::stack::Stack;
 
 use super::files::{self, Source};
-use super::placement::PlacedVolume;
 use super::prepare::{self, Defined, Options};
-use super::record::Lease;
-use super::removal::{Removal, Selection, named_volumes};
+use super::removal::{Removal, Selection};
 use super::snapshot::{Key, Snapshot};
-use super::{
-    Clients, RunFlags, ServerFlags, agents, invalid, legacy, origin, secrets, teardown, warn, with_timeout,
-};
+use super::{Clients, RunFlags, ServerFlags, agents, invalid, secrets, teardown, warn, with_timeout};
 use crate::compose::args;
 
 model::flags! {
@@ -42,137 +36,66 @@ pub fn describe(command: Command) -> Command {
         )
 }
 
-/// What `tepui compose down` adds to the flags.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Request<'a> {
-    /// Only these services; empty for all.
-    pub services: &'a [String],
-    pub volumes: bool,
-    pub yes: bool,
-    /// Also remove what is no longer in the files.
-    pub orphans: bool,
-}
-
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    execute(&flags, crate::compose::options(matches)?, Request::default())
-}
-
-pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_>) -> CommandResult {
     let own: RunFlags = flags.typed();
-    request.volumes |= own.volumes.get()?;
-    request.yes |= own.yes.get()?;
-    let seizes = own.force_unlock.get()?;
+    let destroys = own.volumes.get()?;
+    let is_confirmed = own.yes.get()?;
     let timeout = own.timeout.get()?;
-    let source = match files::name_without_files(&project)? {
+    let source = match files::name_without_files(matches)? {
         Some(name) => Source::named(name),
-        None => files::read(project, &[])?,
+        None => files::read(matches)?,
     };
-    let name = &source.name();
     block_on(async {
-        let clients = Clients::connect(flags).await?;
-        let lease = Lease::new(&clients.master, name).map_err(failed)?;
+        let clients = Clients::connect(&flags).await?;
         let work = async {
-            with_timeout(timeout, lease.acquire(seizes)).await?;
-            let (removal, last_change) = Box::pin(plan(&clients, &source, request)).await?;
+            let snapshot = Snapshot::fetch(&clients).await?;
+            let Defined { stack, findings, .. } =
+                prepare::define(&clients, &snapshot, source, &Options::default(), &[]).await?;
+            // Invalid definitions are missing from the stack, and an empty one stands for all of it.
+            if !findings.errors.is_empty() {
+                return Err(invalid(findings.errors));
+            }
+            let removal = plan(&clients, &snapshot, &stack, destroys).await?;
             let _ = print::text(&removal.describe());
-            teardown::confirm(&removal, request.yes).await?;
+            teardown::confirm(&removal, is_confirmed)?;
             let changes = async {
-                if matches!(last_change, StackChange::Delete(_)) {
-                    Box::pin(super::one_off::stop_all(&clients.master, name)).await?;
-                }
-                teardown::run(&clients, name, &removal).await?;
-                secrets::prune(&clients, name).await
+                teardown::run(&clients, &stack.name, &removal).await?;
+                secrets::prune(&clients, &stack.name).await
             };
             with_timeout(timeout, Box::pin(changes)).await?;
             let outcome = if removal.is_empty() { "nothing to delete" } else { "deleted" };
-            let subject =
-                if request.services.is_empty() { name.clone() } else { request.services.join(", ") };
-            let _ = print::line(&format!("{subject}: {outcome}"));
-            Ok(last_change)
+            anyhow::Ok(print::line(&format!("{}: {outcome}", stack.name))?)
         };
-        lease.guard(Box::pin(work)).await.map_err(failed)
+        Box::pin(work).await.map(|()| ExitCode::SUCCESS).map_err(failed)
     })
 }
 
-/// Selects the objects of the files, or all of the stack if it was only named. Also returns what happens to its record.
+/// Selects the objects of the files, or all of the stack if it was only named.
 async fn plan(
     clients: &Clients,
-    source: &Source,
-    request: Request<'_>,
-) -> anyhow::Result<(Removal, StackChange)> {
-    let destroys = request.volumes;
-    let snapshot = &Snapshot::fetch(clients).await?;
-    let record =
-        clients.master.find_stacks(&source.name()).await?.unwrap_or_default().pop().unwrap_or_default();
-    let options = Options::default().with_stored(record.settings);
-    let Defined { stack, findings, .. } = prepare::define(clients, snapshot, source, &options, &[]).await?;
-    let stack = &stack;
-    // Invalid definitions are missing from the stack, and an empty one stands for all of it.
-    if !findings.errors.is_empty() {
-        return Err(invalid(findings.errors));
-    }
-    let is_named = stack.objects.is_empty();
-    if !is_named && let Some(other) = origin::find_other(&record.origin, &origin::of(source)) {
-        let name = &stack.name;
-        bail!(
-            "the stack {name} belongs to another project, {}; `tepui delete -p {name}` deletes it anyway",
-            visible(other)
-        );
-    }
+    snapshot: &Snapshot,
+    stack: &Stack,
+    destroys: bool,
+) -> anyhow::Result<Removal> {
     snapshot.check_jobs(stack, true)?;
-    let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
-    // A service may have been deployed as a job and be an app now, or the reverse.
-    for json in
-        source.project().into_iter().flat_map(|project| legacy::deployed(project, snapshot).into_values())
-    {
-        defined.extend(json["id"].as_str().map(|id| Key::new(Kind::App, id)));
-        defined.extend(json["name"].as_str().map(|name| Key::new(Kind::Job, name)));
-    }
-    let is_whole = request.services.is_empty();
-    let is_selected = |key: &Key| match is_whole {
-        true => is_named || request.orphans || defined.contains(key),
-        false => {
-            request.services.iter().any(|name| compose::translate::ids(&stack.name, name).contains(&key.id))
-        }
-    };
-    let (keys, others): (Vec<Key>, Vec<Key>) = snapshot.owned_by(&stack.name).cloned().partition(is_selected);
-    for key in others.iter().filter(|key| is_whole && !snapshot.objects[*key].is_stopped()) {
+    let defined: Vec<Key> = stack.objects.iter().map(Key::of).collect();
+    let (keys, others): (Vec<Key>, Vec<Key>) =
+        snapshot.owned_by(&stack.name).cloned().partition(|key| defined.is_empty() || defined.contains(key));
+    for key in others.iter().filter(|key| !snapshot.objects[*key].is_stopped()) {
         warn(format_args!(
             "{key} stays, because it isn't in the files; `tepui delete -p {}` removes all",
             stack.name
         ));
     }
-    for key in
-        defined.iter().filter(|key| is_whole && snapshot.objects.contains_key(*key) && !keys.contains(key))
-    {
+    for key in defined.iter().filter(|key| snapshot.objects.contains_key(*key) && !keys.contains(key)) {
         warn(format_args!("{key} stays, because it doesn't belong to the stack {}", stack.name));
     }
-    let records = crate::volume::named::Records::fetch(&clients.master).await?;
-    let has_replica_volumes = records.all().any(|record| model::replicas::replica_of(&record.path).is_some());
-    let agents = if destroys || has_replica_volumes {
-        agents::fetch(&clients.master, &records).await?
+    let agents = if destroys {
+        agents::fetch(&clients.master, &crate::volume::named::Records::fetch(&clients.master).await?).await?
     } else {
         Vec::new()
     };
     let selection = Selection { keys, stack, is_stack_kept: false, destroys };
-    let mut removal = Removal::plan(&selection, snapshot, &agents);
-    removal.note_unreachable(records.all());
-    // The record knows the volumes that no definition names any more.
-    let mut volumes = options.settings.volumes;
-    let staying = snapshot.objects.iter().filter(|(key, _)| !selection.keys.contains(key));
-    let mounted: BTreeSet<String> = staying.flat_map(|(_, deployed)| named_volumes(&deployed.json)).collect();
-    let directory = format!("/{}/", stack.name);
-    for path in
-        volumes.difference(&mounted).filter(|path| destroys && is_named && path.starts_with(&directory))
-    {
-        removal.add_volume(
-            path,
-            agents.iter().filter(|state| state.has_volume(path)).map(|state| PlacedVolume::new(path, state)),
-        );
-    }
-    volumes.retain(|path| {
-        records.all().any(|one| one.path == *path) && removal.volumes.iter().all(|one| one.path != *path)
-    });
-    Ok((removal, if others.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release }))
+    Ok(Removal::plan(&selection, snapshot, &agents))
 }

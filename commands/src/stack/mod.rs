@@ -1,42 +1,30 @@
 //! `tepui apply`, `diff` and `delete`: manage a stack that native definitions or Compose files describe.
 //!
 //! [`files`] reads the files, and [`snapshot`] the cluster. [`prepare`] has the servers validate the stack, and makes a
-//! plan with the pure functions of [`plan`], [`placement`] and [`removal`]. [`rollout`] carries it out. A label on each
-//! object names its stack, and the master keeps the stack's [`record`].
+//! plan with the pure functions of [`plan`], [`placement`] and [`removal`]. [`rollout`] carries it out. There is no state
+//! file: a label on each object names its stack.
 
 mod agents;
 pub mod apply;
-mod capacity;
 pub mod delete;
 pub mod diff;
 mod dry_run;
 mod files;
 #[cfg(test)]
 mod fixtures;
-mod images;
-mod legacy;
-mod mount_diff;
 pub mod native;
 mod networks;
-pub(crate) mod one_off;
-mod origin;
 mod placement;
 mod plan;
-mod ports;
 mod prepare;
-mod privileges;
-mod project_files;
 mod pull_secret;
-pub(crate) mod record;
 mod removal;
 mod rollout;
 mod secrets;
-mod services;
 mod snapshot;
 mod subnet;
 mod succession;
 mod teardown;
-pub(crate) mod watch;
 
 use std::future::Future;
 use std::time::Duration;
@@ -65,20 +53,17 @@ model::flags! {
     pub struct PlanFlags {
         /// Remove the stack's apps, pods, jobs and networks that are no longer in the files.
         prune: bool,
-        /// Take over apps, pods and jobs that belong to no stack, or to another one, and a stack of another project.
+        /// Take over apps, pods and jobs that belong to no stack, or to another one.
         adopt: bool,
         /// Start over with empty volumes in place of missing ones, or those that an unreachable agent may have.
         force: bool,
         /// Treat warnings as errors.
         strict: bool,
-        /// Resolve the tags of all images again, and deploy those that have moved.
-        pull: bool,
-        /// Compose: publish ports on any free port of the agent, instead of the given ones. The stack keeps it.
+        /// Compose: publish ports on any free port of the agent, instead of the given ones.
         dynamic_ports: bool,
-        /// Compose: memory limit of services without one, in MB or as a size such as 1G, or none. The stack keeps it.
+        /// Compose: memory limit of services without one, in MB or as a size such as 1G. Default: unlimited.
         default_memory_limit: Option<String>,
-        /// Secret with Docker's config.json for pulling the images, instead of that of `tepui image login`, or none.
-        /// The stack keeps it.
+        /// Secret with Docker's config.json for pulling the images, instead of that of `tepui image login`.
         pull_secret: Option<String>,
     }
 
@@ -88,25 +73,23 @@ model::flags! {
         volumes: bool,
         /// Don't ask before volumes are destroyed.
         yes: bool,
-        /// Take over from another command that is changing the stack, instead of waiting for it.
-        force_unlock: bool,
         /// Stop waiting after this time, with exit code 1. Running the command again resumes it.
         timeout: Option<Duration>,
     }
 }
 
-pub(crate) struct Clients {
-    pub marathon: Marathon,
-    pub chronos: Chronos,
-    pub master: Master,
+struct Clients {
+    marathon: Marathon,
+    chronos: Chronos,
+    master: Master,
     /// Whether this is a cluster of `tepui server`, which always has Chronos and DNS.
     is_joined: bool,
     /// Whether nothing says that the cluster has a Chronos.
-    pub is_chronos_optional: bool,
+    is_chronos_optional: bool,
 }
 
 impl Clients {
-    pub async fn connect(flags: &Flags) -> Result<Clients, CommandError> {
+    async fn connect(flags: &Flags) -> Result<Clients, CommandError> {
         let connection = Connection::new(flags);
         let marathon = connection.marathon()?;
         let chronos = connection.chronos()?;
@@ -151,10 +134,10 @@ fn invalid(mut problems: Vec<Problem>) -> anyhow::Error {
     super::compose::invalid(Problems(problems))
 }
 
-async fn with_timeout<T>(
+async fn with_timeout(
     limit: Option<Duration>,
-    work: impl Future<Output = anyhow::Result<T>>,
-) -> anyhow::Result<T> {
+    work: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
     let Some(limit) = limit else { return work.await };
     let expired = |_| anyhow!("not finished after {limit:?}; run the command again to resume");
     tokio::time::timeout(limit, work).await.map_err(expired)?

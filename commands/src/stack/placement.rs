@@ -9,7 +9,6 @@ use client::ResourceSummary;
 use compose::Location;
 use compose::stack::{Object, PlacementSet, Stack, pinned_host};
 use model::overview::FieldChange;
-use model::replicas::{for_replica, replica_of};
 use model::volumes::{self, Obstacle, Terms, VolumeMap, VolumeRecord};
 use serde_json::Value;
 
@@ -234,19 +233,6 @@ impl<'a> Placer<'a> {
             mounts: set.volumes.iter().map(|volume| (volume.path.clone(), false)).collect(),
             terms: Terms::single(),
         };
-        // New shared volumes must be where the replicas have their own.
-        for member in &demand.members {
-            let count = member.definition["instances"].as_u64().unwrap_or(1);
-            let own = super::removal::named_volumes(&member.definition);
-            let is_used = |path: &&String| {
-                replica_of(path).is_some_and(|number| {
-                    u64::from(number) <= count && own.iter().any(|first| for_replica(first, number) == **path)
-                })
-            };
-            wanted.mounts.extend(
-                self.map.all().map(|copy| &copy.path).filter(is_used).map(|path| (path.clone(), false)),
-            );
-        }
         let is_accepted =
             |copy: &VolumeRecord| self.agent(&copy.agent_id).is_none_or(|state| accepts(set, state));
         let is_pinned = |copy: &VolumeRecord| Some(copy.host.as_str()) == demand.pinned && is_accepted(copy);
@@ -257,11 +243,8 @@ impl<'a> Placer<'a> {
         match placement.only.iter().flat_map(BTreeMap::keys).collect::<Vec<_>>()[..] {
             [] => Ok(None),
             [only] if self.agent(only).is_some() => Ok(self.agent(only)),
-            _ => Err(Obstacle::Ambiguous {
-                path: wanted.mounts.into_keys().next().unwrap_or_default(),
-                hosts: placement.to_string(),
-            }
-            .into()),
+            _ => Err(Obstacle::Ambiguous { path: set.volumes[0].path.clone(), hosts: placement.to_string() }
+                .into()),
         }
     }
 

@@ -7,7 +7,6 @@ use client::Deployment;
 use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
 use model::overview::FieldChange;
-use model::stacks::{Origin, StackSettings};
 use serde_json::Value;
 
 use super::Findings;
@@ -32,16 +31,6 @@ impl Action {
     pub fn is_change(&self) -> bool {
         matches!(self, Action::Create | Action::Update(_))
     }
-
-    /// Whether instances get a new definition, as opposed to being scaled.
-    pub fn replaces(&self) -> bool {
-        match self {
-            Action::Update(changes) => changes
-                .iter()
-                .any(|change| !matches!(change.field.as_str(), "instances" | "scaling.instances")),
-            other => other.is_change(),
-        }
-    }
 }
 
 #[derive(Debug, Default)]
@@ -60,15 +49,6 @@ pub(super) struct Plan {
     /// Apps to be pruned whose volume or port another app takes over. They must have ended before it starts.
     pub predecessors: Vec<Stop>,
     pub removal: Removal,
-    /// The former apps of services that are jobs now, and the reverse. They are deleted first.
-    pub twins: Vec<Key>,
-    /// The ids of the objects that the command isn't about.
-    pub skipped: BTreeSet<String>,
-    /// The roles of one-shot jobs, and of the apps and pods that get a new one.
-    pub roles: BTreeMap<String, String>,
-    /// What the stack's record gets.
-    pub origin: Origin,
-    pub settings: StackSettings,
     /// Texts that [`Plan::describe`] must not print.
     pub passwords: Vec<String>,
 }
@@ -80,11 +60,7 @@ impl Plan {
 
     pub fn has_changes(&self) -> bool {
         let has_action = self.actions.iter().any(|action| !matches!(action, Action::Keep));
-        has_action
-            || !self.twins.is_empty()
-            || !self.volumes.is_empty()
-            || !self.secrets.is_empty()
-            || !self.removal.is_empty()
+        has_action || !self.volumes.is_empty() || !self.secrets.is_empty() || !self.removal.is_empty()
     }
 
     /// A line for each change.
@@ -95,7 +71,6 @@ impl Plan {
             .map(|volume| format!("+ volume {} on {}", volume.path, volume.host))
             .collect();
         lines.extend(self.secrets.iter().map(|secret| format!("+ secret {}", secret.path)));
-        lines.extend(self.twins.iter().map(|key| format!("- {key}")));
         for (object, action) in self.steps() {
             let key = Key::of(object);
             match action {
@@ -118,9 +93,6 @@ impl Plan {
 
 fn describe_change(change: &FieldChange, passwords: &[String]) -> String {
     let field = &change.field;
-    if field == super::services::RESTART_FIELD {
-        return format!("{field} {}", change.new.as_str().unwrap_or_default());
-    }
     let entry = |value: &Value| value.as_str().and_then(secrets::without_digest).map(str::to_owned);
     if entry(&change.old).is_some_and(|old| Some(old) == entry(&change.new)) {
         return format!("{field}: content changed");

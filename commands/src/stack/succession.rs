@@ -24,16 +24,14 @@ pub(super) fn predecessors(
         .flat_map(|app| named_volumes(&app.definition).into_iter().map(move |path| (path, app)))
         .collect();
     let published = stack.published_ports.iter().filter(|one| is_new(&&stack.objects[one.object]));
-    let mut ports: BTreeSet<u16> = published.map(|one| one.port).collect();
-    ports.extend(
-        stack.objects.iter().flat_map(|app| api::published::of_app(&app.definition)).map(|one| one.port),
-    );
+    let ports: BTreeSet<u16> = published.map(|one| one.port).collect();
     let mut stops = Vec::new();
     for key in leftovers.iter().filter(|key| key.kind == Kind::App) {
         let old = &snapshot.objects[key].json;
         let shared = named_volumes(old).into_iter().find_map(|path| volumes.get_key_value(&path));
         let app = AppDefinition::from_json(old);
-        let has_port = api::published::of_app(old).iter().any(|one| ports.contains(&one.port));
+        let has_port =
+            app.port_mappings().iter().filter_map(|one| one.host_port.get()).any(|port| ports.contains(port));
         if prunes && (shared.is_some() || has_port) {
             stops.push(Stop::of(key, snapshot));
         } else if let Some((path, new)) = shared.filter(|_| app.instances != 0.into()) {

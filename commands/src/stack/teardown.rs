@@ -1,6 +1,5 @@
 //! Carries out a removal.
 
-use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
@@ -8,26 +7,24 @@ use anyhow::{Context as _, ensure};
 use api::PathId;
 use api::definition::{AppDefinition, PodDefinition, Scalars};
 use api::labels::INSTANCES_LABEL;
-use client::stack_apps::STOPPED_LABEL;
 use client::{Accepted, Marathon, app_path, escape, pod_path};
 use command_line::print::{self, visible};
 use compose::stack::Kind;
-use futures_util::future::join_all;
 use http::Method;
 use tokio::time::Instant;
 
+use super::Clients;
 use super::removal::{Removal, Stop};
-use super::snapshot::Key;
-use super::watch::{self, Feed};
-use super::{Clients, MAX_PARALLEL};
+use super::snapshot::STOPPED_LABEL;
+use crate::app::deployment::{Change, ChangeOptions};
 use crate::volume;
 
 /// How long networks and volumes may stay in use after their last task was killed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Asks before volumes are destroyed. They have been listed already.
-pub(super) async fn confirm(removal: &Removal, is_confirmed: bool) -> anyhow::Result<()> {
+pub(super) fn confirm(removal: &Removal, is_confirmed: bool) -> anyhow::Result<()> {
     let volumes = match removal.destroyed_count() {
         0 => return Ok(()),
         _ if is_confirmed => return Ok(()),
@@ -39,48 +36,34 @@ pub(super) async fn confirm(removal: &Removal, is_confirmed: bool) -> anyhow::Re
         "{volumes} would be destroyed; give --yes to confirm. Nothing was changed"
     );
     print::note(format_args!("Destroy {volumes}? [y/N]"));
-    // On a thread of its own, so that the lease is renewed and Ctrl-C works meanwhile.
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    std::thread::spawn(move || sender.send(io::stdin().lines().next()));
-    let answer = receiver.await?.transpose()?.unwrap_or_default();
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
     ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), "cancelled; nothing was changed");
     Ok(())
 }
 
-/// Deletes jobs, apps and pods. As under Compose, a service stops before its dependencies, which it may need to shut down.
-pub(super) async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]) -> anyhow::Result<()> {
-    let Clients { marathon, chronos, .. } = clients;
-    for key in keys.iter().filter(|key| key.kind == Kind::Job) {
-        let sent = chronos.send(Method::DELETE, &format!("/job/{}", escape(&key.id)), None).await;
+pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> anyhow::Result<()> {
+    let Clients { marathon, chronos, master, .. } = clients;
+    let mut changes = Vec::new();
+    for key in &removal.deleted {
+        let sent = match key.kind {
+            Kind::Job => {
+                chronos.send(Method::DELETE, &format!("/job/{}", escape(&key.id)), None).await.map(drop)
+            }
+            Kind::App | Kind::Pod => {
+                let path = format!("{}?force=true", app_path(&PathId::new(&key.id)));
+                marathon.send(Method::DELETE, &path, None).await.map(|accepted| changes.push(accepted))
+            }
+            Kind::Network => Ok(()),
+        };
         sent.with_context(|| format!("failed to delete {key}"))?;
     }
-    let mut left: Vec<&Key> = keys.iter().filter(|key| matches!(key.kind, Kind::App | Kind::Pod)).collect();
-    let apps = if left.len() > 1 { Feed::new(marathon, name).next().await?.apps } else { Vec::new() };
-    while !left.is_empty() {
-        let running = apps.iter().filter(|app| left.iter().any(|key| key.id == app.id));
-        let needed: BTreeSet<&String> = running.flat_map(|app| &app.dependencies).collect();
-        let is_cycle = left.iter().all(|key| needed.contains(&key.id));
-        let next: Vec<&Key> = left.extract_if(.., |key| is_cycle || !needed.contains(&key.id)).collect();
-        for keys in next.chunks(MAX_PARALLEL) {
-            let paths: Vec<String> =
-                keys.iter().map(|key| format!("{}?force=true", app_path(&PathId::new(&key.id)))).collect();
-            let sent = join_all(paths.iter().map(|path| marathon.send(Method::DELETE, path, None))).await;
-            for (key, sent) in keys.iter().zip(sent) {
-                sent.with_context(|| format!("failed to delete {key}"))?;
-            }
-        }
-        watch::stopped(marathon, name, next.iter().map(|key| key.id.as_str()).collect()).await?;
-    }
-    Ok(())
-}
-
-pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> anyhow::Result<()> {
-    let Clients { marathon, master, .. } = clients;
-    Box::pin(delete_workloads(clients, name, &removal.deleted)).await?;
     for one in &removal.stopped {
-        stop(marathon, one).await.with_context(|| format!("failed to stop {}", one.key))?;
+        changes.push(stop(marathon, one).await.with_context(|| format!("failed to stop {}", one.key))?);
     }
-    watch::stopped(marathon, name, removal.stopped.iter().map(|one| one.key.id.as_str()).collect()).await?;
+    for accepted in changes {
+        Change::of(accepted).finish(marathon, ChangeOptions::WAIT).await?;
+    }
     for key in removal.deleted.iter().filter(|key| key.kind == Kind::Network) {
         if master.remove_network(&key.id).await.is_err() {
             print::note(format_args!("{key}: waits until the agents have released its addresses"));
@@ -95,7 +78,7 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
     for remark in &removal.remarks {
         print::note(format_args!("{name}: {}", visible(remark)));
     }
-    if removal.destroyed_count() > 0 || !removal.volumes.is_empty() {
+    if removal.destroyed_count() > 0 {
         print::note(format_args!("{name}: `tepui volume restore` gets volumes back from the trash"));
     }
     Ok(())

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use api::published::PUBLISH_LABEL;
 use client::{Agent, Task};
 use command_line::print::TextTable;
 
@@ -38,11 +37,7 @@ pub(super) fn table(tasks: &[&Task], agents: &[Agent], now: f64, is_wide: bool) 
 fn age(task: &Task, now: f64) -> String {
     let times = task.statuses.iter().filter_map(|status| status.timestamp);
     let Some(begin) = times.min_by(f64::total_cmp) else { return "-".to_owned() };
-    rounded_duration((now - begin).max(0.0))
-}
-
-/// Seconds in a single unit.
-pub(crate) fn rounded_duration(seconds: f64) -> String {
+    let seconds = (now - begin).max(0.0);
     let (size, unit) = match seconds {
         s if s < 120.0 => (1.0, 's'),
         s if s < 7200.0 => (60.0, 'm'),
@@ -52,17 +47,14 @@ pub(crate) fn rounded_duration(seconds: f64) -> String {
     format!("{:.0}{unit}", (seconds / size).floor())
 }
 
-/// Published or host ports with the container ports that they lead to: `8000->80, 31001->53/udp`.
+/// Host ports with the container ports that they lead to: `8000->80, 31001->53/udp`.
 fn ports(task: &Task) -> String {
     let networks = task.container.network_infos.iter().chain([&task.container.docker]);
     let mapped: Vec<String> = networks
         .flat_map(|network| &network.port_mappings)
         .map(|mapping| {
             let protocol = if mapping.protocol.eq_ignore_ascii_case("udp") { "/udp" } else { "" };
-            let own = task.discovery.ports.ports.iter().filter(|port| port.number == mapping.host_port);
-            let published = own.flat_map(|port| &port.labels.labels).find(|label| label.key == PUBLISH_LABEL);
-            let outer = published.map_or_else(|| mapping.host_port.to_string(), |label| label.value.clone());
-            format!("{outer}->{}{protocol}", mapping.container_port)
+            format!("{}->{}{protocol}", mapping.host_port, mapping.container_port)
         })
         .collect();
     if !mapped.is_empty() {

@@ -1,6 +1,5 @@
 //! `tepui team create`: creates a team, or adds what an existing one lacks.
 
-use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
 use command_line::connection::{self, ChronosFlag, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags, repeatable};
@@ -72,10 +71,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let exists = before.team_records.contains_key(name);
         let is_namesake = !exists && before.was_team_deleted(&path);
         if is_namesake && !force {
-            let found = schedulers.definitions(&workloads, &path).await;
-            refuse_leftovers(
-                &found.context("failed to list the deleted team's apps and jobs; --force skips that")?,
-            )?;
+            refuse_leftovers(&schedulers.definitions(&workloads, &path).await.unwrap_or_default())?;
         }
         let grants = settings.submit(&master, TeamChange::Create).await?;
         if exists && before.team_users(name) != grants.team_users(name) {
@@ -136,8 +132,8 @@ fn report_closing(before: &AccessRecord, after: &AccessRecord) {
         print::note(visible(&format!("granted: {grant}")));
     }
     print::note(
-        "RBAC is now on: users have only the roles that you grant. Servers that connect later also need one, such as: \
-         tepui access grant marathon edit",
+        "closed the cluster: everyone is no longer admin. Servers that connect later need a grant, such as: tepui access \
+         grant marathon edit",
     );
 }
 

@@ -76,9 +76,9 @@ struct Team {
     policy: WorkloadPolicy,
 }
 
-/// Makes a change, and returns the new grants. The caller has looked for the apps and jobs of a deleted team.
+/// Makes a change, and returns the new grants.
 async fn submit(master: &Master, change: &TeamChange, force: bool) -> anyhow::Result<AccessRecord> {
-    let request = json_request(&format!("/access/teams?force={force}&checked=true"), &json!(change));
+    let request = json_request(&format!("/access/teams?force={force}"), &json!(change));
     let answer = master.send(&request, "team records").await?;
     AccessRecord::from_json(&answer.body)
         .with_context(|| format!("/access/teams at {}: invalid answer", answer.from))

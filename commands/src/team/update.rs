@@ -64,12 +64,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let team = with_master(flags, async |master| {
         let before = fetch_grants(&master).await?;
         let users = before.team_users(name);
-        for user in remove.difference(&users) {
-            if let Some(meant) = users.difference(remove).find(|known| known.eq_ignore_ascii_case(user)) {
-                anyhow::bail!(visible(&format!("{user} is not a member of {name}; did you mean {meant}?")));
-            }
-        }
-        let administered = Box::pin(api.administered_paths()).await;
         let tokens = Box::pin(api.issued()).await.unwrap_or_default();
         let grants = settings.submit(&master, TeamChange::Update).await?;
         if settings.team.changes_rules() {
@@ -77,10 +71,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         for user in remove.difference(&users) {
             print::note(visible(&format!("warning: {user} is not a member of {name}")));
-        }
-        // An admin who has left the team can't view it any more.
-        if !grants.team_records.contains_key(name) {
-            return Ok(None);
         }
         if let Some(all) = &settings.team.members {
             for user in (&users - all).difference(&grants.team_users(name)) {
@@ -94,11 +84,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 print::note(visible(&format!("warning: {user} keeps access by the grant '{row}'")));
             }
         }
-        // To a former admin, the tokens that are now hidden would look revoked.
-        if tokens.iter().any(|token| token.kind == "ci")
-            && Box::pin(api.administered_paths()).await == administered
-        {
+        if tokens.iter().any(|token| token.kind == "ci") {
             Box::pin(api.ended_since(&tokens)).await.lines().iter().for_each(print::note);
+        }
+        // An admin who has left the team can't view it any more.
+        if !grants.team_records.contains_key(name) {
+            return Ok(None);
         }
         for user in before.team_admins(name).difference(&grants.team_admins(name)) {
             print::note(visible(&format!("{user} is no longer an admin of {name}")));

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::volumes::{Demand, VolumeMap};
 use model::{Resources, TaskId, Timestamp};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
@@ -31,18 +30,6 @@ impl RestorePoint {
     /// an agent that isn't back yet.
     pub fn launch_delay(self, epoch: u64) -> Duration {
         if epoch == self.epoch + 1 { RETURN_TIME } else { Duration::ZERO }
-    }
-
-    /// A volume of a restored workload that another one has taken over since the backup, and that other workload.
-    pub fn takeover(map: &VolumeMap, demand: &Demand) -> Option<(String, String)> {
-        demand.mounts.keys().find_map(|path| {
-            let copies = map.copies(path);
-            let is_bound = copies.iter().any(|copy| demand.has_used(copy));
-            let own = copies.iter().filter(|copy| !is_bound || demand.has_used(copy));
-            let mut taken =
-                own.map(|copy| &copy.taken_over_by).filter(|users| !users.contains(&demand.workload));
-            Some((path.clone(), taken.find_map(|users| users.first())?.clone()))
-        })
     }
 
     /// Makes the master send [`TaskFacts`] to this framework.

@@ -93,7 +93,7 @@ impl<'a> Resolver<'a> {
     ) -> PeerSource {
         let login = registry.used_credentials().await.map(|login| self.fingerprint(&login));
         let resolution = Resolution {
-            tag: registry.resolved_tag().unwrap_or_default(),
+            tag: tag_of(&registry),
             login: login.unwrap_or_default(),
             resolved_at: ImageRecord::now(),
         };
@@ -101,15 +101,11 @@ impl<'a> Resolver<'a> {
     }
 
     /// The image to which another agent has resolved the name.
-    pub(crate) async fn look_up(
-        &self,
-        registry: &RegistrySource,
-        outage: &RegistryError,
-    ) -> Option<PeerSource> {
+    async fn look_up(&self, registry: &RegistrySource, outage: &RegistryError) -> Option<PeerSource> {
         let logins = registry.available_credentials().await;
         let lookup = NameLookup {
             repository: repository_of(registry.name()),
-            tag: registry.resolved_tag().unwrap_or_default(),
+            tag: tag_of(registry),
             digest: registry.expected_digest().cloned(),
             logins: logins.iter().map(|login| self.fingerprint(login)).collect(),
         };
@@ -143,6 +139,12 @@ impl<'a> Resolver<'a> {
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key);
         hex::encode(ring::hmac::sign(&key, login.as_bytes()))
     }
+}
+
+/// The tag that the registry resolves. Beside a digest it is only a comment.
+fn tag_of(registry: &RegistrySource) -> String {
+    let name = registry.name();
+    name.tag.clone().filter(|_| name.digest.is_none()).unwrap_or_default()
 }
 
 /// The media type of a document that doesn't state its own, which only OCI allows. At most one type fits, since the

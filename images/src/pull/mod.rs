@@ -12,12 +12,9 @@ mod layer;
 mod pipe;
 mod plan;
 mod reserve;
-mod resolve;
 
 pub use error::PullError;
 pub(crate) use flight::InFlightPulls;
-pub use resolve::Resolved;
-pub(crate) use resolve::resolve;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -31,7 +28,7 @@ use crate::local::{ArchiveSource, DecompressOptions, FileIdentity, LayoutSource,
 use crate::lock;
 use crate::peer::{Offer, PeerSource, signature_blob};
 use crate::progress::{Fanout, LayerEvent, Progress};
-use crate::reference::{ArchiveRef, ImageName, RegistryRef};
+use crate::reference::{ArchiveRef, ImageName};
 use crate::registry::{DockerConfig, RegistrySource};
 use crate::signature::{Refusal, SignatureVerifier, TrustedKeys};
 use crate::source::{BlobSource, RetryListener, SourceError};
@@ -115,19 +112,6 @@ struct Pull {
 }
 
 impl Pull {
-    async fn source(&self, reference: &RegistryRef) -> Result<RegistrySource, PullFailure> {
-        let Pull { store, options, .. } = self;
-        let tokens =
-            options.secret.as_ref().map(|secret| store.registries.tokens.with_secret(secret.clone()));
-        let tokens = tokens.map(Arc::new);
-        let fanout = self.fanout.clone();
-        let waiting: RetryListener = Arc::new(move |why, pause| fanout.waiting(why, pause));
-        let source = store.registries.source(reference, tokens, options.fence.as_ref(), waiting);
-        let source = source.map_err(SourceError::from)?;
-        source.check_fence().await.map_err(SourceError::from)?;
-        Ok(source)
-    }
-
     fn allowed_dirs(&self) -> AllowedDirs {
         AllowedDirs { included: self.store.local_dirs.clone(), excluded: self.options.excluded_dirs.clone() }
     }
@@ -144,7 +128,14 @@ async fn run(pull: &Pull) -> Result<Image, PullFailure> {
     let Pull { store, name, options, .. } = pull;
     match name {
         ImageName::Registry(reference) => {
-            let source = pull.source(reference).await?;
+            let tokens =
+                options.secret.as_ref().map(|secret| store.registries.tokens.with_secret(secret.clone()));
+            let tokens = tokens.map(Arc::new);
+            let fanout = pull.fanout.clone();
+            let waiting: RetryListener = Arc::new(move |why, pause| fanout.waiting(why, pause));
+            let source = store.registries.source(reference, tokens, options.fence.as_ref(), waiting);
+            let source = source.map_err(SourceError::from)?;
+            source.check_fence().await.map_err(SourceError::from)?;
             let stored = if options.force { None } else { cached(pull).await? };
             let Some(image) = stored else { return fetch_remote(pull, source).await };
             let Err(refusal) = check_stored(pull, &image) else { return Ok(image) };
@@ -186,18 +177,11 @@ fn check_stored(pull: &Pull, image: &Image) -> Result<(), Refusal> {
     if is_accepted { Ok(()) } else { Err(verifier.refusal()) }
 }
 
-async fn fetch_remote(pull: &Pull, mut source: RegistrySource) -> Result<Image, PullFailure> {
-    Box::pin(source.confirm_tag()).await;
-    let pinned =
-        Some(source.name().clone()).filter(|name| name.digest.is_some() && source.resolved_tag().is_some());
-    let image = match PeerSource::resolver(&pull.store) {
+async fn fetch_remote(pull: &Pull, source: RegistrySource) -> Result<Image, PullFailure> {
+    match PeerSource::resolver(&pull.store) {
         Some(resolver) => Box::pin(fetch(pull, resolver.resolve(source, pull.options.force).await?)).await,
         None => fetch(pull, source).await,
-    }?;
-    if let Some(pinned) = pinned {
-        pull.store.blocking(move |store| store.add_tag(pinned)).await?;
     }
-    Ok(image)
 }
 
 async fn open_archive(

@@ -1,7 +1,7 @@
 //! Reads manifests and blobs from one repository of a registry and its mirrors.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use reqwest::{Method, StatusCode};
@@ -12,7 +12,6 @@ use super::endpoint::Endpoint;
 use super::error::RegistryError;
 use super::host::{RegistryHost, TrustedHosts};
 use super::http::Http;
-use super::manifest_cache::ManifestCache;
 use super::mirrors::Mirrors;
 use super::token::{Access, TokenCache};
 use crate::digest::Digest;
@@ -27,7 +26,6 @@ use crate::store::StoreConfig;
 pub(crate) struct Registries {
     http: Arc<Http>,
     pub(crate) tokens: Arc<TokenCache>,
-    manifests: Arc<Mutex<ManifestCache>>,
     trust: TrustedHosts,
     mirrors: Mirrors,
     /// The registry of names without one, in its canonical form.
@@ -40,8 +38,6 @@ pub(crate) struct RegistrySource {
     /// Mirrors in their order, then the registry itself.
     pub(super) endpoints: Arc<[Arc<Endpoint>]>,
     digest: Option<Digest>,
-    /// Whether the registry has confirmed that the tag beside that digest refers to it.
-    is_tag_confirmed: bool,
     /// Receives pauses until the layers are known.
     waiting: RetryListener,
 }
@@ -54,7 +50,6 @@ impl Registries {
         Self {
             http: Arc::new(Http::new(config.limits, certificates)),
             tokens: Arc::new(TokenCache::new(config.docker_config, access)),
-            manifests: Arc::default(),
             trust: TrustedHosts {
                 insecure: config.insecure_registries,
                 token_services: config.token_services,
@@ -82,15 +77,7 @@ impl Registries {
                 None => self.http.clone(),
             };
             let down = AtomicBool::new(false);
-            Arc::new(Endpoint {
-                http,
-                tokens: tokens.clone(),
-                manifests: self.manifests.clone(),
-                peer,
-                reference,
-                is_mirror,
-                down,
-            })
+            Arc::new(Endpoint { http, tokens: tokens.clone(), peer, reference, is_mirror, down })
         };
         let mut endpoints = Vec::new();
         for mirror in self.mirrors.of(&reference.registry) {
@@ -107,12 +94,7 @@ impl Registries {
             RegistryHost::new(&reference.registry, &self.trust)?,
             false,
         ));
-        Ok(RegistrySource {
-            endpoints: endpoints.into(),
-            digest: reference.digest.clone(),
-            is_tag_confirmed: false,
-            waiting,
-        })
+        Ok(RegistrySource { endpoints: endpoints.into(), digest: reference.digest.clone(), waiting })
     }
 }
 
@@ -130,32 +112,13 @@ impl RegistrySource {
     /// Requests the digest of the image from the mirrors in their order, then from the registry itself, without retries.
     /// None if the server that has the image doesn't state it.
     pub(crate) async fn head(&self) -> Result<Option<Digest>, RegistryError> {
-        if self.is_tag_confirmed {
-            Ok(self.digest.clone())
-        } else {
-            self.head_of(&self.name().target()).await
-        }
-    }
-
-    /// For a name with both, asks whether the tag refers to the digest.
-    pub(crate) async fn confirm_tag(&mut self) {
-        if let (Some(tag), Some(_)) = (&self.name().tag, &self.digest) {
-            self.is_tag_confirmed = self.head_of(tag).await.is_ok_and(|digest| digest == self.digest);
-        }
-    }
-
-    /// The tag that the registry resolves to this image. Beside a digest, an unconfirmed one is only a comment.
-    pub(crate) fn resolved_tag(&self) -> Option<String> {
-        self.name().tag.clone().filter(|_| self.digest.is_none() || self.is_tag_confirmed)
-    }
-
-    async fn head_of(&self, target: &str) -> Result<Option<Digest>, RegistryError> {
+        let target = self.name().target();
         for mirror in self.endpoints.iter().filter(|endpoint| endpoint.is_mirror) {
-            if let Ok(digest) = mirror.digest_of(target, &self.waiting).await {
+            if let Ok(digest) = mirror.digest_of(&target, &self.waiting).await {
                 return Ok(digest);
             }
         }
-        self.origin().digest_of(target, &self.waiting).await
+        self.origin().digest_of(&target, &self.waiting).await
     }
 
     /// The credential that the registry or else a mirror has required, if any. Holds the secret.
@@ -286,7 +249,7 @@ impl BlobSource for RegistrySource {
     fn without_senders_of(&self, _: &Digest) -> Option<Arc<Self>> {
         (self.endpoints.len() > 1).then(|| {
             let endpoints: Arc<[Arc<Endpoint>]> = Arc::new([self.origin().clone()]);
-            Arc::new(Self { endpoints, ..self.clone() })
+            Arc::new(Self { endpoints, digest: self.digest.clone(), waiting: self.waiting.clone() })
         })
     }
 }

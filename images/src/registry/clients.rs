@@ -180,12 +180,6 @@ pub(super) fn is_proxy(host: &str) -> bool {
     proxies.contains(&host.to_ascii_lowercase())
 }
 
-/// Host and port of the proxy that the environment sets for a URL, without credentials.
-pub(super) fn proxy_for(url: &Url) -> Option<String> {
-    let proxies = hyper_util::client::proxy::matcher::Matcher::from_env();
-    Some(proxies.intercept(&url.as_str().parse().ok()?)?.uri().authority()?.to_string())
-}
-
 /// The host in a proxy's address; the scheme is optional.
 fn proxy_host(address: &str) -> Option<String> {
     let whole = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };

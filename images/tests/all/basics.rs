@@ -66,8 +66,7 @@ async fn images_are_pulled_with_every_compression_format() {
         working_dir: Some(text("/srv")),
         user: Some(text("7:8")),
         stop_signal: Some(text("SIGINT")),
-        platform: image.config.platform.clone(),
-        ..ImageConfig::default()
+        volumes: Vec::new(),
     };
     assert_eq!(image.config, expected);
     assert_eq!(events.count(LayerEvent::Done), 3);

@@ -51,7 +51,6 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/api/v1/scheduler", "the [scheduler API](../mesos/schedulers.md)"),
     ("/api/volumes", "creates and deletes [named volumes](../workloads/volumes.md#named-volumes)"),
     ("/audit", "the [audit log](../security/audit.md)"),
-    ("/stacks", "[records of stacks](../workloads/stacks.md#the-stacks-record)"),
     ("/claims", "[ownership of names](../security/teams.md#name-ownership)"),
     ("/cluster/audit", "like `/audit`, for tokens, hosts and backups on all servers"),
     ("/cluster/backups", "records that a backup was taken"),
@@ -94,7 +93,6 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/network", "a container's network with connectivity checks, for `tepui network explain`"),
     ("/networks", "[overlay networks](../networking/networks.md)"),
     ("/overview", "summaries for the [console](../operations/console.md) and commands"),
-    ("/ports", "whether the `ports`, such as `80/tcp,53/udp`, are in use or closed by the firewall"),
     ("/quota", "[quota](../mesos/roles.md) of roles"),
     ("/redirect", "redirects to the leading master"),
     ("/registrar(1)/registry", "the agents in the registry, in Mesos' format"),
@@ -132,7 +130,7 @@ const REQUESTS: &[(&str, &str)] = &[
     ),
     (
         "/access/teams",
-        "GET: the bytes that each team stores. POST: `{create: SETTINGS}`, `{update: SETTINGS}` or `{delete: {name}}`, with `force`. Deleting a team or reusing its name needs `checked=true`, which confirms that it has no apps or jobs. SETTINGS has `name`, \
+        "GET: the bytes that each team stores. POST: `{create: SETTINGS}`, `{update: SETTINGS}` or `{delete: {name}}`, with `force`. SETTINGS has `name`, \
          `members`, `add`, `remove`, `admins`, `quota`, `clear_quota`, `allow`, `deny`, `subnet`, `adopt_secrets`",
     ),
     (
@@ -154,8 +152,7 @@ const REQUESTS: &[(&str, &str)] = &[
     (
         "/images/pull",
         "POST: `{image, force, secret, path, agents}`; returns up to 1000 `holders` and each agent's `state`: \
-         `pulling` (repeat the request), `present` or `failed` (reported once), `unreachable`, `unsupported`. With \
-         `resolve_only`: `image` (digest and configuration), `message`, `is_outage`",
+         `pulling` (repeat the request), `present` or `failed` (reported once), `unreachable`, `unsupported`",
     ),
     (
         "/monitor/history",

@@ -34,7 +34,6 @@ mod flags_page;
 mod gateway;
 mod hostile_http;
 mod hostile_link;
-mod image_digests;
 mod image_signatures;
 mod image_volumes;
 mod invalid_bodies;

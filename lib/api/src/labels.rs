@@ -12,7 +12,3 @@ pub const PULL_FAILED_LABEL: &str = "tepui.pull_failed";
 pub const SHORTAGE_LABEL: &str = "tepui.shortage";
 /// Marks a task whose stdout goes to a client's pipe or file. It is data, which log rotation must not delete unread.
 pub const PIPED_OUTPUT_LABEL: &str = "tepui.piped_output";
-/// Marks a Compose service in the current format of the translation. Those of the first format lack it.
-pub const STACK_FORMAT_LABEL: &str = "tepui.stack.format";
-/// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.
-pub const RESTART_LABEL: &str = "TEPUI_RESTART";

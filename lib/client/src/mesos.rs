@@ -76,12 +76,7 @@ api::responses! {
         resources: ResourceSummary,
         container: Container,
         statuses: Vec<TaskStatus>,
-        discovery: Discovery,
     }
-    struct Discovery { ports: DiscoveryPorts }
-    struct DiscoveryPorts { ports: Vec<DiscoveryPort> }
-    struct DiscoveryPort { number: u64, labels: PortLabels }
-    struct PortLabels { labels: Vec<Label> }
     struct TaskStatus { timestamp: Option<f64>, healthy: Option<bool>, container_status: ContainerStatus }
     struct ContainerStatus { container_id: ContainerId, network_infos: Vec<NetworkAddresses> }
     struct NetworkAddresses { name: String, ip_addresses: Vec<NetworkAddress> }
@@ -138,7 +133,6 @@ api::responses! {
         docker_store_dir: Option<PathBuf>,
         work_dir: Option<PathBuf>,
         host_path_volume_dirs: String,
-        host_access: String,
         dns: String,
         default_container_dns: String,
     }

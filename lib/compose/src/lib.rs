@@ -39,5 +39,4 @@ pub use load::{Options, load, project_name};
 pub use node::{Map, Node, Value};
 pub use problem::{Location, Problem, Problems};
 pub use project::Project;
-pub use short::split_command;
 pub use yaml::parse;

@@ -59,9 +59,7 @@ impl Route {
             Route::Networks => {
                 by_method(Check::Gate(&[Action::ViewCluster]), Check::Gate(&[Action::ChangeNetworks]))
             }
-            Route::Claims | Route::Stacks => {
-                by_method(Check::Filter(&[Action::ViewApp]), Check::Objects(&[Action::EditApp]))
-            }
+            Route::Claims => by_method(Check::Filter(&[Action::ViewApp]), Check::Objects(&[Action::EditApp])),
             Route::PullImage => Check::Objects(&[Action::RunTask]),
             Route::Secrets => {
                 by_method(Check::Filter(&[Action::ListSecrets]), Check::Objects(&[Action::ChangeSecret]))

@@ -29,7 +29,6 @@ mod reservations;
 mod routes;
 mod scheduler;
 mod secrets;
-mod stacks;
 mod state_writer;
 mod stream;
 mod teams;
@@ -238,7 +237,6 @@ impl Api {
             Route::Offers => overview::explain(self, request.uri(), caller).await,
             Route::AcmeChallenges => Box::pin(acme::handle(self, request, &connection)).await,
             Route::Ingress => Box::pin(ingress::handle(self, request, &caller, &connection)).await,
-            Route::Stacks => stacks::handle(self, request, caller).await,
             Route::Claims => claims::handle(self, request, caller).await,
             Route::PullImage => Box::pin(images::handle(self, request, caller)).await,
             Route::Secrets => secrets::handle(self, request, caller).await,
@@ -281,14 +279,11 @@ impl Api {
             {
                 None
             }
-            Some(
-                Route::Secrets
-                | Route::Claims
-                | Route::Stacks
-                | Route::Volumes
-                | Route::Networks
-                | Route::Access(_),
-            ) if !is_read(request.method()) => Some(READWRITE),
+            Some(Route::Secrets | Route::Claims | Route::Volumes | Route::Networks | Route::Access(_))
+                if !is_read(request.method()) =>
+            {
+                Some(READWRITE)
+            }
             found => found.and_then(Route::realm),
         };
         let same = |listed: &str| found.is_some() && routes::find(listed).ok() == found;

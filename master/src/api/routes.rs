@@ -36,7 +36,6 @@ pub enum Route {
     Networks,
     Secrets,
     Claims,
-    Stacks,
     PullImage,
     AcmeChallenges,
     Ingress,
@@ -104,7 +103,6 @@ impl Route {
             | Route::Networks
             | Route::Secrets
             | Route::Claims
-            | Route::Stacks
             | Route::Access(_)
             | Route::Vips
             | Route::Volumes
@@ -161,7 +159,6 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("roles", Route::Legacy(LegacyEndpoint::Roles)),
     ("secrets", Route::Secrets),
     ("slaves", Route::Legacy(LegacyEndpoint::Slaves)),
-    ("stacks", Route::Stacks),
     ("state", Route::Legacy(LegacyEndpoint::State)),
     ("state-summary", Route::Legacy(LegacyEndpoint::StateSummary)),
     ("system/stats.json", Route::Process(ProcessPage::System)),

@@ -184,7 +184,6 @@ pub(super) fn operator(state: &mut State, call: OperatorCall<'_>, action: Operat
         OperatorAction::Grants(request) => super::grants::on_call(state, call, request),
         OperatorAction::Team(request) => super::teams::on_call(state, call, request),
         OperatorAction::Maintenance(action) => maintenance::on_call(state, call, action),
-        OperatorAction::Stack(request) => super::stacks::on_call(state, call, *request),
         OperatorAction::Claims(action) => super::claims::on_call(state, call, *action),
         OperatorAction::ForgetVolume(volume) => super::volumes::forget(state, call.id, &volume),
         OperatorAction::Secret(change) => super::secrets::on_call(state, call, change),

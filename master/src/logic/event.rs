@@ -280,8 +280,6 @@ pub enum OperatorAction {
     Secret(SecretChange),
     /// Check, declare, share or release claims.
     Claims(Box<super::ClaimAction>),
-    /// Change the record of a stack.
-    Stack(Box<model::stacks::StackRequest>),
     Grants(Box<GrantsRequest>),
     Team(Box<super::teams::TeamRequest>),
 }

@@ -177,9 +177,7 @@ pub(super) fn check_frameworks(
 ) -> Result<(), CallError> {
     let after = &AccessPolicy { acls: None, grants: after.clone().into() };
     let mut losers = BTreeSet::new();
-    // A user's open command must not prevent their removal.
-    let schedulers = state.frameworks.values().filter(|row| !row.info.name.starts_with("tepui run: "));
-    for row in schedulers.filter(|row| loses_rights(state, row, before, after)) {
+    for row in state.frameworks.values().filter(|row| loses_rights(state, row, before, after)) {
         losers.insert(state.subject_of(row).name.map_or_else(
             || "schedulers without credentials (see --authenticate_http_frameworks)".to_owned(),
             |name| name.escape_debug().to_string(),
@@ -190,7 +188,7 @@ pub(super) fn check_frameworks(
     }
     let names = losers.into_iter().take(MAX_NAMED).collect::<Vec<_>>().join(", ");
     Err(CallError::Conflict(format!(
-        "After this change the frameworks of {names} could not launch their tasks. Give --force to disconnect \
-         them, or first grant them another role (tepui access grant NAME edit PATH)"
+        "After this change the frameworks of {names} could not launch their tasks. First grant them a role \
+         (tepui access grant NAME edit), or give --force"
     )))
 }

@@ -156,8 +156,7 @@ fn admit_group(
 fn authorize(workload: &Workload<'_>) -> Result<(), String> {
     workload.tasks.iter().try_for_each(|task| check_launch(workload.context, task))?;
     policies::check_launch(workload)?;
-    workload.tasks.iter().try_for_each(|task| claims::check_launch(workload.context, task))?;
-    workload.tasks.iter().try_for_each(|task| super::services::check_launch(workload.context, task))
+    workload.tasks.iter().try_for_each(|task| claims::check_launch(workload.context, task))
 }
 
 fn resolve_secrets(context: LaunchContext<'_>, tasks: &mut [v1::TaskInfo]) -> Result<(), StatusUpdate> {

@@ -50,8 +50,6 @@ mod reregistration;
 mod restore;
 mod roles;
 mod secrets;
-mod services;
-mod stacks;
 mod state;
 mod status;
 mod subscription;
@@ -82,7 +80,7 @@ pub use identity::{Identity, PeerAuthentication};
 pub use ids::{CallId, LaunchId, LinkId, StreamId, WriteId};
 pub use images::tracker::ImageSharing;
 pub(crate) use images::tracker::check_tracker_message;
-pub use images::{PullError, PullKey, PullOutcome, ResolveRequest};
+pub use images::{PullError, PullKey, PullOutcome};
 pub use invariants::CheckedTables;
 pub use maintenance::{
     InverseOffer, InverseOfferState, MOVES_TASKS_LABEL, Machine, MaintenanceAction, MaintenanceChange,
@@ -104,7 +102,6 @@ pub use roles::{
 pub(crate) use roles::{RoleUsage, check_stored, role_usage};
 pub use secrets::{MasterKeys, SecretChange, SecretTable, Secrets, StoredSecret};
 pub use security::Caller;
-pub use stacks::StackTable;
 pub use state::{Settings, State};
 pub(crate) use status::time_info;
 pub use tables::{
@@ -245,8 +242,6 @@ impl State {
                 Timer::Isolation => networks::isolation::on_timer(self),
                 Timer::Networks => networks::on_timer(self),
                 Timer::Volumes => volumes::on_timer(self),
-                Timer::Services => services::on_timer(self),
-                Timer::Recall(call) => networks::on_recall_timeout(self, call),
                 Timer::Vips => vips::on_timer(self),
                 Timer::OperatorHeartbeat(stream) => watch::heartbeat(self, stream),
             }
@@ -264,7 +259,6 @@ impl State {
         claims::finish_step(self);
         volumes::finish_step(self);
         vips::finish_step(self);
-        services::finish_step(self);
         networks::isolation::finish_step(self);
         endpoints::finish_step(self);
         self.update_accounts();

@@ -171,9 +171,6 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         }),
         // `operations/permissions.rs` checks its resources when they are parsed.
         OperatorAction::Operation { .. } => in_cluster(Action::ViewCluster),
-        OperatorAction::Stack(request) => {
-            rights.require(Action::EditApp, &Object::at(security::access::Path::of(&request.name)))
-        }
         // `claims/calls.rs` checks each path.
         OperatorAction::Claims(_) => in_cluster(Action::ViewCluster),
         OperatorAction::ForgetVolume(volume) => {

@@ -35,7 +35,6 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     state.networks.table = contents.networks.into();
     state.vips.addresses = contents.virtual_addresses.into();
     super::volumes::on_elected(state, contents.volumes);
-    super::stacks::on_elected(state, contents.stacks);
     super::claims::on_elected(state, contents.claims);
     maintenance::on_elected(state, contents.maintenance);
     state.liveness.recovered_at_election = state.agents.recovered().len();
@@ -100,7 +99,6 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
         PendingWrite::Maintenance { change, call } => maintenance::on_written(state, change, call),
         PendingWrite::Roles(write) => super::roles::on_written(state, write),
         PendingWrite::Secret { change, call } => super::secrets::on_written(state, &change, call),
-        PendingWrite::Stack(call) => call.into_iter().for_each(|call| state.answer(call, Ok(()))),
         PendingWrite::Claims(answer) => state.effects.extend(answer),
         PendingWrite::Volumes(call) => super::volumes::on_written(state, call),
         PendingWrite::Networks(round) => networks::on_written(state, *round),

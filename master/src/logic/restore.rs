@@ -27,9 +27,10 @@ impl RegistryState {
         windows.retain(|window| window.unavailability.start.nanoseconds / 1000 > now.micros());
         self.maintenance.schedule = Schedule::new(windows, &[]).unwrap_or_default().into();
         self.volumes.unlisted = None;
-        self.volumes.records.values_mut().for_each(|record| record.taken_over_by.clear());
         let seconds = now.micros().unsigned_abs() / 1_000_000;
-        Arc::make_mut(&mut self.grants).mark_restored(seconds);
+        let grants = Arc::make_mut(&mut self.grants);
+        grants.restored_at = Some(seconds);
+        grants.tokens.mark_restored(seconds);
     }
 }
 

@@ -45,10 +45,6 @@ pub enum Timer {
     Networks,
     /// Send the next changes of VIPs.
     Vips,
-    /// Send the next changes of services.
-    Services,
-    /// The removal of a network has waited long enough for its addresses.
-    Recall(super::ids::CallId),
     /// Review the named volumes that launches are about to create.
     Volumes,
     /// Send the next changes of network isolation.

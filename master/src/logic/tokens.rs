@@ -16,8 +16,16 @@ use super::state::State;
 const MAX_NAMED: usize = 10;
 
 pub(super) fn adopt_revocations(state: &mut State, copy: &AccessRecord) {
-    let Some(next) = super::grants::latest(state).grants.with_removals_of(copy) else { return };
-    tracing::info!("adopted an agent's removals of tokens, grants or members that are newer than the backup");
+    let own = super::grants::latest(state).grants;
+    if !own.tokens.needs_review() {
+        return;
+    }
+    let mut next = AccessRecord::clone(&own);
+    if !next.tokens.adopt_revocations(&copy.tokens) {
+        return;
+    }
+    tracing::info!("adopted revocations of tokens that are newer than the backup from an agent");
+    next.version += 1;
     let grants = Arc::new(next);
     state.access.unwritten = Some(grants.clone());
     state.persist(RegistryOperation::SetGrants(grants.clone()), PendingWrite::Grants { grants, call: None });
@@ -28,13 +36,9 @@ pub(super) fn suspended(state: &State) -> Vec<Problem> {
     let record = &state.policy.grants;
     let now = state.now.micros().unsigned_abs() / 1_000_000;
     let problems = record.tokens.current(now).filter_map(|(id, token)| {
-        let (limit, maker) = (token.limit.as_ref()?, &token.maker.as_ref()?.name);
-        let left = record.limits_of(token, now).filter(|left| !left.contains(limit))?;
-        let cause = if left.is_empty() {
-            format!("it is suspended, because its maker {maker} has lost access")
-        } else {
-            format!("it has lost the role {} at {}, as has its maker {maker}", limit.0, limit.1)
-        };
+        record.limits_of(token, now).filter(Vec::is_empty)?;
+        let cause =
+            format!("it is suspended, because its maker {} has lost access", token.maker.as_ref()?.name);
         let remedy = format!("run `tepui token adopt {id}` or `tepui token revoke {id}`");
         Some(
             Problem::warning("token_suspended", Subject::new("token", &token.name), cause, remedy)
@@ -58,18 +62,8 @@ pub(super) fn restored(state: &State) -> Vec<Problem> {
         names.push(format!("{others} more"));
     }
     names.push("any from SSO or older versions".to_owned());
-    let demoted = state.policy.grants.review.iter().flat_map(|review| &review.demoted);
-    let demoted: Vec<String> = demoted.map(ToString::to_string).collect();
-    let adopted = if demoted.is_empty() {
-        String::new()
-    } else {
-        format!(
-            ". Roles that were removed after the backup stay removed for {}",
-            super::teams::named(&demoted)
-        )
-    };
     let cause = format!(
-        "the backup's grants, logins and tokens are valid, although some may have been revoked since: {}{adopted}",
+        "the backup's grants, logins and tokens are valid, although some may have been revoked since: {}",
         names.join(", ")
     );
     let remedy = "review `tepui token list` and `tepui user list`, then run `tepui token revoke --restored` to revoke \

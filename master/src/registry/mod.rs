@@ -193,7 +193,6 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "roles": roles::to_json(&contents.roles),
         "networks": networks::to_json(&contents.networks),
         "claims": contents.claims.values().collect::<Vec<_>>(),
-        "stacks": contents.stacks,
         "volumes": contents.volumes.records.values().collect::<Vec<_>>(),
         "secrets": secrets::to_json(&contents.secrets),
         "virtual_addresses": vips::to_json(&contents.virtual_addresses),
@@ -266,10 +265,6 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     if let Some(claims) = all.get("claims") {
         let rows = Vec::deserialize(claims).map_err(|why| format!("its claims: {why}"))?;
         contents.claims = (1..).zip(rows).collect();
-    }
-    if let Some(stacks) = all.get("stacks") {
-        contents.stacks =
-            serde_json::from_value(stacks.clone()).map_err(|why| format!("its stacks: {why}"))?;
     }
     if let Some(volumes) = all.get("volumes") {
         let records = Vec::deserialize(volumes).map_err(|why| format!("its volumes: {why}"))?;
@@ -359,7 +354,6 @@ mod tests {
             volumes: Default::default(),
             secrets: Default::default(),
             claims: Default::default(),
-            stacks: Default::default(),
         }
     }
 

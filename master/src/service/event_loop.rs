@@ -23,7 +23,6 @@ use super::handle::{AgentConnection, EventSources, Handle, Input, LostStream, Pe
 use super::launch_log;
 use super::operator_stream::{EncodedEvent, OperatorStreamItem};
 use super::registrar::{Registrar, RegistrarContext, Written};
-use super::resolutions::Resolutions;
 use super::service_metrics::LoopIteration;
 use super::tunnels::TunnelError;
 use super::view_reclaimer::{SharedView, ViewReclaimer};
@@ -60,7 +59,6 @@ pub struct EventLoop {
     streams: BTreeMap<StreamId, PeerConnection<SchedulerEvent>>,
     operators: BTreeMap<StreamId, PeerConnection<OperatorStreamItem>>,
     calls: BTreeMap<CallId, oneshot::Sender<Result<(), CallError>>>,
-    resolutions: Resolutions,
     /// Events about peers that were disconnected during a step. The state handles them after the step.
     disconnected: VecDeque<Event>,
     /// Registry writes that the current iteration has requested.
@@ -122,7 +120,6 @@ impl EventLoop {
             streams: BTreeMap::new(),
             operators: BTreeMap::new(),
             calls: BTreeMap::new(),
-            resolutions: Resolutions::default(),
             disconnected: VecDeque::new(),
             writes: Vec::new(),
             grants: None,
@@ -292,15 +289,6 @@ impl EventLoop {
             Input::Event(Event::LinkLost { link }) => {
                 if self.links.remove(&link).is_some() {
                     self.step(Event::LinkLost { link });
-                }
-            }
-            Input::Event(Event::ImageStatus { link, status }) if self.resolutions.awaits(link, &status) => {
-                self.resolutions.finish(status);
-            }
-            Input::ResolveImage(request, answer) => {
-                let begun = self.resolutions.begin(&mut self.state, &self.links, *request, answer);
-                if let Some((link, message)) = begun {
-                    self.send_to_agent(link, message.into());
                 }
             }
             Input::Event(event) => self.step(event),

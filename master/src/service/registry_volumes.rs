@@ -22,12 +22,12 @@ struct JsonRecord {
     json: Vec<u8>,
 }
 
-pub(super) fn decode<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
+fn decode<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
     serde_json::from_slice(&JsonRecord::decode(value).ok()?.json).ok()
 }
 
-pub(super) fn change_of(key: String, content: Option<&impl Serialize>) -> RecordChange {
-    let json = content.map(|content| serde_json::to_vec(content).expect("all keys are strings"));
+fn change_of(key: String, content: Option<&impl Serialize>) -> RecordChange {
+    let json = content.map(|content| serde_json::to_vec(content).expect("a record has no maps"));
     record_change(key, json.map(|json| JsonRecord { json }))
 }
 

@@ -119,18 +119,7 @@ fn describe(chain: &Chain) -> String {
 
 /// The firewalls that block these ports at an address of this host. Each has one obstacle for all clients.
 pub(crate) fn blocked_ports(address: Option<Ipv4Addr>, needed: &[NeededPorts]) -> Vec<Obstacle> {
-    obstacles(address, needed, &[Outcome::Denied, Outcome::DeniedByDefault])
-}
-
-/// Like [`blocked_ports`] for mapped ports, which only an explicit denial closes to the cluster's hosts.
-pub(crate) fn denied_ports(address: Ipv4Addr, needed: &[NeededPorts]) -> Vec<Obstacle> {
-    obstacles(Some(address), needed, &[Outcome::Denied])
-}
-
-fn obstacles(address: Option<Ipv4Addr>, needed: &[NeededPorts], blocking: &[Outcome]) -> Vec<Obstacle> {
-    if needed.is_empty() {
-        return Vec::new();
-    }
+    let Some(first) = needed.first() else { return Vec::new() };
     let device = address.filter(|address| !address.is_loopback()).and_then(|address| {
         let socket = Netlink::route().ok()?;
         index_to_name(&socket, links::interface_of(&socket, address).ok()??).ok()
@@ -147,27 +136,9 @@ fn obstacles(address: Option<Ipv4Addr>, needed: &[NeededPorts], blocking: &[Outc
         packet
     };
     let obstacle = |chain: &Chain| {
-        let outcomes = needed.iter().map(|ports| (*ports, chain.best_outcome(&packet(ports))));
-        let blocked: Vec<_> =
-            outcomes.filter(|(_, outcome)| blocking.contains(outcome)).take(MAX_COMMANDS).collect();
-        let (first, _) = blocked.first()?;
-        let command = |&(ports, outcome): &(NeededPorts, Outcome)| match (
-            chain.program(),
-            outcome,
-            ports.client,
-            address,
-        ) {
-            // `ufw allow` appends behind the denial, and `prepend` skips a rule that differs only in its action.
-            (Program::Ufw, Outcome::Denied, None, Some(own)) => {
-                format!(
-                    "ufw prepend allow to {own} port {} proto {}",
-                    ports.range(':'),
-                    ports.protocol.as_str()
-                )
-            }
-            (program, ..) => ports.command(program, &chain.place()),
-        };
-        let commands: Vec<String> = blocked.iter().map(command).collect();
+        let blocked = needed.iter().filter(|ports| chain.best_outcome(&packet(ports)) != Outcome::Accepted);
+        let commands: Vec<String> =
+            blocked.take(MAX_COMMANDS).map(|ports| ports.command(chain.program(), &chain.place())).collect();
         let cause = format!(
             "{} drops packets of the cluster's hosts to port {}/{}, so {}",
             describe(chain),
@@ -175,7 +146,11 @@ fn obstacles(address: Option<Ipv4Addr>, needed: &[NeededPorts], blocking: &[Outc
             first.protocol.as_str(),
             first.effect
         );
-        Some(Obstacle { cause, command: commands.join("; "), program: chain.program() })
+        (!commands.is_empty()).then(|| Obstacle {
+            cause,
+            command: commands.join("; "),
+            program: chain.program(),
+        })
     };
     read_chains(Hook::Input).iter().filter_map(obstacle).collect()
 }

@@ -18,7 +18,7 @@ use crate::kernel::links::{DEVICES, device_name};
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{Field, Hook, INET, IPV4, Transaction, Verdict};
 use crate::ports::Protocol;
-pub(crate) use advice::{NeededPorts, Obstacle, advice, blocked_forwarding, blocked_ports, denied_ports};
+pub(crate) use advice::{NeededPorts, Obstacle, advice, blocked_forwarding, blocked_ports};
 use chain::Chain;
 pub(crate) use chain::{Decision, Outcome};
 pub(crate) use rule::Condition;
@@ -29,14 +29,10 @@ pub(crate) fn input_decisions(filter: &Netlink) -> Result<Vec<Vec<Decision>>, Er
     Ok(Chain::read_all(filter, Hook::Input)?.iter().map(Chain::decisions).collect())
 }
 
-/// The decisions of each firewall about forwarded connections.
-pub(crate) fn forward_decisions(filter: &Netlink) -> Result<Vec<Vec<Decision>>, Errno> {
-    Ok(Chain::read_all(filter, Hook::Forward)?.iter().map(Chain::decisions).collect())
-}
-
 /// The denials of forwarded connections in all firewalls.
 pub(crate) fn forward_denials(filter: &Netlink) -> Result<Vec<Decision>, Errno> {
-    let mut all = forward_decisions(filter)?.concat();
+    let mut all: Vec<Decision> =
+        Chain::read_all(filter, Hook::Forward)?.iter().flat_map(Chain::decisions).collect();
     all.retain(|decision| decision.outcome != Outcome::Accepted);
     Ok(all)
 }

@@ -60,7 +60,7 @@ struct Decoder<'a> {
 }
 
 impl Condition {
-    pub(crate) fn equal(field: Field, value: u128) -> Condition {
+    pub(super) fn equal(field: Field, value: u128) -> Condition {
         Condition { field, ranges: vec![(value, value)], is_negated: false }
     }
 

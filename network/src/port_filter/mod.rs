@@ -4,7 +4,6 @@
 //! operator's explicit denials itself. Ports that exist only for ingress or VIPs accept only the cluster's hosts, whose
 //! addresses come from the master. They are recorded, so a restarted agent writes the same rules without one.
 
-mod forwarded;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -15,7 +14,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex};
 
 use model::ContainerId;
-use model::endpoints::{INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use model::endpoints::{INTERNAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use wire::{link, v1};
@@ -41,10 +40,6 @@ pub(crate) struct ContainerPorts {
     mapped: Ports,
     internal: Ports,
     unpublished: Ports,
-    #[serde(default)]
-    local: Ports,
-    #[serde(default)]
-    targets: Vec<PortMapping>,
 }
 
 impl ContainerPorts {
@@ -59,14 +54,7 @@ impl ContainerPorts {
         };
         let internal = listed(INTERNAL_PORTS_LABEL);
         let unpublished = listed(UNPUBLISHED_PORTS_LABEL);
-        let local = listed(LOCAL_PORTS_LABEL);
-        (!ports.is_empty()).then(|| ContainerPorts {
-            mapped,
-            internal,
-            unpublished,
-            local,
-            targets: ports.to_vec(),
-        })
+        (!ports.is_empty()).then_some(ContainerPorts { mapped, internal, unpublished })
     }
 }
 
@@ -82,7 +70,6 @@ pub(crate) struct PortFilter {
 #[derive(Default)]
 struct State {
     containers: BTreeMap<ContainerId, ContainerPorts>,
-    published: BTreeSet<PortMapping>,
     saved_hosts: Option<BTreeSet<Ipv4Addr>>,
     /// The rules in the kernel, and the handle of their table.
     written: Option<(Rules, Option<u64>)>,
@@ -124,18 +111,6 @@ impl PortFilter {
         Ok(state.containers.remove(container).is_some())
     }
 
-    /// Sets the ports that services publish on this host, for the next [`maintain`](Self::maintain). Blocks.
-    pub(crate) fn set_published(&self, ports: BTreeSet<PortMapping>) {
-        lock(&self.state).published = ports;
-    }
-
-    /// The mapped ports behind ingress, VIPs and published ports.
-    pub(crate) fn backends(&self) -> Ports {
-        let state = lock(&self.state);
-        let of_container = |ports: &ContainerPorts| &(&ports.internal | &ports.unpublished) - &ports.local;
-        state.containers.values().flat_map(of_container).collect()
-    }
-
     pub(crate) fn containers(&self) -> Vec<ContainerId> {
         lock(&self.state).containers.keys().cloned().collect()
     }
@@ -158,10 +133,7 @@ impl PortFilter {
         let mut state = lock(&self.state);
         let hosts = lock(&self.hosts).clone();
         let settings = &self.config.settings;
-        let published = state.published.iter().map(|port| (port.protocol, port.host_port)).collect();
-        let mut rules = Rules { mapped, published, ..Rules::default() };
-        rules.mapped.extend(&rules.published);
-        rules.local.extend(state.containers.values().flat_map(|ports| &ports.local));
+        let mut rules = Rules { mapped, ..Rules::default() };
         rules.mapped.extend(state.containers.values().flat_map(|ports| &ports.mapped));
         // Masters of earlier versions send no hosts, and those of a cluster on IPv6 are unknown.
         if let (Some(ranges), Some(hosts), Some(_)) =
@@ -191,13 +163,6 @@ impl PortFilter {
         let before = state.written.take();
         if !rules.mapped.is_empty() {
             firewall::input_decisions(&filter)?.into_iter().for_each(|chain| rules.add_firewall(chain));
-            let targets = state.containers.values().flat_map(|ports| &ports.targets).chain(&state.published);
-            // Closing port 80 to clients must not cut the ingress off from every stack.
-            let is_public = |port: &PortMapping| !rules.internal.contains(&(port.protocol, port.host_port));
-            let targets: Vec<PortMapping> = targets.copied().filter(is_public).collect();
-            for chain in firewall::forward_decisions(&filter)? {
-                rules.add_firewall(forwarded::before_nat(&chain, &targets));
-            }
         }
         if rules.is_empty() {
             return nftables::delete_table(&filter, INET, &self.table);

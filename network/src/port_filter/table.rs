@@ -3,7 +3,7 @@
 //! ```text
 //! chain arriving     @internal jump outsiders; @mapped jump input-0
 //! chain outsiders    @hosts and the operator's ranges return; the rest is dropped
-//! chain input-0      a copy of an input chain, whose default denial applies only to @unpublished and @published
+//! chain input-0      a copy of an input chain, whose default denial applies only to @unpublished
 //! ```
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -28,13 +28,9 @@ pub(super) struct Rules {
     pub mapped: Ports,
     pub internal: Ports,
     pub unpublished: Ports,
-    /// The published ports of services.
-    pub published: Ports,
-    /// Ports that accept no other host.
-    pub local: Ports,
     pub hosts: BTreeSet<Ipv4Addr>,
     pub ranges: Vec<Subnet>,
-    /// The input chains of other firewalls, and the port rules of their forward chains.
+    /// The input chains of other firewalls.
     pub firewalls: Vec<Vec<Decision>>,
 }
 
@@ -53,7 +49,7 @@ impl Rules {
         let has_effect = |decision: &Decision| match decision.outcome {
             Outcome::Accepted => false,
             Outcome::Denied => true,
-            Outcome::DeniedByDefault => !self.unpublished.is_empty() || !self.published.is_empty(),
+            Outcome::DeniedByDefault => !self.unpublished.is_empty(),
         };
         if let Some(last) = decisions.iter().rposition(has_effect) {
             decisions.truncate(last + 1);
@@ -62,7 +58,7 @@ impl Rules {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.internal.is_empty() && self.local.is_empty() && self.firewalls.is_empty()
+        self.internal.is_empty() && self.firewalls.is_empty()
     }
 
     /// `before` is the table's content, if that is known.
@@ -79,15 +75,13 @@ impl Rules {
         all.update_set("mapped", &before.mapped, &self.mapped, key);
         all.update_set("internal", &before.internal, &self.internal, key);
         all.update_set("unpublished", &before.unpublished, &self.unpublished, key);
-        all.update_set("published", &before.published, &self.published, key);
-        all.update_set("own-host", &before.local, &self.local, key);
         all.update_set("hosts", &before.hosts, &self.hosts, |host| host.octets());
         all.commit(filter)
     }
 
     fn create(&self, all: &mut Transaction<'_>) {
         all.create_table();
-        for set in ["mapped", "internal", "unpublished", "published", "own-host"] {
+        for set in ["mapped", "internal", "unpublished"] {
             all.set(set, &[Part::Protocol, Part::Port], &[]);
         }
         all.set("hosts", &[Part::Ipv4Address], &[]);
@@ -99,11 +93,9 @@ impl Rules {
         }
         all.rule("outsiders", |rule| rule.count().end(Verdict::Drop));
         all.chain("by-default");
-        all.rule("by-default", |rule| rule.sent_to_any_port("published").end(Verdict::Drop));
         all.rule("by-default", |rule| rule.sent_to_any_port("unpublished").end(Verdict::Jump("outsiders")));
         all.chain("arriving");
         all.rule("arriving", |rule| rule.received_by("lo").end(Verdict::Return));
-        all.rule("arriving", |rule| rule.sent_to_any_port("own-host").end(Verdict::Drop));
         all.rule("arriving", |rule| rule.sent_by_container().end(Verdict::Return));
         all.rule("arriving", |rule| rule.sent_to_any_port("internal").end(Verdict::Jump("outsiders")));
         for (index, decisions) in self.firewalls.iter().enumerate() {

@@ -48,13 +48,6 @@ fn mapped_ports_obey_their_kind_and_explicit_denials() {
         let ports = |all: &[u16]| -> Ports { all.iter().map(|port| (Protocol::Udp, *port)).collect() };
         for (firewall, of_member, of_outsider) in [
             ("-P INPUT ACCEPT", &[1, 2, 3][..], &[2, 3][..]),
-            ("-P FORWARD DROP", &[1, 2, 3], &[2, 3]),
-            ("-A FORWARD -p udp --dport 80 -j DROP", &[1, 2], &[2]),
-            ("-A FORWARD -o tepui+ -p udp --dport 3 -j DROP", &[1, 2], &[2]),
-            ("-A FORWARD -s 192.0.2.2 -j ACCEPT; -A FORWARD -p udp --dport 80 -j DROP", &[1, 2, 3], &[2]),
-            ("-A FORWARD -p tcp --dport 80 -j DROP", &[1, 2, 3], &[2, 3]),
-            ("-A FORWARD -o lan -p udp --dport 80 -j DROP", &[1, 2, 3], &[2, 3]),
-            ("-A FORWARD -d 192.0.2.1 -p udp --dport 80 -j DROP", &[1, 2, 3], &[2, 3]),
             ("-P INPUT DROP", &[1, 2, 3], &[3]),
             ("-P INPUT DROP; -A INPUT -i lan -p udp --dport 1:2 -j ACCEPT", &[1, 2, 3], &[2, 3]),
             ("-A INPUT -p udp -m multiport --dports 1,3 -j REJECT", &[2], &[2]),
@@ -84,10 +77,6 @@ fn mapped_ports_obey_their_kind_and_explicit_denials() {
                 .unwrap()
                 .into_iter()
                 .for_each(|chain| rules.add_firewall(chain));
-            let target = PortMapping { protocol: Protocol::Udp, host_port: PUBLISHED, container_port: 80 };
-            for chain in firewall::forward_decisions(&filter).unwrap() {
-                rules.add_firewall(forwarded::before_nat(&chain, &[target]));
-            }
             rules.write(&filter, TABLES, None).unwrap();
             assert_eq!(reached(&member, &server), of_member, "{firewall}");
             assert_eq!(reached(&outsider, &server), of_outsider, "{firewall}");

@@ -34,8 +34,6 @@ const VOLUME: &str = "the volume";
 /// A prepared mount, and its path in the container.
 struct ReadyVolume {
     target: PathBuf,
-    /// A read-only tmpfs stays writable until it has the mount points of other volumes.
-    is_sealed_last: bool,
     is_dir: bool,
     mount: OwnedFd,
 }
@@ -114,11 +112,6 @@ impl VolumeMounter<'_> {
         around.iter().try_for_each(|volume| self.attach(volume))?;
         show_sandbox()?;
         others.iter().try_for_each(|volume| self.attach(volume))?;
-        for volume in around.iter().chain(&others).filter(|volume| volume.is_sealed_last) {
-            self.mounts
-                .make_read_only(volume.mount.as_fd())
-                .map_err(|error| failed(&volume.target, &error))?;
-        }
         devices.into_iter().map(as_device).collect()
     }
 
@@ -132,14 +125,6 @@ impl VolumeMounter<'_> {
             (VolumeSource::Memory(directory), None) => self.memory(*directory).map_err(failed)?,
             (VolumeSource::Secret(secret), None) => {
                 self.secret(number, secret.content(), volume).map_err(failed)?
-            }
-            (VolumeSource::Rootfs, None) => {
-                let open = || directories::mount_point(Top::root(self.root), VOLUME, &target, None);
-                let found = match self.users {
-                    Some(users) => users.as_root(open)?,
-                    None => open()?,
-                };
-                self.mounts.clone_found(found.as_fd()).map_err(failed)?
             }
             (VolumeSource::Image(files), None) => {
                 let mounter = RootfsMounter {
@@ -160,9 +145,6 @@ impl VolumeMounter<'_> {
             }
             if self.spec.owned_volumes.contains(path) && !volume.read_only && !self.ignores_permissions() {
                 ownership::grant_volume(&mount, self.spec, self.identity).map_err(failed)?;
-                for file in self.spec.owned_files.get(path).into_iter().flatten() {
-                    ownership::grant_file(&mount, file, self.spec, self.identity).map_err(failed)?;
-                }
             }
             if !self.spec.exposes_host {
                 self.mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
@@ -171,12 +153,11 @@ impl VolumeMounter<'_> {
                 users.map_data(self.mounts, mount.as_fd(), path)?;
             }
         }
-        let is_sealed_last = volume.read_only && matches!(volume.source, VolumeSource::Memory(_));
-        if volume.read_only && !is_sealed_last {
+        if volume.read_only {
             self.mounts.restrict(mount.as_fd(), RDONLY).map_err(failed)?;
         }
         let is_dir = file_type(&mount).map_err(|errno| failed(errno.into()))? == FileType::Directory;
-        Ok(ReadyVolume { target, is_sealed_last, is_dir, mount })
+        Ok(ReadyVolume { target, is_dir, mount })
     }
 
     /// Whether the command can write to directories of all users.

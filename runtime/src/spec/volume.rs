@@ -30,8 +30,6 @@ pub enum VolumeSource {
     Secret(Secret),
     /// The files of an image, mounted like a root filesystem.
     Image(Rootfs),
-    /// What the root filesystem has at the target. It stays writable if that is read-only, and visible in another volume.
-    Rootfs,
 }
 
 /// A directory in memory, which counts towards the container's memory limit.
@@ -56,8 +54,7 @@ impl Secret {
         Self(content.into())
     }
 
-    #[must_use]
-    pub fn content(&self) -> &[u8] {
+    pub(crate) fn content(&self) -> &[u8] {
         &self.0
     }
 }

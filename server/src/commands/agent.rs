@@ -42,20 +42,6 @@ pub fn describe(command: Command) -> Command {
         .arg(extra_arguments())
 }
 
-/// A new agent would take the address of a server's own agent, without its volumes.
-fn refuse_beside_server_volumes() -> Result<(), CommandError> {
-    let volumes = Layout::new(cluster::SERVER_DIR).agent().join("volumes");
-    let has_entries = |kind: &str| volumes.join(kind).read_dir().is_ok_and(|mut all| all.next().is_some());
-    if has_entries("named") || has_entries("roles") {
-        return Err(failed(anyhow!(
-            "this host has the volumes of a server in {}; to keep them, run `tepui server --agent --join=TOKEN` with \
-             a token from `tepui token create server`. For a new agent without them, give --work_dir={AGENT_DIR}",
-            volumes.display()
-        )));
-    }
-    Ok(())
-}
-
 /// Runs an agent until a signal arrives.
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let mut flags = invocation.flags(&TABLE, matches, Level::Service)?;
@@ -70,9 +56,6 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let layout = Layout::new(work_dir.path().unwrap_or_else(|| AGENT_DIR.into()));
     let has_joined =
         || master.text().is_none() && Membership::read(&layout).is_ok_and(|member| member.is_some());
-    if token.is_some() && work_dir.path().is_none() && !layout.root().join("meta").exists() {
-        refuse_beside_server_volumes()?;
-    }
     if token.is_some() || has_joined() {
         let installer = Installer::from_flags(Unit::Agent, &TABLE, &mut flags, matches, layout.root())?;
         block_on(serve_joined(flags.values, &layout, token.as_deref(), installer))?;

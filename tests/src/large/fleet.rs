@@ -140,10 +140,7 @@ impl Member {
             }
             Effect::ToMaster { link, body } if self.link == Some(link) => effects.messages.push((link, body)),
             // No task asks for an overlay network or a VIP.
-            Effect::AssignNetworks(_)
-            | Effect::SetVirtualAddresses(_)
-            | Effect::Isolate(_)
-            | Effect::SetServices(_) => {}
+            Effect::AssignNetworks(_) | Effect::SetVirtualAddresses(_) | Effect::Isolate(_) => {}
             // These agents only get command tasks.
             Effect::Resize { .. } | Effect::ToExecutor { .. } | Effect::CloseExecutor { .. } => {}
             Effect::Release { .. } | Effect::DeleteSandbox { .. } => {}

@@ -6,7 +6,6 @@
 mod checks;
 mod command;
 mod container;
-mod declared;
 mod devices;
 mod dirs;
 mod environment;
@@ -31,7 +30,6 @@ mod process;
 mod provisioner;
 mod pulls;
 mod removals;
-mod resolution;
 mod sandbox;
 mod spec;
 mod start;

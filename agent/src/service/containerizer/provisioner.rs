@@ -9,8 +9,6 @@ use std::time::{Duration, Instant};
 use images::{
     DockerConfig, Fence, Image, ImageConfig, ImageName, ImageStore, PrunePolicy, PullError, PullOptions,
 };
-use model::image_pull::Resolution;
-use model::problems::{Problem, Subject};
 use model::{ContainerId, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
 use security::access::Rule;
@@ -21,7 +19,6 @@ use super::image::{ImageVolume, WantedImage, WantedImages};
 use super::inventory::Inventory;
 use super::outcome::{SharedMetrics, blocking, failed, invalid};
 use super::pulls::{PullProgress, Pulls};
-use super::resolution;
 use super::start::Start;
 use crate::config::{Config, ImageCollection, Images};
 use crate::containerizer::{ImageCache, ImagePull, Pending};
@@ -103,7 +100,6 @@ impl Provisioner {
                 provisioned.volumes.push(Volume { target, source, read_only });
             }
             if let Some((wanted, image)) = wanted.root.zip(images.next()) {
-                check_cpu(&wanted.name, &image)?;
                 let rootfs = own.snapshot(&wanted.name, &image, &own.paths.rootfs(&container))?;
                 provisioned.root = Some((image.config, rootfs));
             }
@@ -133,34 +129,6 @@ impl Provisioner {
         fence: Option<Fence>,
         progress: Arc<PullProgress>,
     ) -> Result<Image, LaunchFailure> {
-        let (name, options) = self.pull_options(confinement, &wanted, fence)?;
-        let began = Instant::now();
-        let image = self.pull_or_make_room(&name, options, progress).await;
-        lock(&self.metrics).record_pull(self.created.elapsed(), began.elapsed());
-        image.inspect(|_| self.inventory.note_use(&name)).map_err(|error| {
-            let message = format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error));
-            LaunchFailure { kind: LaunchFailureKind::Pull, message }
-        })
-    }
-
-    /// Resolves a name under the rules of a pull.
-    pub(super) async fn resolve(
-        &self,
-        confinement: &Confinement,
-        wanted: &WantedImage,
-        fence: Option<Fence>,
-        prefer_stored: bool,
-    ) -> Result<Resolution, LaunchFailure> {
-        let (name, options) = self.pull_options(confinement, wanted, fence)?;
-        Ok(resolution::of(&wanted.name, self.store.resolve(name, options, prefer_stored).await))
-    }
-
-    fn pull_options(
-        &self,
-        confinement: &Confinement,
-        wanted: &WantedImage,
-        fence: Option<Fence>,
-    ) -> Result<(ImageName, PullOptions), LaunchFailure> {
         let name = self.store.name(&wanted.name).map_err(|error| invalid(error_chain(&error)))?;
         let excluded_dirs = confinement.restrictions().map(|_| self.agent_dirs.clone()).unwrap_or_default();
         self.check_local_image(confinement, &name, &excluded_dirs).map_err(invalid)?;
@@ -170,7 +138,14 @@ impl Provisioner {
             invalid("The image's config is not a valid Docker config.json")
         })?;
         let options = PullOptions { force: wanted.force, secret, fence, excluded_dirs };
-        Ok((name, options))
+
+        let began = Instant::now();
+        let image = self.pull_or_make_room(&name, options, progress).await;
+        lock(&self.metrics).record_pull(self.created.elapsed(), began.elapsed());
+        image.inspect(|_| self.inventory.note_use(&name)).map_err(|error| {
+            let message = format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error));
+            LaunchFailure { kind: LaunchFailureKind::Pull, message }
+        })
     }
 
     /// Pulls an image. If the disk is too full for it, garbage collection runs at once, and the pull is repeated.
@@ -207,9 +182,6 @@ impl Provisioner {
         })?;
         // From now on the container keeps the image in the store.
         self.inventory.release(&image.name);
-        if let Ok(tag) = self.store.name(model::image_pull::unpinned(name)) {
-            self.inventory.release(&tag);
-        }
         Ok(if snapshot.lower.is_empty() {
             Rootfs::Directory(snapshot.upper)
         } else {
@@ -304,12 +276,9 @@ impl Provisioner {
             keep: self.inventory.leased_for_teams(),
             ..PrunePolicy::default()
         };
-        let problem = self.prune_with(&[], policy).await.err().map(|why| {
-            let cause = format!("can't remove unused images: {why}");
-            let remedy = "repair the image store before its disk fills up; the agent keeps trying";
-            Problem::warning("image_gc_failed", Subject::this_host(), cause, remedy)
-        });
-        serving::problems::set("garbage collection of images", problem);
+        if let Err(why) = self.prune_with(&[], policy).await {
+            tracing::warn!("can't remove unused images: {why}");
+        }
     }
 }
 
@@ -322,17 +291,6 @@ impl ImageCache for Provisioner {
     fn pulls(&self) -> Vec<ImagePull> {
         self.pulls.list()
     }
-}
-
-/// Requires that this host can run the image's programs. Blocks.
-pub(super) fn check_cpu(name: &str, image: &Image) -> Result<(), LaunchFailure> {
-    image.check_cpu().map_err(|error| LaunchFailure {
-        kind: LaunchFailureKind::Pull,
-        message: format!(
-            "Can't run '{}': {error}; build it for that platform",
-            model::image_pull::unpinned(name)
-        ),
-    })
 }
 
 fn remove_snapshot(store: &ImageStore, directory: &Path) -> Result<(), String> {

@@ -18,7 +18,7 @@ use super::keeper::KeeperConnection;
 use super::outcome::{SharedMetrics, blocking, failed, invalid, killed};
 use super::provisioner::{Provisioned, Provisioner};
 use super::start::{Prepared, Start};
-use super::{declared, dirs, fence, launch, network, policy, sandbox, spec, volumes};
+use super::{dirs, fence, launch, network, policy, process, sandbox, spec, volumes};
 use crate::config::Config;
 use crate::logic::{LaunchFailure, Program};
 use crate::service::disk::TeamDisks;
@@ -103,8 +103,7 @@ impl Steps {
                 .map_err(failed)?;
         }
         WantedImages::of(&start.task).map_err(invalid)?;
-        devices::check(&policy::config_for(&self.config, &start.confinement).devices, start)
-            .map_err(invalid)?;
+        devices::check(&self.config.devices, start).map_err(invalid)?;
         volumes::check(start).map_err(invalid)?;
         self.network
             .check(&network::request(&self.config, start))
@@ -162,7 +161,7 @@ impl Steps {
         begin(Step::Fetch)?;
         if !start.uris().is_empty() {
             let image_config = image.as_ref().map(|(config, _)| config);
-            let user = declared::first_user(&self.config, &start.launch, image_config).map_err(invalid)?;
+            let user = process::first_user(&self.config, &start.launch, image_config).map_err(invalid)?;
             self.fetcher
                 .fetch(start, &sandbox, user, fence::of(&self.network, &start.confinement).await?)
                 .await?;

@@ -5,7 +5,6 @@
 //! <work_dir>/volumes/named/<path>/data   what tasks mount; missing until the first use
 //! <work_dir>/volumes/named/<path>/id     the id by which the master knows this copy
 //! <work_dir>/volumes/named/<path>/used   marks that `data` has existed, so that its absence is a loss
-//! <work_dir>/volumes/named/<path>/copied the files that came from a Compose project
 //! <work_dir>/volumes/deleted/<id>        tells the master that a volume was deleted, not lost
 //! <work_dir>/volumes/users/<container>   the paths of a container's volumes, one on each line
 //! ```
@@ -13,9 +12,7 @@
 //! The id stays with the data, so a volume outlives the agent's id and checkpoints. The first content is built
 //! elsewhere and renamed into place: no task sees a part of it, even after a crash.
 
-mod project;
 mod reports;
-mod tree;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -42,7 +39,6 @@ use super::trash::Trash;
 use super::volume_dirs::{DESTROYED, VOLUME_MODE};
 use crate::sync::lock;
 
-pub(crate) use project::ProjectFile;
 pub(crate) use reports::VolumeReports;
 
 /// Maximum number of volumes of one top-level path on an agent.

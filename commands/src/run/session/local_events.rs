@@ -119,12 +119,9 @@ impl Run {
             }
             None if since.elapsed() > Duration::from_secs(5) => {
                 let holders = offers::describe_holders(&master.frameworks().await.unwrap_or_default());
-                let cause = if only.is_empty() {
-                    "every agent that is large enough is in use"
-                } else {
-                    "the agent is busy, down or deactivated, or its disk is full (see `tepui agents list`)"
-                };
-                self.note_once(&format!("waiting for resources: {cause}{holders}{only}"));
+                self.note_once(&format!(
+                    "waiting for resources: every agent that is large enough is in use{holders}{only}"
+                ));
             }
             None => {}
         }

@@ -38,7 +38,6 @@ impl State {
                 }
                 let id = self.new_id();
                 job.record.requested.push_back(RequestedRun { id, at: now, arguments });
-                self.confirm(&mut job);
                 self.change(now, &name, job, out);
             }
             Request::MarkSuccess(name) => {
@@ -79,7 +78,6 @@ impl State {
         } else {
             self.begin_series(now, &mut job, spec, disabled, is_new);
         }
-        self.confirm(&mut job);
         counters.apply(&mut job.record);
         let old_config = job.record.config;
         if is_new || old_spec.as_ref() != Some(&job.spec) {

@@ -1,7 +1,6 @@
 //! The HTTP server of the API: finds the route and the leader of each request, and has helpers for responses.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use api::ErrorCode;
 use axum::Router;
@@ -13,7 +12,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, StatusCode, Uri};
 use model::Timestamp;
-use scheduling::{ApiContext, MasterClient, RequestTarget, metrics, subject_of, with_body, with_warnings};
+use scheduling::{ApiContext, RequestTarget, metrics, subject_of, with_body};
 use security::access::{AccessRecord, Rights};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -26,7 +25,7 @@ use super::parameters::Parameters;
 use super::permissions::visible;
 use super::routes::Route;
 use super::schema::{Cluster, read_body};
-use crate::logic::{self, Accepted, Change, PathId, RequestError, View};
+use crate::logic::{self, Accepted, Change, RequestError, View};
 use crate::service::{Config, LeaderHandle};
 
 /// Response header with the id of the deployment that a request started.
@@ -56,9 +55,6 @@ pub(super) struct ApiRequest {
     pub grants: Arc<AccessRecord>,
     pub leader: LeaderHandle,
     pub now: Timestamp,
-    pub master: MasterClient,
-    /// About the images of apps. They become headers of the response.
-    pub warnings: Arc<Mutex<BTreeSet<(PathId, String)>>>,
 }
 
 impl Api {
@@ -119,25 +115,10 @@ impl Api {
         let parameters = Parameters::parse(head.uri.query().unwrap_or_default());
         let (method, uri, headers, now) = (head.method, head.uri, head.headers, self.clock.now());
         let grants = self.context.permissions.current_grants();
-        let request = ApiRequest {
-            method,
-            uri,
-            headers,
-            parameters,
-            body,
-            client,
-            rights,
-            grants,
-            leader,
-            now,
-            master: self.context.master.clone(),
-            warnings: Arc::default(),
-        };
+        let request =
+            ApiRequest { method, uri, headers, parameters, body, client, rights, grants, leader, now };
         request.check_path(&route)?;
-        let warnings = if request.is_dry_run() { Arc::default() } else { request.warnings.clone() };
-        let response = self.handle_on_leader(request, route).await?;
-        let texts = warnings.lock().map(|all| all.iter().map(|(id, text)| format!("{id}: {text}")).collect());
-        Ok(with_warnings(response, texts.unwrap_or_default()))
+        self.handle_on_leader(request, route).await
     }
 }
 

@@ -1,8 +1,7 @@
 //! Rebuilds the instance record of a survivor from what the master knows about its tasks. From then on updates, drains
 //! and the API treat it like any other instance.
 //!
-//! Its definition is lost, and the app's stands in for it. The health checks of that one may not fit, so each counts
-//! only once it has passed, or the agent has reported on it.
+//! Its definition is lost, and the app's stands in for it. The checks of that one may not fit, so none is run.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +55,6 @@ impl State {
             delegated_check: None,
             reservation: None,
             adopted: true,
-            replica: facts.volumes.iter().find_map(|volume| model::replicas::replica_of(volume)),
         };
         if goal.spec.is_resident() {
             let (reservation, mut stored) = self.reservation_among(now, id, &goal, facts)?;
@@ -111,8 +109,8 @@ impl State {
 }
 
 /// The definition that stands in for that of an adopted instance.
-pub(super) fn without_readiness_checks(spec: &Spec) -> SharedSpec {
-    SharedSpec::new(Spec { readiness_checks: Vec::new(), ..spec.clone() })
+pub(super) fn without_checks(spec: &Spec) -> SharedSpec {
+    SharedSpec::new(Spec { health_checks: Vec::new(), readiness_checks: Vec::new(), ..spec.clone() })
 }
 
 /// A survivor's host ports in the order of a definition. They are listed once for each protocol.

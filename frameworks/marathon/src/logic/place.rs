@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::replicas::replica_of;
 use model::resources::{Amount, Ranges};
 use model::{Milli, Resource, Resources, Timestamp};
 use scheduling::reservation::Operation;
@@ -177,13 +176,12 @@ impl Candidate {
         &mut self,
         spec: &Spec,
         settings: &Settings,
-        published: &ports::PublishedPorts,
         random: &mut model::random::SeededRng,
     ) -> Option<(Resources, Vec<u16>)> {
         let accepted = accepted(&self.offer.resources, spec, settings);
         let from = accepted.as_ref().unwrap_or(&self.offer.resources);
         let preferred = settings.random_ports.as_ref();
-        let ports = ports::choose(spec, &published.avoid(spec, Amounts::of(from).ports), preferred, random)?;
+        let ports = ports::choose(spec, &Amounts::of(from).ports, preferred, random)?;
         let given = pick_resources(from, spec, &ports)?;
         self.take(&given)?;
         Some((given, ports))
@@ -341,7 +339,7 @@ impl State {
         // A choice that depends on the values of all agents must compare all offers.
         let limit =
             if spec.constraints.is_empty() { MAX_CANDIDATES.max(launch.count as usize) } else { count };
-        let mut places = self.volumes.places(&settings, &self.apps, &self.instances, id, &goal);
+        let mut places = self.volumes.places(&settings, id, &goal);
         let order = (round.start..round.start + count).map(|i| i % count);
         let offers: &mut [Candidate] = &mut round.candidates;
         // Agents with the images are compared in addition to others, since they may have instances already.
@@ -379,9 +377,7 @@ impl State {
             if spec.is_resident() {
                 let Some(()) = self.reserve(now, id, &goal, &mut offers[i], out) else { continue };
             } else {
-                let Some((resources, ports)) =
-                    offers[i].allocate(spec, &settings, &self.published_ports, &mut self.random)
-                else {
+                let Some((resources, ports)) = offers[i].allocate(spec, &settings, &mut self.random) else {
                     continue;
                 };
                 let (instance, reservation) = (self.new_instance_id(id), None);
@@ -390,7 +386,7 @@ impl State {
                 offers[i].launches.push(launched);
             }
             spread.add(spec, &offers[i].offer.agent, true);
-            places = self.volumes.places(&settings, &self.apps, &self.instances, id, &goal);
+            places = self.volumes.places(&settings, id, &goal);
             launch.count -= 1;
             best.push(Reverse(rank(&spread, offers, i)));
         }
@@ -416,8 +412,7 @@ impl State {
         // that may have a quota limit, since its offers come one by one.
         let waits = launch.count > 1 || spec.is_resident() || self.settings.role_of(spec) != "*";
         // Named volumes keep instances together.
-        let spreads =
-            !has_failed && self.volume_paths(id, spec).iter().all(|path| replica_of(path).is_some());
+        let spreads = !has_failed && self.volume_paths(id, spec).is_empty();
         let vacated = self.pulls.apps.get(id).into_iter().flat_map(|pulls| pulls.vacated.values());
         let mut free =
             vacated.filter(|agent| spread.on_agent(agent) == 0 && spread.mismatch(spec, agent).is_none());
@@ -462,10 +457,9 @@ impl State {
             chosen_addresses: addresses,
             delegated_check: spec.delegated_check(),
             adopted: false,
-            replica: self.next_replica(app, goal, &offer.agent),
             reservation,
         };
-        let volume_label = self.use_volumes(now, app, goal, &record, out);
+        let volume_label = self.use_volumes(now, app, goal, &offer.agent, out);
         out.push(Effect::Store(RecordChange::Instance(id.clone(), Some(Box::new(record.clone())))));
         self.dirty.insert(app.clone());
         let mut instance = InstanceState::new(record.clone(), spec.clone(), self.session, false);

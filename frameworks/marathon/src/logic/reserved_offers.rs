@@ -208,7 +208,6 @@ impl State {
                 agent: None,
                 state: TaskState::Gone,
                 is_agent_gone: true,
-                is_interrupted: false,
                 facts: None,
                 healthy: None,
                 message: "Its host has registered as another agent".to_owned(),
@@ -341,12 +340,7 @@ impl State {
         let spec = &*goal.spec;
         let mut free = offer.offer.resources.unreserved();
         let preferred = self.settings.random_ports.as_ref();
-        let ports = ports::choose(
-            spec,
-            &self.published_ports.avoid(spec, Amounts::of(&free).ports),
-            preferred,
-            &mut self.random,
-        )?;
+        let ports = ports::choose(spec, &Amounts::of(&free).ports, preferred, &mut self.random)?;
         let resources = pick_resources(&free, spec, &ports)?;
         free.subtract_up_to(&resources);
         let disks = pick_disks(&free, spec)?;

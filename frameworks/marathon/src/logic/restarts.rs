@@ -25,8 +25,6 @@ const MAX_ENDED: usize = 5;
 pub struct Restarts {
     /// Number of instances that have failed.
     pub count: u32,
-    /// Whether the last of them had started.
-    pub(super) has_exited: bool,
     /// The number of them since the app was last stable, and the time of the first.
     series: u32,
     series_began: Timestamp,
@@ -115,7 +113,6 @@ impl State {
         }
         if is_failure && app.record.is_up_to_date(record.config) {
             app.restarts.add(now, record.launched, app.backoff.until);
-            app.restarts.has_exited = record.started.is_some();
         }
         let ended = EndedInstance {
             tasks,
@@ -130,13 +127,10 @@ impl State {
         app.ended.insert(0, Arc::new(ended));
     }
 
-    /// Stores the last instance of a suspended or finished app, whose output is all that a later leader can show.
+    /// Stores the last instance of a suspended app, whose output is all that a later leader can show.
     pub(super) fn store_last_instance(&mut self, id: &InstanceId, out: &mut Vec<Effect>) {
         let is_last = instances_of(&self.instances, &id.app).next().is_none();
-        if let Some(app) = self
-            .apps
-            .get_mut(&id.app)
-            .filter(|app| is_last && app.is_suspended() || app.record.exits.finished() > 0)
+        if let Some(app) = self.apps.get_mut(&id.app).filter(|app| is_last && app.is_suspended())
             && let Some(last) = app.ended.first()
         {
             app.record.last_instance = Some(Box::new((**last).clone()));

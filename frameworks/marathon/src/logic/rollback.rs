@@ -101,14 +101,6 @@ impl State {
     /// Counts a failed launch, and aborts the app's deployment if there were too many.
     pub(super) fn count_failure(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
         let Some(id) = self.deployment_of(app) else { return };
-        // Swarm: `failure_action` is about updates, not about first starts and scaling.
-        let previous = self.rollout(app).and_then(|rollout| rollout.previous.as_ref());
-        let is_update = |goal: &Goal| {
-            previous.is_some_and(|old| old.config != goal.config && old.count != Count::Number(0))
-        };
-        if self.desired(app).is_some_and(|goal| goal.spec.is_compose_service() && !is_update(goal)) {
-            return;
-        }
         let Some(progress) = self.progress.get_mut(&id) else { return };
         let failures = progress.failures.entry(app.clone()).or_default();
         *failures += 1;

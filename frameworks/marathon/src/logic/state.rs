@@ -16,7 +16,6 @@ use super::addresses::HeldAddresses;
 use super::amounts::AgentSize;
 use super::demand::OfferDemand;
 use super::event::{Agent, Limits, NetworkAddresses, Offer};
-use super::exits::Exits;
 use super::failing_agents::FailingAgents;
 use super::health::{CheckResponse, CheckState};
 use super::instance_tasks::InstanceTask;
@@ -117,11 +116,9 @@ pub struct App {
     pub rollout: Option<Rollout>,
     /// Its last versions, the newest first.
     pub versions: Vec<PastGoal>,
-    /// The instance that terminated last when the app was last suspended, or that finished last.
+    /// The instance that terminated last when the app was last suspended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_instance: Option<Box<EndedInstance>>,
-    #[serde(skip_serializing_if = "Exits::is_empty")]
-    pub exits: Exits,
 }
 
 impl App {
@@ -249,9 +246,6 @@ pub struct Instance {
     /// It is newer than a restored backup, so its real definition is unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
-    /// Its number among the instances of a Compose service, from 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replica: Option<u32>,
 }
 
 impl Instance {
@@ -463,7 +457,6 @@ pub struct State {
     pub(super) restore_point: Option<RestorePoint>,
     pub(super) survivors: Survivors,
     pub(super) dirty: BTreeSet<PathId>,
-    pub(super) published_ports: super::ports::PublishedPorts,
     /// Number of the session with the master.
     pub(super) session: u64,
     /// When the state of all tasks was last requested from the master.

@@ -1,7 +1,7 @@
 //! Survivors: running tasks that were launched between a backup and its restore, and so have no instance record.
 //!
 //! Each becomes an instance as soon as its app exists (see `adoption`). Until then it runs unmanaged. An app of the
-//! backup whose named volume another app, job or task uses was probably replaced by that one. It is held: it launches
+//! backup whose named volume a survivor of another app uses was probably replaced by that app. It is held: it launches
 //! nothing until a user changes or restarts it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use api::{InstanceId, PathId};
 use model::{AgentId, CowMap, TaskId, Timestamp};
-use scheduling::{RestorePoint, TaskFacts};
+use scheduling::TaskFacts;
 use serde::{Deserialize, Serialize};
 
 use super::event::{NetworkAddresses, Status};
@@ -31,7 +31,7 @@ pub(super) struct Survivor {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Hold {
     pub volume: String,
-    /// The workload that has used the volume since the backup.
+    /// The app that has used the volume since the backup.
     pub user: PathId,
 }
 
@@ -86,7 +86,7 @@ impl State {
     }
 
     /// Whether an app is as the restored backup has it.
-    pub(super) fn is_as_restored(&self, app: &PathId) -> bool {
+    fn is_as_restored(&self, app: &PathId) -> bool {
         let versions = self.restore_point.zip(self.apps.get(app));
         versions.is_some_and(|(point, app)| last_version(&app.record).millis() <= point.backup_millis)
     }
@@ -144,33 +144,12 @@ impl State {
         }
         let former: Vec<PathId> = self.apps.keys().filter(|app| has_mounted(app)).cloned().collect();
         for app in former {
-            self.hold_app(app, Hold { volume: volume.to_owned(), user: user.clone() }, out);
+            let hold = Hold { volume: volume.to_owned(), user: user.clone() };
+            out.push(Effect::Store(RecordChange::Hold(app.clone(), Some(hold.clone()))));
+            self.survivors.holds.insert(app.clone(), hold);
+            self.set_pending(&app, None);
+            self.dirty.insert(app);
         }
-    }
-
-    /// Holds the restored apps on whose volumes the master has found other writers, such as jobs.
-    pub(super) fn hold_displaced_apps(&mut self, out: &mut Vec<Effect>) {
-        let displaced = |app: &PathId| {
-            let goal = self.desired(app)?;
-            if goal.count == Count::Number(0) || !goal.spec.has_exclusive_volume() {
-                return None;
-            }
-            let demand = self.volumes.demand(&self.settings, app, goal, 1);
-            let (volume, user) = RestorePoint::takeover(&self.volumes.known.map, &demand)?;
-            Some((app.clone(), Hold { volume, user: PathId::new(user.as_str()) }))
-        };
-        let restored =
-            self.apps.keys().filter(|app| self.is_as_restored(app) && !self.survivors.holds.contains(*app));
-        for (app, hold) in restored.filter_map(displaced).collect::<Vec<_>>() {
-            self.hold_app(app, hold, out);
-        }
-    }
-
-    fn hold_app(&mut self, app: PathId, hold: Hold, out: &mut Vec<Effect>) {
-        out.push(Effect::Store(RecordChange::Hold(app.clone(), Some(hold.clone()))));
-        self.survivors.holds.insert(app.clone(), hold);
-        self.set_pending(&app, None);
-        self.dirty.insert(app);
     }
 
     /// Adopts the survivors of an app, and ends its hold if that is due. Called before each reconciliation of the app.

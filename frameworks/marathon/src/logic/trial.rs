@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::{InstanceId, PathId};
-use model::{CowMap, Timestamp};
+use api::PathId;
+use model::Timestamp;
 
 use super::spec::Count;
-use super::state::{AppState, ConfigId, Goal, InstanceState, Settings, instances_of};
+use super::state::{AppState, ConfigId, Goal, InstanceState, State, instances_of};
 
 /// The longest trial of apps with health or readiness checks. Programs that crash after a few seconds pass these, too.
 const MAX_TRIAL_WITH_CHECKS: Duration = Duration::from_secs(5);
@@ -31,27 +31,24 @@ pub(super) struct Trial<'a> {
     default_delay: Duration,
 }
 
-impl<'a> Trial<'a> {
+impl State {
     /// `None` if no deployment changes the app.
-    pub(super) fn of(
-        settings: &Settings,
-        instances: &CowMap<InstanceId, InstanceState>,
-        id: &PathId,
-        app: &'a AppState,
-    ) -> Option<Trial<'a>> {
+    pub(super) fn trial<'a>(&self, id: &PathId, app: &'a AppState) -> Option<Trial<'a>> {
         let rollout = app.record.rollout.as_ref()?;
         // A new leader doesn't know yet which of them still run.
-        let started = instances_of(instances, id).filter(|(_, instance)| instance.has_started());
+        let started = instances_of(&self.instances, id).filter(|(_, instance)| instance.has_started());
         let oldest = started.min_by_key(|(_, instance)| instance.record.launched);
         Some(Trial {
             app,
             proven: rollout.proven(),
             oldest: oldest.map(|(_, instance)| instance.record.config),
             delays: BTreeMap::new(),
-            default_delay: settings.ready_delay,
+            default_delay: self.settings.ready_delay,
         })
     }
+}
 
+impl Trial<'_> {
     /// When a running instance begins to count as serving. First starts and scaling replace nothing, so they have no
     /// trial.
     pub(super) fn end(&mut self, instance: &InstanceState) -> Option<Timestamp> {

@@ -47,7 +47,6 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         chosen_addresses: BTreeMap::new(),
         delegated_check: spec.delegated_check(),
         adopted: false,
-        replica: None,
         reservation: None,
     };
     // The containers of a pod take their parts from this.

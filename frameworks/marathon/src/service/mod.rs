@@ -6,7 +6,6 @@
 mod checker;
 mod claims;
 mod config;
-pub(crate) mod digests;
 mod effects;
 mod flags;
 mod host_names;
@@ -103,7 +102,6 @@ impl Service for MarathonService {
             declared: Default::default(),
         });
         parts.spawn(claims.clone().run());
-        parts.spawn(digests::run(event_loop.clone(), master.clone()));
         parts.spawn(pulls::run(event_loop.clone(), master.clone(), self.clock));
         parts.spawn(quotas::run(event_loop.clone(), master));
         Ok((LeaderHandle { event_loop, events, claims, since: self.clock.now() }, parts))

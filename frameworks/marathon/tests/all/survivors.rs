@@ -6,7 +6,6 @@ use marathon::logic::{
     Effect, Event, InstanceId, InverseOffer, Launch, PathId, Settings, Status, StoredState,
 };
 use marathon::messages::task_info;
-use model::volumes::{VolumeRecord, VolumeUpdate};
 use model::{OfferId, TaskState};
 use scheduling::{RestorePoint, TaskFacts};
 use serde_json::{Value, json};
@@ -140,42 +139,4 @@ fn orphans_launched_after_the_restore_are_killed() {
     scheduler.put("/later", json!({"cmd": "run 4"}));
     let orphan = InstanceId { app: PathId::new("/deleted"), ..scheduler.run_all().remove(0).id };
     assert_eq!(kills(&scheduler.report(&orphan, TaskState::Running)), [orphan]);
-}
-
-#[test]
-fn app_is_held_if_a_job_has_taken_its_volume_over() {
-    for (writer, launches) in [("/import", 0), ("/db", 1)] {
-        let mut old = Scheduler::new();
-        old.put("/db", database());
-        let agent = old.run_all().remove(0).instance.agent.clone();
-        let mut scheduler = restore(&old, back_up(&old), &[]);
-        let copy = VolumeRecord {
-            path: "/data".to_owned(),
-            agent_id: agent.id.to_string(),
-            host: agent.host.clone(),
-            taken_over_by: [writer.to_owned()].into(),
-            ..VolumeRecord::default()
-        };
-        let update =
-            VolumeUpdate { paths: [(copy.path.clone(), vec![copy])].into(), ..VolumeUpdate::default() };
-        scheduler.step(Event::Volumes(Box::new(update)));
-        scheduler.wait(10);
-        assert_eq!(scheduler.run_all().len(), launches);
-        assert_eq!(problems(&scheduler).contains(&"app_held /db".to_owned()), launches == 0);
-    }
-}
-
-#[test]
-fn health_check_of_an_adopted_instance_counts_once_it_has_passed() {
-    let mut old = Scheduler::new();
-    let check = json!({"protocol": "HTTP", "gracePeriodSeconds": 0, "maxConsecutiveFailures": 1});
-    old.put("/web", json!({"cmd": "run", "healthChecks": [check]}));
-    let backup = back_up(&old);
-    let newer = old.run_all();
-    let mut scheduler = restore(&old, backup, &newer);
-    scheduler.wait(10);
-    let id = &newer[0].id;
-    assert_eq!(kills(&scheduler.check(id, false)), []);
-    assert_eq!(kills(&scheduler.check(id, true)), []);
-    assert_eq!(kills(&scheduler.check(id, false)), std::slice::from_ref(id));
 }

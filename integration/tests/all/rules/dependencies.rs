@@ -12,7 +12,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("images", &[]),
     ("runtime", &["file_copy"]),
     ("coordination", &[]),
-    ("compose", &["api", "model"]),
+    ("compose", &["api"]),
     ("model", &["wire"]),
     ("api", &["wire", "model"]),
     ("routing", &["wire", "model"]),

@@ -14,6 +14,5 @@ pub mod resolver;
 pub mod settings;
 pub mod shop;
 pub mod site;
-mod stacks;
 mod team_disk;
 pub mod traffic;

@@ -106,7 +106,7 @@ fn a_server_adopts_separate_daemons_with_their_tasks() {
     let before = host.run(task);
 
     let adopt = "cd /var/lib/tepui && tepui adopt --master_state=master --marathon_state=marathon \
-                 --chronos_state=chronos";
+                 --chronos_state=chronos --agent_dir=agent";
     assert_fails(&host, adopt, "stop it");
     stop(&host);
     assert!(host.run(adopt).starts_with("adopted 1 app, 1 job"));
@@ -125,36 +125,6 @@ fn a_server_adopts_separate_daemons_with_their_tasks() {
     host.run("tepui recover --skip_damaged");
     host.start("tepui server --agent");
     site.wait_for("tepui status --json", |output| output.stdout.contains("unknown_tasks"));
-}
-
-#[test]
-#[ignore = "needs root"]
-fn a_restore_holds_apps_and_jobs_whose_volume_a_task_has_taken_over() {
-    let site = Site::new();
-    let mut host = site.host(1);
-    let printed = start_first_server(&mut host, &daemon("tepui server --agent"));
-    site.user.run(&printed.login);
-    site.wait_until_healthy(Size { servers: 1, agents: 1 });
-    let writer = "--cpus=0.1 --mem=32 -v data:/mnt";
-    site.user.run(&format!("tepui app create --id=db {writer} --command='exec sleep 1000'"));
-    site.user.run(&format!("tepui job create --name=tidy --schedule=@yearly {writer} --command=true"));
-    host.run(&format!("umask 077; echo correct horse battery >passphrase; tepui backup saved {PASSPHRASE}"));
-    site.user.run("tepui app delete db && tepui job delete tidy");
-    site.user.run(&format!("tepui run -d {writer} --command='exec sleep 1001'"));
-    retry(&host, "pgrep -fx 'sleep 1001'");
-
-    stop(&host);
-    assert_fails(&host, &printed.agent, "has the volumes of a server");
-    host.run(&format!("tepui restore saved {PASSPHRASE} --replace"));
-    host.start("tepui server --agent");
-    let wait_for_holds = |expected: [bool; 2]| {
-        site.wait_for("tepui status --json", |output| {
-            ["app_held", "job_held"].map(|kind| output.stdout.contains(kind)) == expected
-        });
-    };
-    wait_for_holds([true, true]);
-    site.user.run("tepui job run tidy");
-    wait_for_holds([true, false]);
 }
 
 mod system {

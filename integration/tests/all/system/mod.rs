@@ -2,7 +2,7 @@
 //! a time, since each needs all processors.
 
 mod chaos;
-mod docker;
+mod compose_stack;
 mod image_sharing;
 mod many_tasks;
 mod revocation;

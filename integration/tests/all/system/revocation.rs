@@ -88,9 +88,7 @@ fn revoked_logins_and_retired_keys_stay_invalid_on_all_servers() {
     let kept = rotate_keys(&site, &servers, &agent, &kept);
 
     let [before, after] = ["before", "after"].map(|machine| log_in(&site, machine));
-    site.user.run("tepui access grant erik view /lab && tepui access team lab erik");
     site.back_up();
-    site.user.run("tepui user remove erik");
     site.user.run(&format!("tepui token revoke {before}"));
     let leader = site.user.run("tepui status --json | jq -er .leader");
     let leader = servers.iter().position(|server| server.network.ip.to_string() == leader);
@@ -112,7 +110,6 @@ fn revoked_logins_and_retired_keys_stay_invalid_on_all_servers() {
     site.wait_for("tepui status", |output| {
         output.stdout.contains("anna (") && output.stdout.contains("--restored")
     });
-    assert!(!site.user.run("tepui user list").contains("erik"));
     site.user.run("tepui token revoke --restored");
     wait_for_status(&site, &servers, &kept, 401);
     site.wait_for("tepui status", |output| output.code == 0 && !output.stdout.contains("--restored"));

@@ -66,7 +66,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         }
         "headroom" => "FRACTION",
         "recovery_agent_removal_limit" => "PERCENT",
-        "cpuset_cpus" | "cpuset_mems" | "host_access" => "LIST",
+        "cpuset_cpus" | "cpuset_mems" => "LIST",
         "container_hugetlb" | "container_io_max" => "LIMITS",
         "acls" | "docker_config" | "firewall_rules" | "default_container_info" => "JSON|PATH",
         "cgroups_root" | "group" | "plugin_conf" | "whitelist" | "zk_state" | "workdir" => "PATH",

@@ -57,15 +57,13 @@ impl Replicas {
 pub(super) fn check_keys(service: &Service<'_>) {
     let handled = "mode replicas labels update_config resources restart_policy placement endpoint_mode";
     warn_about_others(service, &["deploy"], handled);
-    warn_about_others(service, &["deploy", "update_config"], "parallelism order failure_action monitor");
-    warn_about_others(service, &["deploy", "restart_policy"], "condition delay max_attempts window");
+    warn_about_others(service, &["deploy", "update_config"], "parallelism order");
+    warn_about_others(service, &["deploy", "restart_policy"], "condition");
     warn_about_others(service, &["deploy", "resources", "reservations"], "cpus memory devices");
-    if let Some(mode) = service
-        .node
-        .find(&["deploy", "endpoint_mode"])
-        .filter(|mode| !matches!(mode.as_str(), Some("dnsrr" | "vip")))
+    if let Some(mode) =
+        service.node.find(&["deploy", "endpoint_mode"]).filter(|mode| mode.as_str() != Some("dnsrr"))
     {
-        service.warn(mode, "deploy.endpoint_mode has no effect: it must be vip or dnsrr");
+        service.warn(mode, "deploy.endpoint_mode has no effect: the name resolves to all healthy instances");
     }
 }
 
@@ -145,16 +143,11 @@ pub(super) fn stops_first(service: &Service<'_>, replicas: Replicas, exclusive: 
     }
 }
 
-/// The field `upgradeStrategy`. In the current format it only reflects the order, and a label has the batch size.
-pub(super) fn upgrade_strategy(
-    service: &Service<'_>,
-    replicas: Replicas,
-    stops_first: bool,
-) -> UpgradeStrategy {
-    let replicas = if service.is_legacy() { replicas } else { Replicas::Unset };
+/// The field `upgradeStrategy`.
+pub(super) fn upgrade_strategy(service: &Node, replicas: Replicas, stops_first: bool) -> UpgradeStrategy {
     // The number of agents is unknown, so half of them are updated at a time.
     let count = if replicas == Replicas::Global { 2 } else { replicas.count().max(1) };
-    let parallelism = service.node.find(&["deploy", "update_config", "parallelism"]).and_then(Node::as_i64);
+    let parallelism = service.find(&["deploy", "update_config", "parallelism"]).and_then(Node::as_i64);
     // Swarm: 1 is the default, and 0 means all.
     let batch = parallelism.map_or(1, |batch| if batch > 0 { batch.min(count) } else { count });
     // Marathon keeps six decimals, and rounds the minimum up and the surplus down.

@@ -43,8 +43,6 @@ pub(super) struct Reader {
     targets: BTreeSet<String>,
     bytes: usize,
     entries: usize,
-    /// The paths in the container of the empty directories that were read.
-    pub empty: BTreeSet<String>,
 }
 
 impl Reader {
@@ -96,9 +94,7 @@ impl Reader {
             return Err(FileError::Special);
         }
         self.count_entry()?;
-        let mut entries = fs::read_dir(source)?.peekable();
-        self.empty.extend(entries.peek().is_none().then(|| target.to_owned()));
-        for entry in entries {
+        for entry in fs::read_dir(source)? {
             let entry = entry?;
             let path = entry.path();
             let below = format!("{}/{}", target.trim_end_matches('/'), entry.file_name().to_string_lossy());

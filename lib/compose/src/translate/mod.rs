@@ -2,21 +2,17 @@
 //!
 //! The result depends only on the project, the files that it mounts, and the [`Options`].
 
-mod anonymous;
 mod definition;
 mod deploy;
 mod files;
 mod health;
 mod keys;
-mod lifecycle;
 mod mounts;
 mod network;
 mod order;
 mod parameters;
 mod placement;
 mod ports;
-#[cfg(test)]
-mod released;
 mod resources;
 mod service;
 #[cfg(test)]
@@ -36,16 +32,8 @@ use service::Context;
 pub struct Options {
     /// The memory limit in MB of services that have none.
     pub default_memory_limit: Option<f64>,
-    /// The services that keep the first format of the translation, because they run in it and are unchanged.
-    pub legacy: BTreeSet<String>,
-    /// The app or job of each service that is in the cluster already.
-    pub deployed: std::collections::BTreeMap<String, serde_json::Value>,
     /// Whether published ports take any free host port.
     pub dynamic_ports: bool,
-    /// Whether an agent's version has neither published ports nor service addresses.
-    pub has_old_agents: bool,
-    /// Whether a workload policy forbids the host's network.
-    pub is_host_forbidden: bool,
     /// The names of the cluster's networks.
     pub networks: BTreeSet<String>,
     /// An existing network to use instead of the stack's own, such as that of a workload policy.
@@ -54,8 +42,6 @@ pub struct Options {
     pub limits_are_requests: bool,
     /// Whether all agents allow mounting `/etc/localtime` and `/etc/timezone`.
     pub time_zone_files: bool,
-    /// What the image of each service declares, if that is known.
-    pub images: std::collections::BTreeMap<String, model::image_pull::ImageInfo>,
 }
 
 /// The name of a project's stack, which is also its group. It may be a path, such as `shop/blog`.

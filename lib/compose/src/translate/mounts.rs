@@ -4,13 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use api::definition::{self, External};
-use model::project_files::{CopiedDirectories, CopiedDirectory};
-use model::replicas::mount_point;
 
 use super::files::{Content, FileError, Reader};
 use super::service::{Service, Services, quoted, texts};
 use crate::Node;
-use crate::stack::{Reference, SecretEntry, SecretFile, Volume, copied_directories, secret_files};
+use crate::stack::{Reference, SecretEntry, Volume};
 
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 /// Maximum length of the name of a volume.
@@ -58,6 +56,13 @@ impl Storage {
     }
 }
 
+/// A file from the secret store.
+pub(super) struct SecretFile {
+    pub source: String,
+    /// Octal digits.
+    pub mode: String,
+}
+
 /// The mounts of a service.
 #[derive(Default)]
 pub(super) struct Mounts {
@@ -68,10 +73,6 @@ pub(super) struct Mounts {
     /// Values of the Docker parameter `tmpfs`.
     pub tmpfs: Vec<String>,
     pub named: Vec<Volume>,
-    /// The mount points of anonymous volumes and VOLUMEs, each with whether it starts with the image's files.
-    pub anonymous: BTreeMap<String, bool>,
-    /// The volumes into which some of `files` are copied.
-    pub copied: CopiedDirectories,
     /// The host paths to which this or another service writes.
     pub shared_host_paths: Vec<String>,
 }
@@ -84,8 +85,6 @@ struct Builder<'a> {
     storage: &'a mut Storage,
     reader: Reader,
     mounts: Mounts,
-    /// The mount points of the service.
-    targets: BTreeSet<String>,
 }
 
 /// An item of `volumes`.
@@ -108,9 +107,8 @@ pub(super) fn read(service: &Service<'_>, index: usize, storage: &mut Storage) -
         || texts(node, "tmpfs").map(|(text, item)| (text.split_once(':').unwrap_or((text, "")), item));
     let targets = node.list("volumes").iter().filter_map(|mount| mount.text("target"));
     let targets = targets.chain(tmpfs().map(|((target, _), _)| target));
-    let targets: BTreeSet<String> = targets.map(|target| target.trim_end_matches('/').to_owned()).collect();
-    let reader = Reader::new(targets.clone());
-    let mut builder = Builder { service, index, storage, reader, targets, mounts: Mounts::default() };
+    let reader = Reader::new(targets.map(|target| target.trim_end_matches('/').to_owned()).collect());
+    let mut builder = Builder { service, index, storage, reader, mounts: Mounts::default() };
     tmpfs().for_each(|((target, options), item)| builder.add_tmpfs(item, target, options));
     node.list("volumes").iter().for_each(|mount| builder.add_mount(mount));
     let project = service.context.project;
@@ -124,13 +122,9 @@ pub(super) fn read(service: &Service<'_>, index: usize, storage: &mut Storage) -
                 if target.starts_with('/') { target.to_owned() } else { format!("{directory}/{target}") };
             if let Some(definition) = definitions.get(source) {
                 builder.add_secret(item, definition, &target);
-                builder.targets.insert(target);
             }
         }
     }
-    builder.describe_copies();
-    let declared = super::anonymous::of_image(service, &builder.mounts);
-    builder.mounts.anonymous.extend(declared.into_iter().map(|target| (target, true)));
     builder.mounts
 }
 
@@ -155,14 +149,11 @@ impl Builder<'_> {
         {
             ("bind", Some(source)) => self.add_bind(mount, Path::new(source)),
             ("volume", Some(key)) => self.add_named(mount, key),
-            ("volume", None) if !service.is_legacy() => {
-                let copies = node.get("volume").is_none_or(|options| !options.flag("nocopy"));
-                self.mounts.anonymous.extend(mount_point(target).map(|target| (target, copies)));
-            }
             ("volume", None) if service.node.flag("read_only") => {
                 service.warn(node, "with read_only, an anonymous volume is an empty tmpfs");
                 self.add_tmpfs(node, target, "exec");
             }
+            // The container's own filesystem lives as long as an anonymous volume.
             ("volume", None) => {}
             ("tmpfs", _) => {
                 let size = node.find(&["tmpfs", "size"]).and_then(Node::bytes).filter(|size| *size > 0);
@@ -281,18 +272,13 @@ impl Builder<'_> {
         if !exists && (!is_written || source.extension().is_some()) {
             service.warn(mount.node, &format!("{shown} doesn't exist, so an empty directory is mounted"));
         }
-        let known_files = self.mounts.files.len();
         if exists {
             let files = self.reader.read(source, mount.target);
             self.add_files(mount.node, &shown, files, None);
         }
         if exists && !source.is_dir() {
-            // Most config files lack `:ro`, but an empty file or a database was made to be written.
-            let is_database =
-                source.extension().is_some_and(|kind| kind == "db" || kind == "sqlite" || kind == "sqlite3");
-            if mount.is_writable
-                && source.metadata().is_ok_and(|file| file.is_file() && (is_database || file.len() == 0))
-            {
+            // Most config files lack `:ro`, but an empty file was made to be written.
+            if mount.is_writable && source.metadata().is_ok_and(|file| file.is_file() && file.len() == 0) {
                 service.warn(mount.node, &format!("{shown} is read-only; mount a directory to keep changes"));
             }
             return;
@@ -312,52 +298,10 @@ impl Builder<'_> {
             let path = format!("/{}/bind.{name}", service.context.stack).trim_end_matches('.').to_owned();
             let volume = Volume { path, external: false, location: mount.node.at.clone() };
             self.add_volume(mount, volume, &relative, false);
-            if !service.is_legacy() {
-                self.mounts.copied.insert(mount.target.to_owned(), CopiedDirectory::default());
-                if self.mounts.files.len() == known_files {
-                    self.keep_deployed_files(mount.target);
-                }
-            }
         } else {
-            // Like a bind mount, it hides the image's files. Agents make it read-only if its mode is.
-            self.add_tmpfs(
-                mount.node,
-                mount.target,
-                if service.is_legacy() { "mode=755" } else { "mode=555" },
-            );
+            // Like a bind mount, it hides the image's files.
+            self.add_tmpfs(mount.node, mount.target, "mode=755");
         }
-    }
-
-    /// Takes the files of a directory from the deployed service. Other checkouts lack a directory that git ignores.
-    fn keep_deployed_files(&mut self, target: &str) {
-        let Some(deployed) = self.service.deployed() else { return };
-        let is_same = |one: &definition::Volume| {
-            self.mounts.volumes.last().is_some_and(|own| {
-                own.external_name() == one.external_name() && own.container_path == one.container_path
-            })
-        };
-        let has_volume = definition::Container::of(deployed).volumes.items().iter().any(is_same);
-        let Some(about) = copied_directories(deployed).remove(target).filter(|_| has_volume) else { return };
-        let inside = CopiedDirectory { except: &about.except | &below(&self.targets, target), ..about };
-        for (path, file) in secret_files(deployed) {
-            if inside.path_of(target, Path::new(&path)).is_some() {
-                self.mounts.files.insert(path, file);
-            }
-        }
-        self.reader.empty.extend(inside.empty.iter().map(|path| format!("{target}/{path}")));
-    }
-
-    /// Completes `copied` once all mounts are known, and drops the directories that have nothing to copy.
-    fn describe_copies(&mut self) {
-        self.mounts.copied.retain(|target, about| {
-            about.except = below(&self.targets, target);
-            about.empty = below(&self.reader.empty, target)
-                .into_iter()
-                .filter(|path| !about.is_covered(path))
-                .collect();
-            !about.empty.is_empty()
-                || self.mounts.files.keys().any(|file| about.path_of(target, Path::new(file)).is_some())
-        });
     }
 
     fn add_host_path(&mut self, mut mount: Mount<'_>, source: &Path) {
@@ -368,10 +312,7 @@ impl Builder<'_> {
             return self.service.refuse(mount.node, message);
         }
         if TIME_ZONE_FILES.contains(&&*text) {
-            // Only some users can see what agents allow, and the others must not undo their result.
-            let deployed = self.service.deployed().map(definition::Container::of).unwrap_or_default();
-            let is_mounted = deployed.volumes.items().iter().any(|one| one.host_path.as_str() == text);
-            if !self.service.context.options.time_zone_files && !is_mounted {
+            if !self.service.context.options.time_zone_files {
                 return;
             }
             mount.is_writable = false;
@@ -461,12 +402,6 @@ impl Builder<'_> {
             self.mounts.files.insert(target, SecretFile { source, mode });
         }
     }
-}
-
-/// The paths in a directory, relative to it.
-fn below(paths: &BTreeSet<String>, directory: &str) -> BTreeSet<String> {
-    let relative = paths.iter().filter_map(|path| Path::new(path).strip_prefix(directory).ok()?.to_str());
-    relative.filter(|path| !path.is_empty()).map(str::to_owned).collect()
 }
 
 /// Whether names of volumes and secrets may have this character.

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use api::definition;
-use api::published::{ENDPOINT_MODE_LABEL, EXTERNAL_NETWORK_LABEL, stack_domain};
 use serde_json::json;
 
 use super::definition::Workload;
@@ -13,6 +12,8 @@ use super::parameters::Parameters;
 use super::service::{Context, Service, app_segment, quoted, texts};
 use crate::stack::{Kind, LABEL, Object};
 
+/// The DNS domain of Marathon's apps.
+const DOMAIN: &str = "marathon.mesos";
 /// Maximum length of a host name.
 const MAX_HOSTNAME: usize = 63;
 /// Maximum number of distinct sets of networks that are searched for lost isolation.
@@ -113,8 +114,8 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
     }
     add_hostname(service, network, *replicas, parameters);
     if network.is_overlay() {
-        // Agents replace this domain by their resolver at 127.0.0.11.
-        parameters.add("dns-search", &stack_domain(&service.context.stack));
+        let groups: Vec<&str> = service.context.stack.rsplit('/').collect();
+        parameters.add("dns-search", &format!("{}.{DOMAIN}", groups.join(".")));
         // The cluster's DNS has a name only once the task runs, but servers look up their own at startup.
         if replicas.is_single() {
             aliases.iter().for_each(|alias| parameters.add("network-alias", alias));
@@ -124,31 +125,16 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
         texts(service.node, "dns_search").filter(|(domain, _)| *domain != "." || !network.is_overlay());
     domains.for_each(|(domain, _)| parameters.add("dns-search", domain));
 
-    // Without the resolver at 127.0.0.11, these servers replace the cluster's.
-    let replaces = network.is_overlay() && (service.is_legacy() || service.context.options.has_old_agents);
+    // Docker's embedded DNS server stays in front of these servers, but the cluster's doesn't.
     let Some(servers) = service.node.get("dns").filter(|servers| !servers.items().is_empty()) else { return };
-    if replaces && service.node.map("depends_on").next().is_some() {
+    if network.is_overlay() && service.node.map("depends_on").next().is_some() {
         return service
             .warn(servers, "dns has no effect: it needs the cluster's DNS to find its dependencies");
     }
-    if replaces && service.context.project.services.len() > 1 {
+    if network.is_overlay() && service.context.project.services.len() > 1 {
         service.warn(servers, "with its own dns servers it can't resolve the names of other services");
     }
     texts(service.node, "dns").for_each(|(server, _)| parameters.add("dns", server));
-}
-
-/// The labels that affect how the service is found.
-pub(super) fn labels<'a>(workload: &'a Workload<'_>) -> Vec<(&'a str, &'a str)> {
-    let service = workload.service;
-    let first = workload.network.names().first().filter(|_| !service.is_legacy());
-    let is_first = |key: &str| {
-        let network = service.context.project.networks.get(key).filter(|network| network.flag("external"));
-        network.zip(first).is_some_and(|(network, first)| network.text("name").unwrap_or(key) == first)
-    };
-    let is_external = service.node.map("networks").any(|(key, _)| is_first(key));
-    let mode = service.node.find(&["deploy", "endpoint_mode"]).and_then(|mode| mode.as_str());
-    let round_robin = (first.is_some() && mode == Some("dnsrr")).then_some((ENDPOINT_MODE_LABEL, "dnsrr"));
-    round_robin.into_iter().chain(is_external.then_some((EXTERNAL_NETWORK_LABEL, "true"))).collect()
 }
 
 fn add_hostname(service: &Service<'_>, network: &Network, replicas: Replicas, parameters: &mut Parameters) {

@@ -54,16 +54,6 @@ pub(super) struct Service<'a> {
 }
 
 impl Service<'_> {
-    /// Whether it must get exactly the definition of the first format. See [`Options::legacy`].
-    pub fn is_legacy(&self) -> bool {
-        self.context.options.legacy.contains(self.name)
-    }
-
-    /// Its app or job in the cluster.
-    pub fn deployed(&self) -> Option<&serde_json::Value> {
-        self.context.options.deployed.get(self.name)
-    }
-
     pub fn refuse(&self, node: &Node, message: &str) {
         self.context.refuse(node, &format!("service {}: {message}", self.name));
     }

@@ -67,8 +67,7 @@ fn plain_service_becomes_an_app_without_limits_on_the_stack_network() {
     assert_eq!(app["container"]["portMappings"], json!([]));
     assert_eq!(
         app["labels"],
-        json!({"tepui.stack": "shop", "tepui.aliases": "my_web", "TEPUI_PORT_VARIABLES": "false",
-            "tepui.stack.format": "2", "TEPUI_RESTART": "on-failure", "TEPUI_UPDATE_PARALLELISM": "1"})
+        json!({"tepui.stack": "shop", "tepui.aliases": "my_web", "TEPUI_PORT_VARIABLES": "false"})
     );
     assert_eq!(
         parameters(app),
@@ -101,7 +100,7 @@ fn jobs_split_the_stack_into_phases() {
         "services:
           db: {image: db, restart: 'no', healthcheck: {test: [CMD, ready]}}
           migrate: {image: app, depends_on: {db: {condition: service_healthy}}}
-          seed: {image: app, deploy: {mode: replicated-job}, depends_on: {migrate: {condition: service_completed_successfully}}}
+          seed: {image: app, restart: 'no', depends_on: {migrate: {condition: service_completed_successfully}}}
           web: {image: app, depends_on: [seed], links: ['db:postgres']}",
     );
     let order: Vec<_> = stack.objects.iter().map(|one| (one.id.as_str(), one.phase, one.one_shot)).collect();
@@ -147,27 +146,19 @@ fn resource_requests_never_exceed_limits() {
 }
 
 #[test]
-fn restart_policies_and_updates_become_labels() {
-    for (keys, label, value) in [
-        ("restart: 'no'", "RESTART", "no"),
-        ("restart: unless-stopped", "RESTART", "always"),
-        ("restart: 'on-failure:3'", "RESTART", "on-failure:3"),
-        ("deploy: {restart_policy: {max_attempts: 2}}", "RESTART", "always:2"),
-        ("deploy: {update_config: {order: start-first}}", "UPDATE_ORDER", "start-first"),
-        ("volumes: ['data:/data'], scale: 4", "UPDATE_ORDER", "stop-first"),
-        ("deploy: {update_config: {parallelism: 2}}", "UPDATE_PARALLELISM", "2"),
-        ("deploy: {update_config: {failure_action: rollback}}", "DEPLOYMENT_FAILURES", "0"),
-        ("deploy: {update_config: {monitor: 1m}}", "READY_DELAY", "60"),
+fn updates_are_stop_first_when_two_instances_would_conflict() {
+    for (keys, minimum, surplus) in [
+        ("init: true", 0.0, 0.0),
+        ("deploy: {update_config: {order: start-first}}", 1.0, 1.0),
+        ("scale: 3", 1.0, 0.333_334),
+        ("scale: 3, ports: ['80:80']", 0.666_666, 0.0),
+        ("volumes: ['data:/data'], deploy: {replicas: 4, update_config: {parallelism: 2}}", 0.5, 0.0),
     ] {
-        assert_eq!(app(keys)["labels"][format!("TEPUI_{label}")], value, "{keys}");
+        let strategy = &app(keys)["upgradeStrategy"];
+        let shares =
+            ["minimumHealthCapacity", "maximumOverCapacity"].map(|key| strategy[key].as_f64().unwrap());
+        assert_eq!(shares, [minimum, surplus], "{keys}");
     }
-    let mut scaled = app("scale: 2");
-    scaled["instances"] = json!(3);
-    assert_eq!(scaled, app("scale: 3"), "the strategy is independent of the count");
-    let options =
-        Options { deployed: [("web".to_owned(), json!({"id": "/shop/web"}))].into(), ..Options::default() };
-    let edited = Shop::with(&[]).translate(&web("tty: true"), &options).unwrap();
-    assert!(edited.objects[0].definition["labels"]["TEPUI_RESTART"].is_null(), "it keeps restarting");
 }
 
 #[test]
@@ -177,24 +168,13 @@ fn ports_are_never_exposed_more_widely_and_ingress_ports_come_first() {
     let stack = stack(&yaml);
     let expected = json!([
         {"containerPort": 3, "protocol": "tcp"},
-        {"containerPort": 53, "labels": {"tepui.publish": "53"}, "protocol": "udp,tcp"},
-        {"containerPort": 9, "labels": {"tepui.publish": "127.0.0.1:9"}, "protocol": "tcp"},
+        {"containerPort": 53, "hostPort": 53, "protocol": "udp,tcp"},
         {"containerPort": 7, "hostPort": 0, "protocol": "tcp"},
     ]);
     assert_eq!(stack.objects[0].definition["container"]["portMappings"], expected);
+    assert_eq!(stack.published_ports.iter().map(|port| port.port).collect::<Vec<_>>(), [53]);
     let dynamic = Options { dynamic_ports: true, ..Options::default() };
-    let dynamic = Shop::with(&[]).translate(&yaml, &dynamic).unwrap();
-    assert_eq!(dynamic.objects[0].definition["container"]["portMappings"][1]["hostPort"], 0);
-}
-
-#[test]
-fn deployed_host_ports_stay_until_the_ports_change() {
-    let deployed = json!({"container": {"portMappings": [{"containerPort": 80, "hostPort": 31_500, "protocol": "tcp"}]}});
-    let options = Options { deployed: [("web".to_owned(), deployed)].into(), ..Options::default() };
-    for (keys, host_port) in [("ports: ['31500:80']", json!(31_500)), ("ports: ['31500:81']", Value::Null)] {
-        let stack = Shop::with(&[]).translate(&web(keys), &options).unwrap();
-        assert_eq!(stack.objects[0].definition["container"]["portMappings"][0]["hostPort"], host_port);
-    }
+    assert_eq!(Shop::with(&[]).translate(&yaml, &dynamic).unwrap().published_ports, []);
 }
 
 #[test]
@@ -215,7 +195,7 @@ fn services_that_share_data_are_pinned_together() {
     let mut stack = stack(
         "services:
           a: {image: x, volumes: ['one:/1'], deploy: {placement: {constraints: ['node.hostname != h.1']}}}
-          b: {image: x, volumes: ['one:/1', './certs:/certs'], deploy: {mode: replicated-job}}
+          b: {image: x, volumes: ['one:/1', './certs:/certs'], restart: 'no'}
           c: {image: x, volumes: ['./certs:/certs:ro', '/srv:/srv']}
           d: {image: x, volumes: ['/srv/www:/www:ro']}
           e: {image: x, volumes: ['two:/2']}
@@ -231,7 +211,7 @@ fn services_that_share_data_are_pinned_together() {
     );
     assert_eq!(["h.1", "hx1"].map(|host| sets[0].accepts(host, |_| None)), [false, true]);
     assert_eq!(sets[0].mem, 512.0);
-    assert_eq!(definition(&stack, "/shop/f")["container"]["volumes"].as_array().unwrap().len(), 2);
+    assert_eq!(definition(&stack, "/shop/f")["container"]["volumes"].as_array().unwrap().len(), 1);
     stack.pin(0, "h2");
     assert_eq!(stack.objects[1].kind, Kind::Job);
     let hosts: Vec<_> = stack.objects.iter().take(5).map(|object| pinned_host(&object.definition)).collect();
@@ -239,48 +219,11 @@ fn services_that_share_data_are_pinned_together() {
 }
 
 #[test]
-fn volumes_and_health_check_of_an_image_outlast_a_registry_outage() {
-    let image = json!({
-        "volumes": ["/state/", "/cache", "/data/inner", "/sys/fs/cgroup"],
-        "healthcheck": {"Test": ["CMD-SHELL", "ready"], "Interval": 2_000_000_000_u64, "Timeout": 1},
-    });
-    let images = [("web".to_owned(), serde_json::from_value(image).unwrap())].into();
-    let yaml = web("volumes: ['data:/data', /own], tmpfs: [/cache], healthcheck: {timeout: 7s}");
-    let translate =
-        |options| Shop::with(&[]).translate(&yaml, &options).unwrap().objects.remove(0).definition;
-    let app = translate(Options { images, ..Options::default() });
-    let volumes = app["container"]["volumes"].as_array().unwrap().iter();
-    let names: Vec<&str> = volumes.map(|one| one["external"]["name"].as_str().unwrap()).collect();
-    assert_eq!(names, ["shop/data", "shop/anon.web_own.1", "shop/anon.web_state.1"]);
-    let check = &app["healthChecks"][0];
-    assert_eq!(
-        json!([check["command"]["value"], check["intervalSeconds"], check["timeoutSeconds"]]),
-        json!(["ready", 2, 7])
-    );
-    let later =
-        translate(Options { deployed: [("web".to_owned(), app.clone())].into(), ..Options::default() });
-    assert_eq!([&later["container"], &later["healthChecks"]], [&app["container"], &app["healthChecks"]]);
-}
-
-#[test]
-fn writable_directory_is_copied_without_secrets_and_may_be_missing_later() {
-    let yaml = web("volumes: ['./src:/src'], secrets: [{source: key, target: /src/key}]")
-        + "secrets: {key: {external: true}}";
-    let mut stack = Shop::with(&[("src/a", "1")]).translate(&yaml, &Options::default()).unwrap();
-    stack.name_secret(0, "aa");
-    let app = stack.objects.remove(0).definition;
-    assert_eq!(app["labels"]["tepui.copied-files"], r#"{"/src":{"except":["key"]}}"#);
-    let options = Options { deployed: [("web".to_owned(), app.clone())].into(), ..Options::default() };
-    let later = Shop::with(&[]).translate(&yaml, &options).unwrap().objects.remove(0).definition;
-    assert_eq!([&later["container"], &later["secrets"]], [&app["container"], &app["secrets"]]);
-}
-
-#[test]
 fn project_files_become_secret_entries() {
     let shop = Shop::with(&[("conf/run.sh", "date"), ("conf/cache/big", "hidden"), ("other/run.sh", "id")]);
     fs::set_permissions(shop.0.path().join("conf/run.sh"), fs::Permissions::from_mode(0o700)).unwrap();
     let yaml = "services:
-          job: {image: x, deploy: {mode: replicated-job}, volumes: ['./conf/run.sh:/run.sh'], secrets: [key]}
+          job: {image: x, restart: 'no', volumes: ['./conf/run.sh:/run.sh'], secrets: [key]}
           web: {image: x, volumes: ['./conf:/conf:ro', /conf/cache, './other/run.sh:/run.sh']}\n\
         secrets: {key: {external: true}}";
     let mut stack = shop.translate(yaml, &Options::default()).unwrap();
@@ -300,8 +243,8 @@ fn project_files_become_secret_entries() {
     let expected =
         json!({"file0": {"source": "/shop/stack-run.sh-aa"}, "file1": {"source": "/shop/stack-run.sh-bb"}});
     assert_eq!(app["secrets"], expected);
-    assert_eq!(app["container"]["volumes"][1]["containerPath"], "/conf/run.sh");
-    assert!(parameters(app).contains(&"tmpfs=/conf:mode=555".to_owned()));
+    assert_eq!(app["container"]["volumes"][0]["containerPath"], "/conf/run.sh");
+    assert!(parameters(app).contains(&"tmpfs=/conf:mode=755".to_owned()));
     assert_eq!(stack.placement_sets, []);
 }
 
@@ -310,12 +253,13 @@ fn settings_without_effect_get_one_warning_with_their_line() {
     for (keys, words) in [
         ("build: .", "build has no effect"),
         ("logging: {driver: syslog}", "logging has no effect"),
+        ("restart: on-failure", "exit code 0"),
         ("security_opt: ['apparmor=web']", "'apparmor=web' has no effect"),
         ("environment: {A: '{{.Task.Slot}}'}", "templates"),
         ("networks: {default: {ipv4_address: 10.0.0.1}}", "ipv4_address has no effect"),
         ("deploy: {placement: {constraints: ['node.role == manager']}}", "node.role"),
         ("deploy: {rollback_config: {parallelism: 1}}", "deploy.rollback_config"),
-        ("ports: ['[::1]:80:80']", "not published"),
+        ("ports: ['127.0.0.1:80:80']", "not published"),
         ("volumes: ['./nginx.conf:/nginx.conf']", "'./nginx.conf' doesn't exist"),
         ("gpus: all", "set a count"),
     ] {
@@ -339,9 +283,9 @@ fn settings_that_cannot_work_get_one_error_with_their_line() {
         ("volumes: ['./loop:/loop']", "256 project files"),
         ("volumes: ['./a/b:/a', './a.b:/b']", "would both be the volume /shop/bind.a.b"),
         ("volumes: ['data:/data'], deploy: {mode: global}", "mode: global"),
+        ("volumes: ['data:/data'], scale: 2, ports: ['80:80']", "need port 80"),
         ("volumes_from: ['container:db']", "same named volumes"),
         ("network_mode: 'container:vpn'", "pod"),
-        ("restart: sometimes", "not a restart policy"),
         ("runtime: runsc", "remove the key"),
         ("mem_limit: 64m, mem_reservation: 1g", "above its limit"),
     ] {
@@ -360,7 +304,7 @@ fn settings_that_cannot_work_get_one_error_with_their_line() {
 
 #[test]
 fn stack_can_be_nested_in_a_group() {
-    let yaml = b"services: {web: {image: app, volumes: [data:/d]}, init: {image: app, deploy: {mode: replicated-job}}}\nvolumes: {data: }";
+    let yaml = b"services: {web: {image: app, volumes: [data:/d]}, init: {image: app, restart: 'no'}}\nvolumes: {data: }";
     let load = crate::Options {
         directory: "/".into(),
         files: vec!["-".into()],

@@ -83,9 +83,6 @@ pub struct VolumeRecord {
     pub origin: Origin,
     /// The paths of the apps, jobs and tasks that have mounted this copy, and return to it.
     pub workloads: BTreeSet<String>,
-    /// The workloads that were writing it at the last restore, in place of those that the backup knows.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub taken_over_by: BTreeSet<String>,
     /// Its disk usage as last reported. A change of only this or `containers` is neither stored nor published.
     pub bytes: Option<u64>,
     /// The number of containers that mount it.

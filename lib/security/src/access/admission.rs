@@ -9,7 +9,6 @@ use model::Resources;
 use model::docker::{DeviceOption, Parameters, RunOptions};
 use model::named_volumes::check_driver;
 use model::networks::{BUILT_IN_NETWORK, wanted};
-use model::services::{Publication, is_reserved_port};
 use wire::v1;
 use wire::v1::capability_info::Capability;
 use wire::v1::container_info::Type as ContainerType;
@@ -73,28 +72,8 @@ impl Restrictions<'_> {
     pub fn check_task(&self, task: &v1::TaskInfo) -> Result<(), Violation> {
         match &task.executor {
             Some(executor) => self.check_group(executor, std::slice::from_ref(task)),
-            None => {
-                self.check_container(task.container.as_ref(), task.command.as_ref())?;
-                self.check_published_ports(task)
-            }
+            None => self.check_container(task.container.as_ref(), task.command.as_ref()),
         }
-    }
-
-    fn check_published_ports(&self, task: &v1::TaskInfo) -> Result<(), Violation> {
-        for (published, _) in Publication::of_task(task.discovery.as_ref()) {
-            if published.address.is_some() {
-                self.require(
-                    Rule::HostNetwork,
-                    format_args!("the container publishes {published} on its own host"),
-                )?;
-            } else if is_reserved_port(published.port) {
-                self.require(
-                    Rule::HostNetwork,
-                    format_args!("the container publishes the reserved port {published}"),
-                )?;
-            }
-        }
-        Ok(())
     }
 
     /// Checks an executor and the tasks that it is to run. The default executor has neither image nor command, and
@@ -106,7 +85,6 @@ impl Restrictions<'_> {
         }
         self.check_options(executor.container.as_ref(), executor.command.as_ref(), Parent::Host)?;
         for task in tasks {
-            self.check_published_ports(task)?;
             // The agent starts no container for the task of a custom executor.
             if !is_custom {
                 self.check_image(task.container.as_ref())?;
@@ -277,8 +255,6 @@ impl Restrictions<'_> {
             dropped_capabilities: _,
             drops_all_capabilities: _,
             no_new_privileges: _,
-            init: _,
-            anonymous_volumes: _,
             read_only: _,
             stop_signal: _,
             stop_timeout: _,
@@ -286,8 +262,6 @@ impl Restrictions<'_> {
             names: _,
             limits: _,
             gpus: _,
-            // Agents ignore it under a policy.
-            allows_new_privileges: _,
         } = options;
         if unconfined {
             self.require(Rule::Privileged, "the container replaces its seccomp filter")?;

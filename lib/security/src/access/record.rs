@@ -5,9 +5,7 @@ use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Change, Grant, Grants, Path, RestoreReview, Subject, TeamRecord, TokenChange, Tokens, Who, WorkloadPolicy,
-};
+use super::{Change, Grant, Grants, Path, Subject, TeamRecord, TokenChange, Tokens, Who, WorkloadPolicy};
 
 /// Maximum size of the record as JSON, in bytes. Each agent gets a copy at each change.
 pub(super) const MAX_RECORD: usize = 512 << 10;
@@ -39,9 +37,6 @@ pub struct AccessRecord {
     /// When the registry was last restored, in seconds since 1970. Versions compare only between equal values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<u64>,
-    /// Present from a restore until an admin has reviewed it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub review: Option<Box<RestoreReview>>,
 }
 
 /// A change of the record; the body of `POST /access`.
@@ -178,10 +173,6 @@ impl AccessRecord {
             AccessChange::Grant(grant) => {
                 self.rows.retain(|row| (&row.who, &row.path) != (&grant.who, &grant.path));
                 self.rows.push(grant.clone());
-                // Repeating a grant of the backup confirms it.
-                if let Some(review) = &mut self.review {
-                    review.granted.insert((grant.who.clone(), grant.path.clone()));
-                }
                 self.rows.sort_by(|a, b| (&a.path, &a.who).cmp(&(&b.path, &b.who)));
             }
             AccessChange::Revoke { who, path } => {
@@ -222,7 +213,6 @@ impl AccessRecord {
         let is_delegated = !self.has_admin(author, &[]);
         new.update_guests(self, is_delegated);
         new.update_tokens(self);
-        new.update_review(self);
         // Tokens have their own limit, so that a full record never prevents a revocation.
         let bytes = new.to_json().len() - new.tokens.bytes();
         if bytes > MAX_RECORD && bytes > self.to_json().len() - self.tokens.bytes() {

@@ -31,17 +31,6 @@ pub struct PullKey {
     pub path: Path,
 }
 
-/// A request to resolve a name.
-#[derive(Debug)]
-pub struct ResolveRequest {
-    /// The name, and how it would be pulled.
-    pub key: PullKey,
-    /// The agents to ask if possible, the best first.
-    pub agents: Vec<AgentId>,
-    /// Whether the agent's own copy of a tag is the answer.
-    pub prefer_stored: bool,
-}
-
 /// The result of a request.
 #[derive(Debug, Default)]
 pub struct PullOutcome {
@@ -157,7 +146,10 @@ impl State {
         agents: &[AgentId],
         is_supported: &dyn Fn(LinkId) -> bool,
     ) -> Result<PullOutcome, PullError> {
-        let config = self.pull_credentials(key)?;
+        let config = key.secret.as_deref().map(|name| self.pull_config(name, &key.path)).transpose()?;
+        let config = config.or_else(|| {
+            Resolver::new(&self.secrets, &self.policy.grants).registry_login(&key.image, &key.path)
+        });
         self.pulls.sweep(now);
         let id = self.pulls.id_of(key)?;
         let mut outcome = PullOutcome::default();
@@ -184,7 +176,6 @@ impl State {
                             force: key.force,
                             config: config.clone(),
                             path: key.path.to_string(),
-                            ..link::PullImage::default()
                         };
                         outcome.messages.push((link, message));
                     }
@@ -194,38 +185,6 @@ impl State {
         }
         self.pulls.remove_if_finished(key, id);
         Ok(outcome)
-    }
-
-    /// The message that has an agent resolve a name; none if no agent can. It is the same agent each time if possible,
-    /// which then has the manifests.
-    pub fn resolve_image(
-        &mut self,
-        request: ResolveRequest,
-        is_supported: &dyn Fn(LinkId) -> bool,
-    ) -> Result<Option<(LinkId, link::PullImage)>, PullError> {
-        let ResolveRequest { key, agents, prefer_stored } = request;
-        self.pulls.last_id += 1;
-        let message = link::PullImage {
-            id: self.pulls.last_id,
-            config: self.pull_credentials(&key)?,
-            image: key.image,
-            force: key.force,
-            path: key.path.to_string(),
-            resolve_only: true,
-            prefer_stored,
-        };
-        // Another agent's copy says nothing about what runs on these.
-        let others = self.agents.iter().map(|(id, _)| id).filter(|_| !prefer_stored);
-        let mut links = agents.iter().chain(others).filter_map(|agent| self.responding_link(agent).ok());
-        Ok(links.find(|link| is_supported(*link)).map(|link| (link, message)))
-    }
-
-    fn pull_credentials(&self, key: &PullKey) -> Result<Option<v1::secret::Value>, PullError> {
-        let config = key.secret.as_deref().map(|name| self.pull_config(name, &key.path)).transpose()?;
-        let config = config.or_else(|| {
-            Resolver::new(&self.secrets, &self.policy.grants).registry_login(&key.image, &key.path)
-        });
-        Ok(config)
     }
 
     /// Resolves a secret as a launch at this path would.

@@ -51,15 +51,7 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
         let cause = "it is unrestricted: without a workload policy its holders are root on the agents";
         Problem::warning("unrestricted_grant", Subject::new("grant", grant), cause, remedy(&grant.path))
     };
-    let grants = &state.policy.grants;
-    // A cluster without another admin is open on purpose, like that of `tepui dev`.
-    let admins = grants.rows.iter().filter(|row| row.role == Role::Admin && row.path.is_root()).count();
-    let open = (grants.is_open() && admins > 1 && !grants.team_records.is_empty()).then(|| {
-        let cause = "it gives every user control of the cluster and of all teams";
-        let subject = Subject::new("grant", "everyone admin /");
-        Problem::warning("unrestricted_grant", subject, cause, "run `tepui access revoke everyone`")
-    });
-    grants.unrestricted_grants().into_iter().map(problem).chain(open).collect()
+    state.policy.grants.unrestricted_grants().into_iter().map(problem).collect()
 }
 
 fn remedy(path: &Path) -> String {

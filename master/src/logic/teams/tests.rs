@@ -31,7 +31,6 @@ fn team(change: Value) -> OperatorAction {
         followers: BTreeSet::new(),
         has_anonymous_followers: false,
         force: false,
-        is_checked: true,
     }))
 }
 
@@ -118,27 +117,6 @@ impl Cluster {
         let config: Value = serde_json::from_slice(&data).unwrap_or_default();
         config["auths"].as_object().into_iter().flat_map(|auths| auths.keys().cloned()).collect()
     }
-}
-
-#[test]
-fn deleting_a_team_or_reusing_its_name_needs_a_check_for_leftovers() {
-    let mut cluster = Cluster::new();
-    for change in [json!({"delete": {"name": "shop"}}), json!({"create": {"name": "shop"}})] {
-        let OperatorAction::Team(mut request) = team(change.clone()) else { unreachable!() };
-        request.is_checked = false;
-        cluster.assert_refused("ops", OperatorAction::Team(request), "checked=true");
-        cluster.operate("ops", team(change)).unwrap();
-    }
-}
-
-#[test]
-fn reopening_a_cluster_with_teams_is_reported() {
-    let mut cluster = Cluster::new();
-    assert!(restrict::problems(&cluster.state).is_empty());
-    cluster
-        .operate("ops", access(json!({"grant": {"who": "everyone", "role": "admin", "path": "/"}})))
-        .unwrap();
-    assert_eq!(restrict::problems(&cluster.state).len(), 1);
 }
 
 #[test]

@@ -7,7 +7,6 @@ mod launch;
 mod problems;
 mod reports;
 mod table;
-mod takeovers;
 mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +32,6 @@ pub(super) use launch::{bind, check_launch};
 pub(super) use problems::problems;
 pub(super) use reports::on_report;
 pub use table::{Inventory, StoredVolumes, VolumeChanges, VolumeTable};
-pub(super) use takeovers::on_tasks_reported;
 pub(super) use watchers::on_subscribed;
 
 /// Interval at which volumes that no launch has created are looked for.

@@ -10,7 +10,7 @@ use model::AgentId;
 use model::volumes::{Origin, Presence, VolumeRecord};
 use wire::link::{HeldVolume, HeldVolumes};
 
-use super::{Inventory, RETURN_TIME, demands_on, is_up, plan_review, takeovers};
+use super::{Inventory, RETURN_TIME, demands_on, is_up, plan_review};
 use crate::logic::ids::LinkId;
 use crate::logic::state::State;
 
@@ -35,7 +35,6 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
     if is_polled && !is_first && known.is_some_and(|known| !known.is_polled) {
         return;
     }
-    let follows_restore = takeovers::is_returning(state, &agent);
     let inventory = Inventory { link, is_polled, has_trash: report.has_trash };
     if known != Some(inventory) {
         state.volumes.inventories.insert(agent.clone(), inventory);
@@ -54,9 +53,6 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         let held = held.get(path).copied();
         let found = held.and_then(|held| reporter.find_record(state, held));
         state.change_volume(path, |copies| reporter.update(copies, held, found));
-    }
-    if follows_restore {
-        takeovers::mark(state, &agent);
     }
     if !report.volumes.is_empty() {
         adopt_workloads(state, &agent, is_first);

@@ -1,5 +1,5 @@
 //! The expressions of a rule: its conditions, and what it does with packets.
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
+use std::net::{Ipv6Addr, SocketAddrV4};
 
 use model::networks::Subnet;
 
@@ -78,31 +78,6 @@ impl Expressions<'_, '_> {
             self.push("immediate", |to| _ = to.big(1, register).nest(2, |data| _ = data.bytes(1, value)));
         }
         self.push("nat", |to| _ = to.big(1, 1).big(2, IPV4.into()).big(3, 1).big(5, 2));
-    }
-
-    /// Redirects IPv4 packets to the same port of another address (DNAT).
-    pub(crate) fn translate_address(&mut self, receiver: Ipv4Addr) {
-        self.push("immediate", |to| _ = to.big(1, 1).nest(2, |data| _ = data.bytes(1, &receiver.octets())));
-        self.push("nat", |to| _ = to.big(1, 1).big(2, IPV4.into()).big(3, 1));
-    }
-
-    /// Matches a random one of `count` packets.
-    pub(crate) fn one_in(&mut self, count: usize) -> &mut Self {
-        if count <= 1 {
-            return self;
-        }
-        let count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.push("numgen", |to| _ = to.big(1, 1).big(2, count).big(3, 1)).compare(false, &[0; 4])
-    }
-
-    /// Matches packets to an address. Only for IPv4 packets.
-    pub(crate) fn sent_to(&mut self, address: Ipv4Addr) -> &mut Self {
-        self.payload(1, 16, 4, 1).compare(false, &address.octets())
-    }
-
-    /// Matches packets to a port.
-    pub(crate) fn sent_to_port(&mut self, protocol: Protocol, port: u16) -> &mut Self {
-        self.uses(protocol).payload(2, 2, 2, 1).compare(false, &port.to_be_bytes())
     }
 
     /// Matches packets from a container.
@@ -250,7 +225,7 @@ impl Expressions<'_, '_> {
 
     /// Matches UDP packets to this port.
     pub(crate) fn sent_to_udp_port(&mut self, port: u16) -> &mut Self {
-        self.sent_to_port(Protocol::Udp, port)
+        self.uses(Protocol::Udp).payload(2, 2, 2, 1).compare(false, &port.to_be_bytes())
     }
 
     /// Loads the receiver's address, protocol and port into register 1. Only for IPv4 packets.

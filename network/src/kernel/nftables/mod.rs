@@ -229,11 +229,6 @@ impl<'a> Transaction<'a> {
         self.message(NEW_TABLE, CREATE, |_| ());
     }
 
-    /// Creates the table unless it exists.
-    pub(crate) fn add_table(&mut self) {
-        self.message(NEW_TABLE, CREATE, |_| ());
-    }
-
     pub(crate) fn chain(&mut self, name: &str) {
         self.message(NEW_CHAIN, CREATE, |chain| _ = chain.text(3, name));
     }

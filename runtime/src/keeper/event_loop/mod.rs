@@ -73,9 +73,6 @@ pub(crate) struct EventLoop<'a> {
     begin: Instant,
     grace: Duration,
     stop_signal: i32,
-    stops_main_process: bool,
-    /// Only the main process has received the stop signal so far.
-    awaits_main_process: bool,
     limits: Limits,
     /// Controllers that apply them.
     controllers: BTreeSet<Controller>,
@@ -125,8 +122,6 @@ impl<'a> EventLoop<'a> {
             begin: Instant::now(),
             grace: spec.kill_grace,
             stop_signal: spec.stop_signal.unwrap_or(libc::SIGTERM),
-            stops_main_process: spec.stops_main_process,
-            awaits_main_process: false,
             limits: spec.limits.clone(),
             controllers: spec.isolation.controllers.clone(),
             own_init: spec.own_init,
@@ -332,32 +327,18 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Sends the stop signal to the main process or to all processes, once.
-    fn terminate(&mut self) -> io::Result<()> {
+    /// Sends the stop signal to every process of the container, once.
+    fn terminate(&self) -> io::Result<()> {
         let spared = (!self.own_init).then_some(self.first.pid);
         if spared.is_some() {
             // Announced before any process exits: otherwise PID 1 would exit with the command's own process, and the
             // kernel would kill all others.
             linux::send_signal(self.first.pidfd.as_fd(), init::END_ALL)?;
         }
-        if self.stops_main_process && self.last_report.is_none() {
-            self.awaits_main_process = true;
-            // The init forwards it.
-            return linux::send_signal(self.first.pidfd.as_fd(), self.stop_signal);
-        }
         self.cgroups.terminate(self.stop_signal, spared.as_slice()).or_else(|error| {
             tracing::warn!(error = chain(&error), "only the command's main process is signalled");
             linux::send_signal(self.first.pidfd.as_fd(), self.stop_signal)
         })
-    }
-
-    /// Stops the processes that outlive the main one. Docker kills them. But a shell that dies of the stop signal has
-    /// not passed it on, and its children may have data to save.
-    fn stop_remaining(&self, main: Exit) {
-        let signal = if matches!(main, Exit::Signal(_)) { self.stop_signal } else { libc::SIGKILL };
-        if let Err(error) = self.cgroups.terminate(signal, &[self.first.pid]) {
-            tracing::warn!(error = chain(&error), "the remaining processes could not be signalled");
-        }
     }
 
     /// Sends SIGKILL to every process of the container.
@@ -386,10 +367,6 @@ impl<'a> EventLoop<'a> {
                 }
                 Ok((length, _)) => match init::decode(&bytes[..length]) {
                     Some(InitReport::Running { .. }) => self.on_running(),
-                    Some(ended @ InitReport::Ended { wait_status }) if self.awaits_main_process => {
-                        self.last_report = Some(ended);
-                        self.stop_remaining(exit_of(wait_status));
-                    }
                     Some(other) => self.last_report = Some(other),
                     None => tracing::warn!("PID 1 sent an invalid report"),
                 },

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{ArgMatches, Command};
-use cluster::{AGENT_DIR, Defaults, HostOptions, KeyFile, Layout, Membership, Settings};
+use cluster::{Defaults, HostOptions, KeyFile, Layout, Membership, Settings};
 use command_line::flags::{FlagSet, JsonFlag};
 use command_line::invocation::{CommandResult, Invocation, run_async, usage};
 use command_line::logging::Level;
@@ -36,8 +36,7 @@ model::flags! {
         chronos_state: Option<String>,
         /// The master's key for secrets. Default: secrets.key in its work directory.
         secrets_key_file: Option<PathBuf>,
-        /// The --work_dir of an agent on this host, which `tepui server --agent` then runs. Default:
-        /// /var/lib/tepui/agent, if that has an agent and --work_dir is the default.
+        /// The --work_dir of an agent on this host, which `tepui server --agent` then runs.
         agent_dir: Option<PathBuf>,
         /// Work directory of the new server.
         work_dir: PathBuf = "/var/lib/tepui/server",
@@ -83,10 +82,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             cluster::state_entries(&layout).is_empty(),
             "{root} already has a server; give another --work_dir"
         );
-        let is_default = layout.root() == Path::new(cluster::SERVER_DIR);
-        let usual = Some(PathBuf::from(AGENT_DIR)).filter(|dir| is_default && dir.join("meta").is_dir());
-        let agent_dir = own.agent_dir.path().or(usual);
-        if let Some(dir) = &agent_dir {
+        if let Some(dir) = own.agent_dir.path() {
             ensure!(dir.join("meta").is_dir(), "{} is not the --work_dir of an agent", dir.display());
             ensure!(!layout.agent().exists(), "{root} already has an agent; give another --work_dir");
         }
@@ -95,7 +91,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let summary =
             stopped::read(&member, &ZooKeeperFlags::default(), stopped::Damage::Refuse).await?.summary()?;
         let member = staging.commit(member)?;
-        if let Some(dir) = agent_dir {
+        if let Some(dir) = own.agent_dir.path() {
             link_agent(&layout, &dir)?;
         }
         let mut json = summary.to_json();

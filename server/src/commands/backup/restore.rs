@@ -149,6 +149,5 @@ async fn write_all(snapshot: &Snapshot, layout: &Layout, host: &HostOptions) -> 
 /// followed an earlier restore of the same backup. A master raises its epoch further, to the time in milliseconds.
 pub(super) fn restored_epoch(saved: u64, now: u64) -> u64 {
     const MAX_LATER_ELECTIONS: u64 = 10_000;
-    // An epoch ahead of the clock would not be exceeded by the next restore, which would then kill newer tasks.
-    if now > saved.max(MAX_LATER_ELECTIONS) { now } else { saved + MAX_LATER_ELECTIONS }
+    (saved + MAX_LATER_ELECTIONS).max(now)
 }

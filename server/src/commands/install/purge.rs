@@ -10,7 +10,7 @@ use cluster::Layout;
 const SERVER_ENTRIES: &str = "ensemble gateway keys reserve stores";
 const AGENT_ENTRIES: &str = "audit.log* containers fetcher gpus images provisioner slaves volumes meta";
 const MEMBER_ENTRIES: &str = "executors.key fenced former-* host.json tls cluster.json";
-pub(super) const RUNTIME_DIR_ENTRIES: &str = "cgroups_roots client_containers containers dns_forwarder.log* host_check* isolation named_networks networks ports resolver.log service_instances work_dir";
+pub(super) const RUNTIME_DIR_ENTRIES: &str = "cgroups_roots client_containers containers dns_forwarder.log* host_check* isolation named_networks networks ports work_dir";
 
 fn has_agent(dir: &Path) -> bool {
     dir.join("meta/lock").exists() || dir.join("meta/slaves").exists()

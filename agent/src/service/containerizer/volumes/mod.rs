@@ -87,14 +87,6 @@ pub(super) fn resolve(
                 mounts.managed.push(directory.clone());
                 volume.source = VolumeSource::Host(directory);
             }
-            // Many Compose files mount these. A directory in their place would break programs of the host.
-            (VolumeSource::Host(path), _)
-                if matches!(path.to_str(), Some("/etc/localtime" | "/etc/timezone"))
-                    && is_docker(start.task.container.as_ref())
-                    && !path.exists() =>
-            {
-                continue;
-            }
             (VolumeSource::Host(path), _) => {
                 *path = own_path(path, allowed, created_in).map_err(|error| refusal(path, error, launch))?;
             }

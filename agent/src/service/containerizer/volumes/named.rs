@@ -1,11 +1,8 @@
 //! Named volumes of a container: resolves their paths, claims them, and seeds new ones from the image.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use model::named_volumes::{NamedVolume, home, named_source};
-use model::project_files::{COPIED_LABEL, CopiedDirectories, CopiedDirectory};
-use model::secrets::FileMode;
 use model::volumes::{ExpectedVolumes, IDS_LABEL, read_label};
 use model::{Role, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
@@ -15,7 +12,7 @@ use super::super::outcome::failed;
 use super::super::start::Start;
 use super::{Mounts, parse};
 use crate::logic::LaunchFailure;
-use crate::service::named_volumes::{Claim, NamedVolumeError, NamedVolumes, ProjectFile};
+use crate::service::named_volumes::{Claim, NamedVolumeError, NamedVolumes};
 use crate::service::paths::Paths;
 
 /// The named volumes that a container may mount. Both lists have the same order.
@@ -84,44 +81,18 @@ impl WantedNamedVolumes {
     ) -> Result<Mounts, LaunchFailure> {
         let store = NamedVolumes::new(paths);
         store.claim(start.container(), &self.claims).map_err(|error| failure(&error))?;
-        let copied: CopiedDirectories = read_label(start.task.labels.as_ref(), COPIED_LABEL);
         for (claim, NamedMount { target, read_only, copies }) in self.claims.iter().zip(self.mounts) {
             let seed = |into: &std::path::Path| {
                 // A relative target is in the sandbox.
                 Ok(copies && target.is_absolute() && images::extract_directory(layers, &target, into)?)
             };
             let directory = store.open(&claim.path, seed).map_err(|error| failure(&error))?;
-            if let Some((at, about)) = target.to_str().and_then(|target| copied.get_key_value(target)) {
-                let files = take_files(&mut mounts, start, at, about);
-                let own = store.copy_project(&claim.path, about, &files).map_err(|error| failure(&error))?;
-                mounts.copied.entry(directory.clone()).or_default().extend(own);
-            }
             mounts.managed.push(directory.clone());
             mounts.owned.push(directory.clone());
             mounts.volumes.push(Volume { target, source: VolumeSource::Host(directory), read_only });
         }
         Ok(mounts)
     }
-}
-
-/// Removes the secret files that are copied into the volume at `target` from the mounts, and returns them.
-fn take_files(
-    mounts: &mut Mounts,
-    start: &Start,
-    target: &str,
-    about: &CopiedDirectory,
-) -> BTreeMap<String, ProjectFile> {
-    let modes: BTreeMap<PathBuf, u32> =
-        FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
-    let mut files = BTreeMap::new();
-    mounts.volumes.retain(|volume| {
-        let VolumeSource::Secret(secret) = &volume.source else { return true };
-        let Some(path) = about.path_of(target, &volume.target) else { return true };
-        let is_executable = modes.get(&volume.target).is_some_and(|mode| mode & 0o100 != 0);
-        files.insert(path.to_owned(), ProjectFile { content: secret.content().to_vec(), is_executable });
-        false
-    });
-    files
 }
 
 fn failure(error: &NamedVolumeError) -> LaunchFailure {

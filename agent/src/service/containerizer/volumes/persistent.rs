@@ -3,7 +3,6 @@
 //! Mesos mounts them in the sandbox on the host, where other volumes can have them as their source. Here no mount is on
 //! the host, so such a volume gets the directory of the persistent one as its source.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
@@ -45,8 +44,6 @@ pub(crate) struct Mounts {
     pub(crate) volumes: Vec<Volume>,
     /// Sources that are chowned to the user of the container's command.
     pub(crate) owned: Vec<PathBuf>,
-    /// The files of a project in those sources, with their directories.
-    pub(crate) copied: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
     /// Sources that the agent manages, unlike host paths.
     pub(crate) managed: Vec<PathBuf>,
 }
@@ -123,7 +120,7 @@ fn find(config: &Config, paths: &Paths, volume: &Resource) -> Result<PersistentV
     let directory = VolumeDir::of(paths, volume).and_then(|directory| directory.find()).map_err(|error| {
         let id = volume.volume_id().unwrap_or_default();
         let why = error.chain();
-        failed(format!("The persistent volume '{id}' is missing: {why}. Check that its disk is mounted"))
+        failed(format!("The persistent volume '{id}' is missing: {why}. Restore it, or destroy the volume"))
     })?;
     let mount = volume.kind.disk.as_ref().and_then(|disk| disk.volume.as_ref());
     Ok(PersistentVolume {

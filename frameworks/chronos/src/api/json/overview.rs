@@ -43,8 +43,7 @@ impl View {
     fn condition(&self, name: &JobName, job: &JobState) -> &'static str {
         if job.is_running() {
             "running"
-        } else if job.record.disabled || job.is_off() && job.stack().is_empty() {
-            // The one-shot jobs of stacks have no scheduled runs, and show their last result instead.
+        } else if job.is_off() {
             "disabled"
         } else if job.record.errors_since_success > 0 {
             "failing"

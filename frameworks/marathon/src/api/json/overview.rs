@@ -81,7 +81,6 @@ impl View {
             apps: shown.collect(),
             stacks: if query.stack.is_empty() { BTreeMap::new() } else { count_by_stack(&found) },
             details: id.map(|id| AppDetails {
-                digests: self.digests(id),
                 deployment: self.deployment_of(id),
                 why: self.why(now, id),
                 volumes: self.volumes(id),

@@ -25,24 +25,9 @@ pub fn problem_kind(state: &str) -> Option<&'static str> {
     match state {
         "unhealthy" => Some("app_unhealthy"),
         "delayed" | "crashing" => Some("app_failing"),
-        "failed" => Some("app_exited"),
         "waiting" => Some("app_waiting"),
         _ => None,
     }
-}
-
-/// The problem of an app that isn't restarted. A success is one only if clients expect the app to serve.
-fn exit_problem(id: &PathId, app: &AppState, spec: &Spec) -> Option<Problem> {
-    let serves = !spec.port_mappings().is_empty()
-        || spec.fixed_ports().next().is_some()
-        || spec.labels.keys().any(|label| label.starts_with("traefik.http."));
-    (serves || app.record.exits.failed() > 0).then(|| {
-        let last = app.ended_instances().next().and_then(|one| one.message.lines().next());
-        let cause = format!("its restart policy doesn't restart it: {}", last.unwrap_or("it has exited"));
-        let remedy = format!("see `tepui app logs {id}`; `tepui app restart {id}` starts it again");
-        let subject = Subject::new(if spec.is_pod() { "pod" } else { "app" }, id);
-        Problem::warning("app_exited", subject, cause, remedy).owned_by(id)
-    })
 }
 
 impl InstanceState {
@@ -66,8 +51,6 @@ impl View {
         let counts = self.task_counts(now, id);
         let spec = &goal.spec;
         let instances = goal.count.number().unwrap_or(app.agents);
-        let exits = &app.record.exits;
-        let instances = instances.saturating_sub(exits.finished());
         let (waiting, since) = app.missing.unwrap_or((0, now));
         let delay = app.backoff.until.since(now);
         let is_deploying = app.record.rollout.is_some();
@@ -78,10 +61,6 @@ impl View {
             "delayed"
         } else if lost > 0 || waiting > 0 && now.since(since) > OFFER_DELAY {
             "waiting"
-        } else if exits.failed() > 0 {
-            "failed"
-        } else if instances == 0 && exits.finished() > 0 {
-            "finished"
         } else if app.is_crash_looping(now) {
             "crashing"
         } else if is_deploying {
@@ -104,10 +83,6 @@ impl View {
         let mut has_failures = false;
         for (id, app, goal) in self.run_specs_below(&PathId::root()) {
             if self.is_held(id) {
-                continue;
-            }
-            if matches!(self.app_state(now, id, app, goal), "finished" | "failed") {
-                problems.extend(exit_problem(id, app, &goal.spec));
                 continue;
             }
             // There is no grace period: requests fail while the only instance starts, too.
@@ -144,9 +119,8 @@ impl View {
 
     fn cause(&self, now: Timestamp, id: &PathId, app: &AppState, with_offers: bool) -> String {
         let goal = app.record.active.as_ref().filter(|_| app.missing.is_some());
-        if let Some(obstacle) = goal.and_then(|goal| {
-            self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal).obstacle()
-        }) {
+        if let Some(obstacle) = goal.and_then(|goal| self.volumes.places(&self.settings, id, goal).obstacle())
+        {
             return obstacle;
         }
         let failure = app.last_failure.as_ref().filter(|_| app.restarts.is_recent(now));

@@ -64,14 +64,6 @@ impl View {
             Explanation::new(format!("waits until the apps that it depends on run: {others}"))
         } else if counts.tasks_staged > 0 {
             self.starting(id, counts.tasks_staged)
-        } else if app.record.exits.finished() > 0 {
-            let finished = app.record.exits.finished();
-            Explanation::new(format!(
-                "{finished} of its instances have exited, and its restart policy doesn't restart them"
-            ))
-            .with_remedy(format!(
-                "`tepui app logs {id}` shows their output, and `tepui app restart {id}` starts them again."
-            ))
         } else if let Some(explained) = restored() {
             explained
         } else {
@@ -203,8 +195,7 @@ impl View {
     /// Adds for each agent why it doesn't fit.
     fn add_agents(&self, now: Timestamp, id: &PathId, spec: &Spec, explained: Explanation) -> Explanation {
         let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
-        let places =
-            goal.map(|goal| self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal));
+        let places = goal.map(|goal| self.volumes.places(&self.settings, id, goal));
         if let Some(obstacle) = places.as_ref().and_then(|places| places.obstacle()) {
             return explained.with_remedy(format!("No agent fits, because {obstacle}."));
         }
@@ -230,7 +221,7 @@ impl View {
             );
         }
         if unfit.len() < offers.len() {
-            return explained.with_remedy("An agent's last offer fits. If nothing starts, `tepui agents list` shows whether that agent still takes tasks.");
+            return explained.with_remedy("An agent fits, so this should take only moments.");
         }
         let rows: Vec<ExplanationRow> = if unfit.len() > MAX_AGENTS {
             let mut alike: BTreeMap<&str, usize> = BTreeMap::new();

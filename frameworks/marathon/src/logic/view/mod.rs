@@ -5,7 +5,6 @@ mod explanation;
 mod groups;
 mod moves;
 mod problems;
-mod progress;
 mod pulls;
 mod queue;
 mod restored;

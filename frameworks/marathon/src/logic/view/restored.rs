@@ -26,7 +26,7 @@ impl View {
                 hold.user, hold.volume
             );
             let remedy = format!(
-                "if it was replaced, run `tepui app delete {id}`; `tepui app restart {id}` or any update starts it on that volume"
+                "if it was replaced, run `tepui app delete {id}`; to start it on that volume, `tepui app restart {id}`"
             );
             Problem::critical("app_held", subject, cause, remedy)
         } else if let Some(task) = self.survivors.tasks.get(id).and_then(|tasks| tasks.keys().next()) {

@@ -40,7 +40,6 @@ fn running(app: &Value, port: u16) -> (InstanceId, View) {
         agent: None,
         state: TaskState::Running,
         is_agent_gone: false,
-        is_interrupted: false,
         facts: None,
         healthy: None,
         message: String::new(),

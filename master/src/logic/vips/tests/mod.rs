@@ -18,7 +18,6 @@ use crate::logic::{
 
 mod endpoints;
 mod isolation;
-mod services;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,7 +35,6 @@ struct Cluster {
     /// Number of messages about VIPs.
     sent: usize,
     isolation: Vec<(LinkId, link::Isolation)>,
-    services: Vec<link::Services>,
 }
 
 fn settings() -> Settings {
@@ -100,7 +98,6 @@ impl Cluster {
             tables: BTreeMap::new(),
             sent: 0,
             isolation: Vec::new(),
-            services: Vec::new(),
         };
         cluster.step(Event::Elected(Box::default()));
         for number in 1..=agents {
@@ -120,7 +117,6 @@ impl Cluster {
                 Effect::ToAgent { link, message } => match *message {
                     Body::Ping(_) => pings.push(link),
                     Body::VirtualAddresses(message) => self.apply(link, message),
-                    Body::Services(message) => self.services.push(message),
                     Body::Isolation(message) => self.isolation.push((link, *message)),
                     _ => {}
                 },
