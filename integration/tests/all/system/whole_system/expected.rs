@@ -18,6 +18,8 @@ pub struct Expected {
     pub isolated: Option<usize>,
     /// An agent that was removed and has not rejoined.
     pub removed: Option<usize>,
+    /// A removed agent is back, with the persistent volumes that their apps have given up.
+    pub has_rejoined: bool,
     /// An app that must not run, since its volume is missing.
     pub waiting: Option<App>,
     pub is_master_isolated: bool,

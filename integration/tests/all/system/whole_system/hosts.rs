@@ -26,6 +26,7 @@ impl Run {
         }
         self.join(agent);
         self.expected.removed = None;
+        self.expected.has_rejoined = true;
         self.expected.waiting = None;
         for disturb in [Run::restart, Run::kill_instance, Run::restart] {
             self.converge();

@@ -73,12 +73,17 @@ pub(super) fn check_no_silent_outage(run: &Run, observed: &Observed) -> Check {
     // The outage may just be ending.
     let start = Instant::now();
     while run.clients.failing_since(observed.app) == Some(since)
-        && run.system.problems().is_ok_and(|all| all.is_empty())
+        && run.system.problems().is_ok_and(|all| all.iter().all(is_about_returned_volume))
     {
         ensure(start.elapsed() < limit, || "its requests fail, but status lists no problem".to_owned())?;
         thread::park_timeout(POLL_INTERVAL);
     }
     Ok(())
+}
+
+/// Such a warning is due until Marathon gets an offer of the volume. It explains no outage.
+fn is_about_returned_volume(problem: &model::problems::Problem) -> bool {
+    problem.kind == "volume_orphaned" && problem.cause.contains("has given it up")
 }
 
 /// A problem that stayed would hide each later outage from the check above.
@@ -89,6 +94,9 @@ pub(super) fn check_problems_are_over(run: &Run, observed: &Observed) -> Check {
     let mut problems = run.system.problems()?;
     // Apps whose instances were killed on purpose count as crashing for some minutes.
     problems.retain(|one| one.kind != "app_failing");
+    if run.expected.has_rejoined {
+        problems.retain(|one| !is_about_returned_volume(one));
+    }
     compare("problems", &problems, &Vec::new())
 }
 
