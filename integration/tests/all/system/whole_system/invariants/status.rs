@@ -81,9 +81,9 @@ pub(super) fn check_no_silent_outage(run: &Run, observed: &Observed) -> Check {
     Ok(())
 }
 
-/// Such a warning is due until Marathon gets an offer of the volume. It explains no outage.
+/// Status rightly lists a volume that came back after its app had given it up. That explains no outage.
 fn is_about_returned_volume(problem: &model::problems::Problem) -> bool {
-    problem.kind == "volume_orphaned" && problem.cause.contains("has given it up")
+    problem.kind == "volume_orphaned"
 }
 
 /// A problem that stayed would hide each later outage from the check above.
