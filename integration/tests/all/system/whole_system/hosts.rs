@@ -145,9 +145,10 @@ impl Run {
 
     /// Sends a task with the database's volume on its way. From then on, only the agent can refuse it.
     fn delay_launch(&self, agent: usize) -> TestCommand {
+        // Pings are short and pass, so the agent stays on offer until the launch blocks the connection.
         self.system.agents[agent].network.shell(&format!(
             "nft 'add table ip delay; add chain ip delay input {{ type filter hook input priority 0; }}; \
-             add rule ip delay input tcp sport {MASTER_PORT} drop'"
+             add rule ip delay input ip length gt 300 tcp sport {MASTER_PORT} drop'"
         ));
         let image = self.system.image_dir();
         // Without a user, the first launch fails for another reason, and the master refuses the second.
