@@ -15,8 +15,8 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
-  # Hosted runners have only cgroup v2, and no micromamba to install cosign. Any other skipped test fails the run.
-  TEST_MAY_SKIP: hybrid cgroups,cosign
+  # Hosted runners have only cgroup v2, and no micromamba to install cosign, rclone and Compose. Any other skipped test fails the run.
+  TEST_MAY_SKIP: hybrid cgroups,cosign,rclone,Docker
   TEST_TIMEOUT_SCALE: 2
 
 jobs:

@@ -31,6 +31,8 @@ pub(crate) struct Isolators {
     pub(crate) cni: bool,
     /// The agent offers the GPUs of its CDI specs. Mesos: `gpu/nvidia`.
     pub(crate) gpus: bool,
+    /// `linux/nnp` is named, not just implied by `cgroups` or `namespaces`.
+    pub(crate) nnp: bool,
     /// Names that work only on hosts with cgroup v1 controllers.
     pub(crate) only_v1: Vec<&'static str>,
     /// Accepted names without effect.
@@ -48,6 +50,7 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
         users: false,
         cni: false,
         gpus: false,
+        nnp: false,
         only_v1: Vec::new(),
         without_effect: Vec::new(),
     };
@@ -77,6 +80,7 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
     if seen.is_empty() {
         return Err("expected a list such as cgroups,namespaces".to_owned());
     }
+    all.nnp = seen.contains("linux/nnp");
     let own = &all.runtime;
     if all.gpus && !own.controllers.contains(&Controller::Devices) {
         return Err("GPUs need cgroups or cgroups/devices as well".to_owned());
@@ -168,6 +172,7 @@ mod tests {
             users: false,
             cni: false,
             gpus: false,
+            nnp: false,
             only_v1: Vec::new(),
             without_effect: Vec::new(),
         }

@@ -56,7 +56,10 @@ pub const GROUPS: &[Group] = &[
             client!("volume", volume),
             client!("secret", secret),
             client!("network", network),
+            #[cfg(feature = "server")]
             server!("image", image),
+            #[cfg(not(feature = "server"))]
+            client!("image", cluster_images),
             client!("compose", compose),
         ],
     },

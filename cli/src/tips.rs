@@ -9,7 +9,10 @@ use model::text::nearest;
 
 /// Commands of other tools, and subcommands that our groups lack, each with the equivalent.
 const EQUIVALENTS: &[(&str, &str)] = &[
-    ("build", "build images with another tool and push them to a registry, or `tepui run oci:/DIRECTORY`"),
+    (
+        "build",
+        "`tepui apply` and `tepui compose up --build` build the services of a Compose file that have `build`",
+    ),
     (
         "create",
         "`tepui app create` starts an app, `tepui job create` makes a job, `tepui run` runs a task once",
@@ -42,6 +45,10 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("scale", "`tepui app scale APP NUMBER`"),
     ("show", "`tepui app show APP`, `tepui job show JOB`, or `tepui ps -o wide`"),
     ("start", "`tepui run -d IMAGE` starts a task, `tepui app create` an app"),
+    ("up", "`tepui compose up`, or `tepui apply`"),
+    ("down", "`tepui compose down`, or `tepui delete`"),
+    ("stack", "`tepui compose ls` lists the stacks, `tepui apply` deploys one"),
+    ("stacks", "`tepui compose ls`"),
     ("update", "`tepui app update APP`, or `tepui job create FILE` for an existing job"),
     ("version", "`tepui --version`"),
     ("zookeeper", "`tepui ensemble status` shows the servers of ZooKeeper"),
@@ -81,12 +88,18 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("network add", "`tepui network create NAME --subnet=10.0.0.0/24`"),
     ("network connect", "a task joins networks when it starts: `tepui run --network=NAME`"),
     ("network prune", "`tepui network delete NAME` removes a network that no task uses"),
-    ("image build", "build images with another tool and push them to a registry"),
+    (
+        "image build",
+        "`tepui apply` builds the services of a Compose file; `tepui image push` uploads other images",
+    ),
     ("agents show", "`tepui agents list --json`"),
-    ("compose down", "`tepui delete`"),
-    ("compose logs", "`tepui app logs APP`"),
-    ("compose ps", "`tepui ps`"),
-    ("compose up", "`tepui apply`"),
+    ("compose cp", "`tepui cp SERVICE:PATH PATH`"),
+    ("compose kill", "`tepui compose stop`"),
+    ("compose port", "`tepui compose ps` lists the ports"),
+    ("compose push", "`tepui compose build --push`"),
+    ("compose rm", "`tepui compose down SERVICE`"),
+    ("compose scale", "`tepui compose up -d --scale SERVICE=NUMBER`"),
+    ("compose top", "`tepui top`"),
 ];
 
 /// The tip for an argument that belongs to another command, or that lacks its flag.
@@ -97,6 +110,20 @@ fn misplaced(path: &str, argument: &str) -> Option<&'static str> {
         }
         ("task list" | "app list" | "status" | "apply" | "run", "--server") => {
             Some("`tepui login --join=TOKEN --server=HOST[:PORT]` stores the address for all commands")
+        }
+        ("compose up", "-V" | "--renew_anon_volumes") => {
+            Some("`tepui compose down SERVICE` moves its anonymous volumes to the trash")
+        }
+        ("compose run", "-p" | "-P" | "--publish" | "--service_ports") => {
+            Some("`tepui port-forward TASK PORT` reaches a one-off container")
+        }
+        ("compose run", "-v" | "--volume") => {
+            Some("add the mount to the service in an override file, or pass the data on standard input")
+        }
+        (_, "-f" | "--file" | "-p" | "--project_name" | "--profile" | "--env_file")
+            if path.starts_with("compose ") =>
+        {
+            Some("flags that select the project go before the command, as in `tepui compose -f FILE up`")
         }
         _ if argument.starts_with('-') => None,
         ("apply" | "diff", _) => Some("give a file or directory with -f"),
@@ -160,9 +187,16 @@ pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> c
 
 /// The command that the words name, and its path after the program's name, such as `app create`.
 fn command_of<'a>(program: &'a Command, words: &[String]) -> (&'a Command, String) {
-    let (mut command, mut path) = (program, Vec::new());
+    let mut command = program;
+    let mut path: Vec<&str> = Vec::new();
     for word in words {
-        let Some(next) = command.find_subcommand(word) else { break };
+        let Some(next) = command.find_subcommand(word) else {
+            // Only this group has flags before its subcommand.
+            if path == ["compose"] {
+                continue;
+            }
+            break;
+        };
         command = next;
         path.push(command.get_name());
     }
@@ -202,6 +236,8 @@ mod tests {
                 "`tepui app scale APP 0` stops all instances, `tepui app delete APP` also removes the app",
             ),
             ("zzzzzz", ""),
+            ("compose up -d -V", "`tepui compose down SERVICE` moves its anonymous volumes to the trash"),
+            ("compose -f a.yaml run -P web", "`tepui port-forward TASK PORT` reaches a one-off container"),
             ("server --chronos.slak_url=x", "a similar flag exists: '--chronos.slack_url'"),
             ("apply shop", "give a file or directory with -f"),
         ] {

@@ -158,30 +158,33 @@ fn rotate(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!(info), &format!("{key}: rotated; {}", state(&info))))
 }
 
-/// Names the tokens that are older than the new key. A failure must not delay the retirement of a leaked key.
-fn name_affected(flags: &Flags, key: RotatedKey) -> Result<(), CommandError> {
+/// Describes the tokens that are older than the new key. A failure must not delay the retirement of a leaked key.
+fn affected_tokens(flags: &Flags, key: RotatedKey) -> Result<Vec<String>, CommandError> {
     let api = ClusterApi::connect(flags)?;
     block_on(Box::pin(async {
         let keys: Vec<KeyInfo> = api.get(KEYS_PATH).await.unwrap_or_default();
         let since =
             keys.iter().find(|info| info.key == key).and_then(|info| Some(info.rotation.as_ref()?.since));
         let tokens = TokenApi::of_masters(api.masters()).issued().await.unwrap_or_default();
-        for token in tokens.iter().filter(|token| token.created < since && !token.is_current) {
+        let working = tokens.iter().filter(|token| token.state.as_deref() != Some("retired-key"));
+        let mut lines = Vec::new();
+        for token in working.filter(|token| token.created < since && !token.is_current) {
             if token.kind == "ci" && key == RotatedKey::Ca {
-                print::note(token.line("stops working in TEPUI_TOKEN"));
+                lines.push(token.line("stops working in TEPUI_TOKEN"));
             } else if token.kind == "ci" {
-                print::note(token.line("stops working"));
+                lines.push(token.line("stops working"));
             } else if key == RotatedKey::Token {
-                print::note(token.line("stops working, unless it was used during the overlap"));
+                lines.push(token.line("stops working, unless it was used during the overlap"));
             }
         }
-        Ok(())
+        Ok(lines)
     }))
 }
 
 fn retire(flags: &Flags, key: RotatedKey) -> CommandResult {
     let as_json = flags.json()?;
-    name_affected(flags, key)?;
+    let affected = affected_tokens(flags, key)?;
     let info = change(flags, KeyRequest::Finish { key }, |info| info.rotation.is_none())?;
+    affected.iter().for_each(print::note);
     finish(print::result(as_json, &json!(info), &format!("{key}: rotated; the old key is retired")))
 }

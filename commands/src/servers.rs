@@ -2,12 +2,13 @@
 
 use anyhow::bail;
 use authority::{ClusterView, HostInfo, ServerInfo};
-use clap::{Arg, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::group::{self, Member};
 use command_line::invocation::{CommandResult, Invocation, run_async};
 use command_line::print::{self, TextTable};
+use model::cluster_images::MISSING_PATH;
 use serde_json::json;
 
 const COMMANDS: &[Member] = &[
@@ -24,6 +25,12 @@ const COMMANDS: &[Member] = &[
             command
                 .about("Remove a server that is stopped or lost, and revoke its certificate")
                 .arg(Arg::new("server").required(true).value_name("SERVER").help("Its address or name"))
+                .arg(
+                    Arg::new("force")
+                        .long("force")
+                        .action(ArgAction::SetTrue)
+                        .help("Even if it may have the last copy of an image"),
+                )
         },
         run: remove,
     },
@@ -77,6 +84,14 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 bail!("several servers have the name '{wanted}'; give the address from `tepui servers list`")
             }
         };
+        // An older server keeps no images.
+        let missing: Vec<String> = api.get(MISSING_PATH).await.unwrap_or_default();
+        if let Some(image) = missing.first().filter(|_| !matches.get_flag("force")) {
+            bail!(
+                "{address} may have the last copy of {image}; start it until `tepui status` lists no missing images, \
+                 push them again, or give --force"
+            );
+        }
         let host: HostInfo = api.delete(&format!("/cluster/hosts/{address}?kind=server")).await?;
         let text = format!(
             "{address}: removed; the cluster's keys and any volumes are still on its disk. With a new token it can join again"

@@ -45,7 +45,7 @@ const COMMANDS: &[Member] = &[
                 .arg(Arg::new("name").required(true).value_name("NAME").help("A name in `tepui user list`"))
                 .after_help(
                     "The tokens that the user has created are suspended until an admin takes them over. Hosts and \
-                     people that have already joined, and running workloads, are not affected.",
+                     people that have already joined, and workloads other than an attached `tepui run`, are not affected.",
                 )
         },
         run: remove,

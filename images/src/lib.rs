@@ -9,7 +9,7 @@
 //! [`push`] and [`list_tags`] talk to a registry without a store.
 //!
 //! A [`Downloader`] downloads other files over HTTP, and [`unpack_files`] unpacks archives among them with the same
-//! checks as for layers.
+//! checks as for layers. [`unpack_volume`] does so for the archive of a volume.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -60,10 +60,13 @@ pub use peer::{
     Tracker, Traffic, host_platform,
 };
 pub use progress::{LayerEvent, NoProgress, Progress};
-pub use pull::{PullError, PullOptions};
+pub use pull::{PullError, PullOptions, Resolved};
 pub use push::{PushError, Pushed, push};
 pub use reference::{ArchiveRef, DEFAULT_REGISTRY, ImageName, LayoutRef, NameError, RegistryRef};
-pub use registry::{DockerConfig, DockerConfigError, Mirrors, MirrorsError, RegistryError, list_tags};
+pub use registry::{
+    CLUSTER_REGISTRY, ClusterServers, DockerConfig, DockerConfigError, Mirrors, MirrorsError, RegistryError,
+    list_tags,
+};
 pub use signature::{ImagePolicy, PolicyError};
 pub use snapshot::{
     CopySnapshotter, LayerDir, OverlaySnapshotter, Snapshot, SnapshotError, Snapshotter, extract_directory,
@@ -75,7 +78,8 @@ pub use store::{
 };
 pub use tree::remove_tree;
 pub use unpack::{
-    UnpackError, UnpackLimits, Unpacked, open_dir_below, unpack_files, unpack_gzip, unpack_tar,
+    UnpackError, UnpackLimits, Unpacked, VolumeArchiveError, VolumeRules, open_dir_below, unpack_files,
+    unpack_gzip, unpack_tar, unpack_volume,
 };
 
 /// Size of buffers for files and streams, in bytes.

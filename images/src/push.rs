@@ -172,6 +172,23 @@ impl Push<'_> {
     async fn push_blob(&self, source: &impl BlobSource, blob: &Descriptor) -> Result<bool, PushError> {
         let progress: &dyn Progress = if is_config(&blob.media_type) { &NoProgress } else { &*self.progress };
         progress.layer(&blob.digest, LayerEvent::Planned { total: blob.size });
+        let mut attempts = self.repository.attempts();
+        loop {
+            match self.push_blob_once(source, blob, progress).await {
+                Err(PushError::Registry(error)) => {
+                    Box::pin(self.repository.recover(error, &mut attempts)).await?;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn push_blob_once(
+        &self,
+        source: &impl BlobSource,
+        blob: &Descriptor,
+        progress: &dyn Progress,
+    ) -> Result<bool, PushError> {
         if self.repository.has_blob(blob).await? {
             progress.layer(&blob.digest, LayerEvent::Cached);
             return Ok(false);

@@ -11,6 +11,7 @@ pub struct ChronosCommand;
 
 impl SchedulerCommand for ChronosCommand {
     const NAME: &'static str = "chronos";
+    const LEADER_PATH: &'static str = "/v1/scheduler/leader";
 }
 
 /// A Chronos process. Ends when dropped.

@@ -9,6 +9,8 @@ const BASE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum and maximum interval between two polls.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum interval after a slow poll, such as a command.
+const MAX_SLOW_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The default timeout, scaled by [`testkit::timeout`].
 #[must_use]
@@ -28,11 +30,12 @@ pub fn within<T>(limit: Duration, what: impl Display, mut condition: impl FnMut(
     let limit = testkit::timeout(limit.max(BASE_TIMEOUT));
     let start = Instant::now();
     loop {
+        let polled = Instant::now();
         if let Some(value) = condition() {
             return value;
         }
         assert!(start.elapsed() < limit, "not within {limit:?}: {what}");
-        pause(start);
+        pause_after(start, polled.elapsed());
     }
 }
 
@@ -48,10 +51,16 @@ pub fn assert_stays(span: Duration, what: impl Display, mut condition: impl FnMu
 
 /// Pauses between two polls. The pause grows with the time since the first poll, since each one takes processor time
 /// from the processes under test.
+pub(crate) fn pause(start: Instant) {
+    pause_after(start, Duration::ZERO);
+}
+
+/// [`pause`] after a poll that took this long. Slow polls get longer pauses.
 #[expect(
     clippy::disallowed_methods,
     reason = "`park_timeout` returns at once after a scoped thread has exited"
 )]
-pub(crate) fn pause(start: Instant) {
-    std::thread::sleep((start.elapsed() / 16).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
+pub(crate) fn pause_after(start: Instant, poll: Duration) {
+    let longest = (3 * poll).clamp(MAX_POLL_INTERVAL, MAX_SLOW_POLL_INTERVAL);
+    std::thread::sleep((start.elapsed() / 16).clamp(MIN_POLL_INTERVAL, longest));
 }

@@ -20,6 +20,8 @@ const LOG_LINES: usize = 80;
 /// The command of `tepui` that starts a scheduler.
 pub trait SchedulerCommand {
     const NAME: &'static str;
+    /// The route that names the leader.
+    const LEADER_PATH: &'static str;
 }
 
 /// A scheduler process with its own address and directory. Ends when dropped.
@@ -69,6 +71,19 @@ impl<C: SchedulerCommand> SchedulerProcess<C> {
             Request::new("GET", "/ping").send(self.address()).ok().filter(|reply| reply.text() == "pong")
         });
         self.daemon = Some(daemon);
+    }
+
+    /// The address of the leader that it knows.
+    pub fn leader(&self) -> Option<String> {
+        let reply = Request::new("GET", C::LEADER_PATH).send(self.address()).ok()?;
+        Some(reply.json()["leader"].as_str()?.to_owned())
+    }
+
+    /// Waits until it has won the election in ZooKeeper.
+    #[track_caller]
+    pub fn wait_until_it_leads(&self) {
+        let own = self.address().to_string();
+        eventually(format!("{own} leads"), || (self.leader()? == own).then_some(()));
     }
 
     /// Sends SIGKILL to its process.

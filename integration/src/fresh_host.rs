@@ -90,6 +90,11 @@ impl FreshHost {
         self.env.dir().join("tepui")
     }
 
+    /// The host's root directory, with the file systems that were mounted on the host.
+    pub fn root(&self) -> PathBuf {
+        PathBuf::from(format!("/proc/{}/root", self.init))
+    }
+
     /// A file in the host's home directory. The path is valid on all hosts.
     pub fn path(&self, name: &str) -> PathBuf {
         self.env.dir().join("home").join(name)

@@ -92,6 +92,12 @@ impl Layer {
         self.entry(path, EntryType::Directory, 0o755, 0, None, &[])
     }
 
+    /// Adds a directory with a mode and an owner.
+    #[must_use]
+    pub fn owned_dir(self, path: &str, mode: u32, owner: u64) -> Layer {
+        self.entry(path, EntryType::Directory, mode, owner, None, &[])
+    }
+
     /// Adds a file that everybody may read.
     #[must_use]
     pub fn file(self, path: &str, content: impl AsRef<[u8]>) -> Layer {

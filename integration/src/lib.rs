@@ -13,6 +13,7 @@ pub mod client;
 pub mod clock;
 pub mod cluster;
 pub mod disk;
+pub mod docker;
 pub mod docs;
 pub mod ensemble;
 pub mod eventually;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::binary;
+use crate::cluster::{binary, packaged_binary};
 use crate::process::pdeathsig_command;
 use crate::{Daemon, Host, OrFail, within};
 
@@ -89,14 +89,23 @@ pub struct Scenario<'a> {
     pub runtime_tests: &'a [&'a str],
 }
 
+/// Downloads what all machines need, and returns its directory. A test must call it before it leaves the host's network.
+#[track_caller]
+pub fn download() -> PathBuf {
+    let shared = workspace().join("target/vm");
+    for (_, fetch) in DOWNLOADS {
+        check_status(script(fetch).arg(&shared));
+    }
+    shared
+}
+
 /// Builds a machine with the binary under test, and returns its directory.
 #[track_caller]
 fn build(scenario: &Scenario<'_>) -> PathBuf {
     let dir = build_dir().join("vm").join(scenario.name);
     fs::create_dir_all(&dir).or_fail(dir.display());
-    let shared = workspace().join("target/vm");
-    for (name, fetch) in DOWNLOADS {
-        check_status(script(fetch).arg(&shared));
+    let shared = download();
+    for (name, _) in DOWNLOADS {
         if !dir.join(name).exists() {
             // The link dangles if the workspace was moved.
             let _ = fs::remove_file(dir.join(name));
@@ -104,7 +113,8 @@ fn build(scenario: &Scenario<'_>) -> PathBuf {
         }
     }
     let mut build = script("build.sh");
-    build.arg(&dir).arg(binary()).arg(image(&dir));
+    let tepui = if scenario.name == "units" { packaged_binary() } else { binary() };
+    build.arg(&dir).arg(tepui).arg(image(&dir));
     for (program, path) in scenario.programs {
         build.arg(program).arg(path);
     }

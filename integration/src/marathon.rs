@@ -13,6 +13,7 @@ pub struct MarathonCommand;
 
 impl SchedulerCommand for MarathonCommand {
     const NAME: &'static str = "marathon";
+    const LEADER_PATH: &'static str = "/v2/leader";
 }
 
 /// A Marathon process. Ends when dropped.

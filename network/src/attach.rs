@@ -23,6 +23,7 @@ use crate::plugin::{self, Setup};
 use crate::port_filter::ContainerPorts;
 use crate::ports::PortMapping;
 use crate::request::{Mode, Request};
+use crate::services::Member;
 
 /// For messages.
 const CONNECT: &str = "Can't connect the task to its networks";
@@ -47,7 +48,7 @@ pub struct Attachment {
 /// Keeps a container's namespace open, and its [`ExecutorSocket`] served.
 #[derive(Debug)]
 pub struct NamespaceGuard {
-    _namespace: NetworkNamespace,
+    namespace: NetworkNamespace,
     _socket: Option<oneshot::Sender<()>>,
 }
 
@@ -199,7 +200,32 @@ impl NetworkManager {
             is_docker: request.is_docker(),
             needs_socket: request.needs_socket,
         };
-        self.blocking(move |networks| networks.create_namespace(plan)).await?.context(CONNECT)
+        let attachment =
+            self.blocking(move |networks| networks.create_namespace(plan)).await?.context(CONNECT)?;
+        self.add_services(request, attachment).await.context(CONNECT)
+    }
+
+    /// Gives the container of a Compose service the service addresses and the resolver.
+    async fn add_services(
+        &self,
+        request: &Request<'_>,
+        mut attachment: Attachment,
+    ) -> Result<Attachment, Error> {
+        let Network::Attached(network) = &attachment.network else { return Ok(attachment) };
+        let Some((member, resolv_conf)) = Member::of(request, &network.resolv_conf) else {
+            return Ok(attachment);
+        };
+        let container = request.container.clone();
+        let added = self.blocking(move |networks| {
+            if let Attachment { network: Network::Attached(network), guard: Some(guard), .. } =
+                &mut attachment
+                && networks.services.add(networks, &container, member, &guard.namespace)?
+            {
+                network.resolv_conf = resolv_conf;
+            }
+            Ok::<Attachment, Error>(attachment)
+        });
+        added.await?
     }
 
     /// Releases the addresses and ports of a container, if it has any. Most interfaces were removed with its processes.
@@ -371,6 +397,8 @@ impl Networks {
 
     /// Disconnects a container from its overlay and CNI networks, if it has any. Blocks.
     fn disconnect_namespace(&self, container: &ContainerId) -> Result<(), Error> {
+        // Closed last, since the removal of a network waits for the address.
+        let _sockets = self.services.remove(container);
         let connection = self.connections.get(container);
         let interfaces = connection.iter().flat_map(|connection| &connection.interfaces);
         for vni in interfaces.filter_map(|interface| interface.vni) {
@@ -399,7 +427,7 @@ impl Networks {
             let socket = ExecutorSocket { container: container.clone(), listener, ended };
             self.sockets.get()?.send(socket).ok().map(|()| held)
         });
-        NamespaceGuard { _namespace: namespace, _socket: socket }
+        NamespaceGuard { namespace, _socket: socket }
     }
 }
 

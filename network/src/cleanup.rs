@@ -6,7 +6,7 @@ use crate::bridge::forwarding;
 use crate::error::{Error, lacks_nftables};
 use crate::kernel::links::{self, DEVICES};
 use crate::kernel::netlink::{Netlink, route_socket};
-use crate::kernel::nftables::{self, BRIDGE, INET, IPV4};
+use crate::kernel::nftables::{self, BRIDGE, INET, IPV4, IPV6};
 use crate::kernel::routes;
 use crate::{firewall, nat, port_filter};
 
@@ -32,7 +32,7 @@ pub fn clean_host() -> Result<(), Error> {
 
 fn remove_rules() -> Result<(), Errno> {
     let filter = Netlink::netfilter()?;
-    for family in [INET, IPV4, BRIDGE] {
+    for family in [INET, IPV4, IPV6, BRIDGE] {
         for table in nftables::tables(&filter, family)? {
             if table.starts_with(nat::TABLES) || table.starts_with(port_filter::TABLES) {
                 nftables::delete_table(&filter, family, &table)?;

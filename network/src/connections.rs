@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::lock;
 use crate::ports::{PortMapping, PublishedPorts};
 use crate::records::RecordDir;
+use crate::services::Member;
 
 /// What a container has in overlay and CNI networks. Stored as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +23,9 @@ pub(crate) struct Connection {
     pub published: Option<PublishedPorts>,
     /// Port of the agent on the container's loopback interface, for a custom executor.
     pub agent_port: Option<u16>,
+    /// Set if it has service addresses and the resolver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<Member>,
 }
 
 /// An interface of a container.

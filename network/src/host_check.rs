@@ -117,7 +117,21 @@ impl NetworkCheck {
             let effect = "ingress can't reach tasks on the host's network";
             Some(NeededPorts { protocol: Protocol::Tcp, first, last, client: Some(*server), effect })
         });
-        let tasks = firewall::blocked_ports(Some(own), &tasks.collect::<Vec<_>>());
+        let mut tasks = firewall::blocked_ports(Some(own), &tasks.collect::<Vec<_>>());
+        let backends = networks.ports.backends().into_iter().flat_map(|(protocol, port)| {
+            let effect = "they can't reach the instance behind it (`tepui ps` shows which)";
+            servers.iter().map(move |server| NeededPorts {
+                protocol,
+                first: port,
+                last: port,
+                client: Some(*server),
+                effect,
+            })
+        });
+        // The command for the whole range opens these, too.
+        if tasks.is_empty() {
+            tasks = firewall::denied_ports(own, &backends.collect::<Vec<_>>());
+        }
         let warning = |kind: &str, found: &Obstacle| {
             Problem::warning(kind, Subject::this_host(), &found.cause, found.remedy())
         };

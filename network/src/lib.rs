@@ -17,6 +17,7 @@
 //! | `manager`, `attach`, `request` | the interface, and the steps that attach a container |
 //! | `bridge`, `overlay`, `cni` | the three kinds of networks |
 //! | `vip` | layer-4 load balancing in nftables |
+//! | `services` | service addresses, the resolver at 127.0.0.11, published ports |
 //! | `isolation` | egress filters of workload policies |
 //! | `dns`, `firewall`, `diagnostics` | `resolv.conf` and the DNS forwarder; other firewalls of the host; connectivity tests |
 //! | `port_filter` | which other hosts reach mapped ports |
@@ -51,6 +52,7 @@ mod ports;
 mod range;
 mod records;
 mod request;
+mod services;
 mod stale_tables;
 #[cfg(test)]
 mod testing;
@@ -71,6 +73,7 @@ pub use overlay::is_overlay_container;
 pub use plugin::supervise_main;
 pub use range::parse_range;
 pub use request::Request;
+pub use services::has_resolver;
 
 /// Locks a mutex. The data is usable even if a thread panicked with the lock: the next repair writes what is missing.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

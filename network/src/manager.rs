@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use model::services::PortReport;
 use model::{ContainerId, error_chain};
 use runtime::Runtime;
 use security::access::{AccessPolicy, Path};
@@ -24,6 +25,7 @@ use crate::isolation::{EgressFilter, Isolation};
 use crate::overlay::{Overlay, is_overlay_container};
 use crate::port_filter::PortFilter;
 use crate::request::Request;
+use crate::services::Services;
 use crate::stale_tables::remove_stale_tables;
 use crate::vip::Vips;
 
@@ -50,6 +52,7 @@ pub(crate) struct Networks {
     pub connections: Arc<Connections>,
     pub isolation: Arc<Isolation>,
     pub vips: Vips,
+    pub services: Services,
     pub ports: PortFilter,
     /// Locked during a trial of the host check, which must leave nothing behind.
     pub is_shut_down: Mutex<bool>,
@@ -87,6 +90,7 @@ impl NetworkManager {
             connections.clone(),
         );
         let vips = Vips::new(&config);
+        let services = Services::new(&config);
         let ports = PortFilter::new(config.clone());
         let sockets = OnceLock::new();
         let diagnoses = Arc::new(Semaphore::new(MAX_DIAGNOSES));
@@ -99,6 +103,7 @@ impl NetworkManager {
             connections,
             isolation,
             vips,
+            services,
             ports,
             is_shut_down: Mutex::new(false),
             sockets,
@@ -160,6 +165,8 @@ impl NetworkManager {
         if let Err(error) = remove_stale_tables(&self.0.vips.table_name()) {
             tracing::warn!("ports and VIPs may still route to removed containers: {}", error_chain(&error));
         }
+        // The filter of mapped ports is rewritten next, and has to know the published ones.
+        self.0.services.recover(&self.0);
         self.0.repair();
     }
 
@@ -170,6 +177,7 @@ impl NetworkManager {
         tokio::select! {
             _ = self.repair_networks() => {}
             _ = self.apply_vips() => {}
+            _ = self.apply_services() => {}
             () = self.0.isolation.follow(|| self.blocking(Networks::update_filters)) => {}
             _ = self.clean_up_cni(), if self.0.cni.is_some() => {}
         }
@@ -183,6 +191,7 @@ impl NetworkManager {
             }
             self.blocking(Networks::repair).await?;
             self.0.vips.request_repair();
+            self.0.services.changes.notify_one();
         }
     }
 
@@ -191,6 +200,17 @@ impl NetworkManager {
             self.0.vips.wait_for_changes().await;
             self.blocking(|networks| networks.vips.maintain(&networks.connections.cni_ports())).await?;
             sleep(VIP_BATCH_PAUSE).await;
+        }
+    }
+
+    async fn apply_services(&self) -> Result<(), Error> {
+        loop {
+            let due = self.blocking(|networks| networks.services.maintain(networks)).await?;
+            let changed = self.0.services.changes.notified();
+            match due {
+                Some(due) => _ = tokio::time::timeout_at(due.into(), changed).await,
+                None => changed.await,
+            }
         }
     }
 
@@ -205,6 +225,10 @@ impl NetworkManager {
     pub fn shut_down(&self) {
         let Networks { runtime, bridge, overlay, isolation, vips, .. } = &*self.0;
         *crate::lock(&self.0.is_shut_down) = true;
+        let is_task = |id: &runtime::ContainerId| {
+            runtime.has_keeper(id) && !is_overlay_container(&ContainerId::new(id.as_str()))
+        };
+        self.0.services.shut_down(&self.0, runtime.containers().iter().any(is_task));
         overlay.shut_down();
         bridge.shut_down();
         self.0.isolate();
@@ -227,6 +251,17 @@ impl NetworkManager {
     /// Applies changes of the cluster's VIPs.
     pub fn update_vips(&self, message: link::VirtualAddresses) {
         self.0.vips.receive(message);
+    }
+
+    /// Applies changes of the instances of services.
+    pub fn update_services(&self, message: link::Services) {
+        self.0.services.receive(message);
+    }
+
+    /// Tries whether ports such as `3000/tcp,53/udp` can be published on this host. None under an older master.
+    pub async fn check_ports(&self, list: &str) -> Result<Option<PortReport>, Error> {
+        let list = list.to_owned();
+        self.blocking(move |networks| networks.services.check_ports(networks, &list)).await?
     }
 
     /// Applies changes of what isolated containers may reach, and of the cluster's hosts.

@@ -21,11 +21,19 @@ use serde_json::{Value, json};
 use crate::bridge::VethNetwork;
 use crate::dns::forwarder;
 use crate::nat;
-use crate::ports::{PortMapping, Protocol, Published, PublishedPorts};
+use crate::ports::{PortMapping, Protocol, Published, PublishedPorts, Service};
+use crate::services::resolver;
 
 /// Runs [`runtime::supervise_main`] with the hooks that the containers of a [`NetworkManager`](crate::NetworkManager) need.
 pub fn supervise_main() -> ! {
-    runtime::supervise_main(Some(NetworkPlugin { open, run_daemon: forwarder::run }))
+    runtime::supervise_main(Some(NetworkPlugin { open, run_daemon }))
+}
+
+fn run_daemon(settings: Value) -> io::Result<()> {
+    match settings.get(resolver::DAEMON) {
+        Some(own) => resolver::run(own.clone()),
+        None => forwarder::run(settings),
+    }
 }
 
 /// What a keeper does for its container.
@@ -113,16 +121,22 @@ fn refused(port: PortMapping, error: &io::Error) -> io::Error {
 }
 
 fn reserve(port: PortMapping) -> io::Result<OwnedFd> {
-    // A server that only listens on IPv6 would be hidden, too. On a host without IPv6 there is none.
-    if let Err(Errno::ADDRINUSE) = bind_all_addresses(port, Ipv6Addr::UNSPECIFIED.into()) {
-        return Err(Errno::ADDRINUSE.into());
-    }
-    Ok(bind_all_addresses(port, Ipv4Addr::UNSPECIFIED.into())?)
+    hold(Service { address: Ipv4Addr::UNSPECIFIED, protocol: port.protocol, port: port.host_port })
 }
 
-/// Binds a socket on all addresses of a family.
-fn bind_all_addresses(port: PortMapping, address: IpAddr) -> Result<OwnedFd, Errno> {
-    let address = SocketAddr::new(address, port.host_port);
+/// Binds a port, so that no other program can.
+pub(crate) fn hold(port: Service) -> io::Result<OwnedFd> {
+    // A server that only listens on IPv6 would be hidden, too. On a host without IPv6 there is none.
+    if port.address.is_unspecified()
+        && let Err(Errno::ADDRINUSE) = bind_at(port, Ipv6Addr::UNSPECIFIED.into())
+    {
+        return Err(Errno::ADDRINUSE.into());
+    }
+    Ok(bind_at(port, port.address.into())?)
+}
+
+fn bind_at(port: Service, address: IpAddr) -> Result<OwnedFd, Errno> {
+    let address = SocketAddr::new(address, port.port);
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let kind = match port.protocol {
         Protocol::Tcp => SocketType::STREAM,
@@ -138,6 +152,8 @@ fn bind_all_addresses(port: PortMapping, address: IpAddr) -> Result<OwnedFd, Err
         Err(Errno::ADDRINUSE) if port.protocol == Protocol::Tcp => {
             set_socket_reuseaddr(&socket, true)?;
             bind(&socket, &address)?;
+            // Otherwise a server with this option could bind the port as well.
+            set_socket_reuseaddr(&socket, false)?;
         }
         other => other?,
     }

@@ -6,6 +6,7 @@ use std::path::Path;
 use rustix::io::Errno;
 use rustix::mount::{FsOpenFlags, fsopen};
 
+use crate::Controller;
 use crate::cgroups::{Error as CgroupError, Layout};
 use crate::kernel::linux::kernel_version;
 use crate::launch::Runtime;
@@ -114,13 +115,19 @@ fn applies_io_weights(costs: &Path, disks: &Path) -> bool {
 
 fn missing_controllers(layout: &Layout, wanted: &Isolation) -> Result<Vec<Missing>, ProbeError> {
     let lacking = layout.lacking(&wanted.controllers).map_err(ProbeError::Cgroups)?;
+    let isolator = |controller: &Controller| match controller {
+        Controller::Memory => "cgroups/mem,".to_owned(),
+        other => format!("cgroups/{},", other.as_str()),
+    };
+    let others: String =
+        wanted.controllers.iter().filter(|one| !lacking.contains(one)).map(isolator).collect();
     let missing = lacking.into_iter().map(|controller| {
         let name = controller.as_str();
         Missing::new(
             format!("cgroups/{name}"),
             format!("the kernel offers no {name} controller here"),
             &format!(
-"add cgroup_enable={name} to the kernel's command line, have systemd delegate it, or leave it out of --isolation"),
+"add cgroup_enable={name} to the kernel's command line, have systemd delegate it, or leave it out, as in --isolation={others}namespaces"),
         )
     });
     Ok(missing.collect())

@@ -149,6 +149,14 @@ impl Runtime {
         self.cgroups(id)?.statistics()
     }
 
+    /// The ids of a container's processes.
+    ///
+    /// # Errors
+    /// Its cgroups can't be read.
+    pub fn processes(&self, id: &ContainerId) -> Result<Vec<i32>, CgroupError> {
+        self.cgroups(id)?.processes()
+    }
+
     /// The cgroup in which a new container gets its own, relative to each hierarchy's root: the runtime's, or one in that
     /// of the container whose limits it shares.
     pub(crate) fn outer_cgroup(&self, spec: &ContainerSpec) -> Result<String, Failure> {

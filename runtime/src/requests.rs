@@ -7,7 +7,7 @@ use crate::launch::{KeeperHandle, Runtime};
 use crate::launch_request::FirstProcess;
 use crate::network::NetworkNamespace;
 use crate::outcome::{Failure, Stage, chain};
-use crate::protocol::{Command, Report, VERSION_WITH_RESIZE};
+use crate::protocol::{Command, Report, VERSION_WITH_PAUSE, VERSION_WITH_RESIZE};
 use crate::setup::parents;
 use crate::spec::{ContainerId, ContainerSpec, Limits};
 
@@ -57,6 +57,43 @@ impl Runtime {
                 Report::Resized {} => return Ok(()),
                 Report::Refused(failure) => return Err(refused(failure.message)),
                 // The state that a keeper sends on each new connection, or its changes.
+                _ => {}
+            }
+        }
+    }
+
+    /// Freezes a container for at most `limit`.
+    ///
+    /// # Errors
+    /// It doesn't run or can't be frozen; [`io::ErrorKind::Unsupported`] if its keeper is of an earlier version.
+    pub fn pause(&self, id: &ContainerId, limit: Duration) -> io::Result<()> {
+        self.change_pause(
+            id,
+            &Command::Pause { limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX) },
+        )
+    }
+
+    /// Thaws a container.
+    ///
+    /// # Errors
+    /// It may have run since [`Runtime::pause`].
+    pub fn resume(&self, id: &ContainerId) -> io::Result<()> {
+        self.change_pause(id, &Command::Resume {})
+    }
+
+    fn change_pause(&self, id: &ContainerId, command: &Command) -> io::Result<()> {
+        let _turn = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let Greeted { mut keeper, version, .. } = self.greet(id)?;
+        if version < VERSION_WITH_PAUSE {
+            let why = "an earlier version has started it; restart its task once";
+            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+        }
+        keeper.send(command)?;
+        loop {
+            match keeper.report()? {
+                Report::Paused {} | Report::Resumed { was_paused: true } => return Ok(()),
+                Report::Resumed { was_paused: false } => return Err(io::Error::other("it was not paused")),
+                Report::Refused(failure) => return Err(io::Error::other(failure.message)),
                 _ => {}
             }
         }

@@ -6,6 +6,7 @@
 
 pub mod commands;
 mod console;
+mod image_uses;
 mod process;
 mod settings;
 

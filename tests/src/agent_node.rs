@@ -315,7 +315,7 @@ impl World {
             Effect::AssignNetworks(message) => self.agents[index].networks.assign(*message),
             Effect::SetVirtualAddresses(message) => self.agents[index].virtual_ports.apply(*message),
             // No container is isolated here.
-            Effect::Isolate(_) => {}
+            Effect::Isolate(_) | Effect::SetServices(_) => {}
             Effect::Collect { run } => self.agents[index].host.collect(&run),
             Effect::ForgetAgent => self.agents[index].host.forget_agent(),
             Effect::Warn(text) => self.note(|| format!("agent {index} warns: {text}")),

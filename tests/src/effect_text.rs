@@ -34,6 +34,7 @@ pub fn change_text(change: &RegistryOperation) -> String {
         }
         RegistryOperation::ChangeSecret(change) => format!("change secret {}", change.path),
         RegistryOperation::ChangeVolumes(changes) => format!("change {} volumes", changes.records.len()),
+        RegistryOperation::SetStack(name, _) => format!("change the stack {name}"),
         RegistryOperation::ChangeClaims(changes) => format!("change {} claims", changes.len()),
         RegistryOperation::SetGrants(grants) => format!("set grants {}", grants.version),
         RegistryOperation::ChangeVips(changes) => {
@@ -141,6 +142,7 @@ pub fn message_text(message: &Body) -> String {
         Body::AcknowledgeOperation(_) => "AcknowledgeOperation".to_owned(),
         Body::Drain(m) => if m.config.is_some() { "Drain" } else { "Drain is over" }.to_owned(),
         Body::Grants(_) => "Grants".to_owned(),
+        Body::Services(_) => "Services".to_owned(),
         Body::Isolation(_) => "Isolation".to_owned(),
         Body::PullImage(m) => format!("PullImage {}", m.image),
         Body::WatchImages(_) => "WatchImages".to_owned(),

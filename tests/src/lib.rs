@@ -129,6 +129,8 @@ mod seeds;
 #[cfg(test)]
 mod sharing;
 #[cfg(test)]
+mod stack_records;
+#[cfg(test)]
 mod subscriber_checker;
 #[cfg(test)]
 mod task_end;

@@ -150,6 +150,7 @@ impl MasterFuzzer {
             capabilities: Vec::new(),
             runs_executors: self.chance(90),
             enforces_policies: true,
+            pulls_from_servers: true,
             proof: Default::default(),
             problem: self.chance(5).then(|| "full".to_owned()),
             incarnation: format!("{}", self.random.below(2)),

@@ -19,6 +19,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
             let mut registration = registration(info, m.version, m.address, m.capabilities, m.incarnation);
             (registration.problem, registration.runs_executors) = (m.problem, m.runs_executors);
             registration.enforces_policies = m.enforces_policies;
+            registration.pulls_from_servers = m.pulls_from_servers;
             add_checkpointed(&mut registration, &m.checkpointed_resources);
             Event::AgentRegisters { link, registration: registration.into() }
         }
@@ -28,6 +29,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
             let mut registration = registration(info, m.version, m.address, m.capabilities, m.incarnation);
             (registration.problem, registration.runs_executors) = (m.problem, m.runs_executors);
             registration.enforces_policies = m.enforces_policies;
+            registration.pulls_from_servers = m.pulls_from_servers;
             add_checkpointed(&mut registration, &m.checkpointed_resources);
             let report = AgentReport {
                 registration,
@@ -98,6 +100,7 @@ fn registration(
         capabilities,
         runs_executors: false,
         enforces_policies: false,
+        pulls_from_servers: false,
         incarnation,
         proof: Default::default(),
         problem: None,

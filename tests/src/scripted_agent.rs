@@ -246,6 +246,7 @@ impl Scenario {
             capabilities: ["TASK_RESOURCE_LIMITS", "AGENT_OPERATION_FEEDBACK"].map(str::to_owned).into(),
             runs_executors: !agent.is_older,
             enforces_policies: !agent.is_older,
+            pulls_from_servers: !agent.is_older,
             incarnation: option(options, "incarnation").unwrap_or("1").to_owned(),
             proof: proof(options),
             problem: None,

@@ -18,7 +18,11 @@ python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart
 libsvn1|/usr/share/doc/libsvn1|libmesos is linked with it
 libcurl4|/usr/lib/$(uname -m)-linux-gnu/libcurl.so.4|libmesos is linked with it
 libsasl2-modules|/usr/share/doc/libsasl2-modules|libmesos logs in with it"
+docker="iptables|/usr/sbin/iptables-nft|writes rules as ufw and Docker do
+libdevmapper1.02.1|/usr/lib/$(uname -m)-linux-gnu/libdevmapper.so.1.02.1|Docker is linked with it
+buildah|/usr/bin/buildah|builds the images of Compose projects"
 tests="$demo
+$docker
 $mesos
 mmdebstrap|/usr/bin/mmdebstrap|a whole Debian as a test image, and systemd for the virtual machine
 qemu-system-x86|/usr/bin/qemu-system-x86_64|a machine with pure cgroup v2
@@ -27,7 +31,6 @@ kmod|/sbin/modprobe|its kernel modules
 e2fsprogs|/sbin/mke2fs|its disk
 iproute2|/sbin/ip|networks of test hosts
 nftables|/usr/sbin/nft|cuts their lines
-iptables|/usr/sbin/iptables-nft|writes rules as ufw and Docker do
 containernetworking-plugins|/usr/lib/cni/bridge|networks of containers by CNI
 bind9-dnsutils|/usr/bin/dig|asks the name server
 default-jre-headless|/usr/bin/java|runs ZooKeeper
@@ -36,6 +39,7 @@ strace|/usr/bin/strace|lets system calls fail
 faketime|/usr/bin/faketime|lets the wall clock jump
 haproxy|/usr/sbin/haproxy|balances the load of an app that is upgraded
 postgresql|/usr/bin/pg_ctlcluster|a database that teams run in a container
+restic|/usr/bin/restic|backups of volumes
 redis-tools|/usr/bin/redis-check-rdb|a cache in a Compose stack
 nginx|/usr/sbin/nginx|its web server
 nodejs|/usr/bin/node|runs another client
@@ -69,6 +73,7 @@ jq|/usr/bin/jq|reads their responses"
 deny='python3|/usr/bin/python3|fetches cargo-deny
 python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart'
 bench="$demo
+$docker
 $mesos
 default-jre-headless|/usr/bin/java|runs ZooKeeper
 zookeeper|/usr/share/java/zookeeper.jar|a real ensemble for several masters
@@ -76,6 +81,7 @@ iproute2|/sbin/ip|networks of test hosts
 nftables|/usr/sbin/nft|their firewalls
 runc|/usr/sbin/runc|compared with
 crun|/usr/bin/crun|compared with
+restic|/usr/bin/restic|backs up volumes, and is compared with
 containerd|/usr/bin/containerd|compared with
 podman|/usr/bin/podman|compared with
 mmdebstrap|/usr/bin/mmdebstrap|a whole Debian as an image
@@ -173,6 +179,10 @@ if [ "$1" = test ]; then
         echo "the clients that others wrote could not be installed" >&2
     "$(dirname "$0")/../../integration/clients/cosign/install.sh" "$(target_dir)/clients/cosign" ||
         echo "cosign could not be installed; it needs micromamba" >&2
+    rclone=$(target_dir)/clients/rclone
+    [ -x "$rclone/bin/rclone" ] ||
+        micromamba create --quiet --yes --prefix "$rclone" --override-channels --channel conda-forge rclone=1.73.3 ||
+        echo "rclone, the S3 and REST server of the tests, could not be installed; it needs micromamba" >&2
 fi
 if { [ "$1" = test ] || [ "$1" = docs ]; } && ! command -v mdbook >/dev/null; then
     step "installing mdbook, which builds the manual"
@@ -190,4 +200,6 @@ fi
 if [ "$1" = test ] || [ "$1" = bench ]; then
     "$(dirname "$0")/../../integration/clients/libmesos/install.sh" "$(target_dir)/clients/libmesos" ||
         echo "libmesos could not be installed" >&2
+    "$(dirname "$0")/../../integration/docker/install.sh" "$(target_dir)/clients/docker" ||
+        echo "Docker could not be installed; it needs micromamba" >&2
 fi

@@ -29,6 +29,8 @@ missing_features() {
     [ -x /usr/bin/chromium ] || echo "chromium"
     [ -e "$(target_dir)/clients/libmesos/stamp" ] || echo "libmesos"
     [ -x "$(target_dir)/clients/cosign/3.0.4/bin/cosign" ] || echo "cosign"
+    [ -x "$(target_dir)/clients/rclone/bin/rclone" ] || echo "rclone"
+    [ -e "$(target_dir)/clients/docker/stamp" ] || echo "Docker"
 }
 
 # Prints the names of the tests that need a feature.

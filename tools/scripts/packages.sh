@@ -92,6 +92,7 @@ Section: admin
 Priority: optional
 Installed-Size: $(du -k -s --exclude=DEBIAN "$root" | cut -f 1)
 Depends: $needs
+Recommends: restic
 Description: cluster manager compatible with Apache Mesos
  Master, agent, containers, a scheduler for apps that is compatible with
  Marathon, and commands, in one binary. Try it with \`tepui dev\`.

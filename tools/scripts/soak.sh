@@ -35,7 +35,7 @@ seeds() {
         -p simulation -E 'test(=chronos::seeds::each_due_run_starts_once_or_is_reported_under_random_faults)'
     step "the simulation: as many seeds with changes of quota, and with named volumes"
     SIM_SEEDS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
-        -p simulation -E 'test(/^(sharing|named_volumes)::/)'
+        -p simulation -E 'test(/^(sharing|named_volumes|stack_records)::/)'
     step "the simulation: 50,000 agents and 500,000 tasks"
     SOAK=1 cargo nextest run --profile soak --cargo-profile soak --no-capture -p simulation -E 'test(/^large::/)'
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs one tier of the tests. Usage: test.sh [default|system]
 #   default   formatting, lints, units, properties, simulation, documentation, and integration with real components
-#   system    the slow tests, which are in modules named `system`
+#   system    the slow tests, which are in modules named `system`, and the client-only build
 # Prints at the end how long each step took, and why tests failed.
 #   ONLY='test(NAME)'   builds, and runs only the tests that this nextest filter selects
 set -euo pipefail
@@ -26,6 +26,8 @@ else
 fi
 
 build_with_lints
+TEST_PACKAGED_BIN=${TEPUI_BIN:-$(target_dir)/debug/tepui-pie}
+export TEST_PACKAGED_BIN
 
 step "what tests need beside it"
 if [ -n "${preparing:-}" ]; then
@@ -38,18 +40,24 @@ if [ "$tier" = default ] && [ -z "${ONLY:-}" ]; then
     # Many tests wait for other processes, which leaves CPU time for these.
     {
         nice tools/scripts/lint_scripts.sh
-        nice cargo check --locked --quiet --package tepui --no-default-features
         nice mdbook build docs --dest-dir "$(target_dir)/book"
         nice cargo deny --log-level error check bans licenses sources
         nice cargo test --workspace --locked --doc --quiet
     } >target/checks.log 2>&1 &
     checking=$!
+    checks="lints of scripts, the manual, licences of dependencies, examples in doc comments"
+elif [ -z "${ONLY:-}" ]; then
+    # Only this tier leaves enough CPU time. In the same directory, it would hold the lock that nextest waits for.
+    nice -n 19 cargo check --locked --quiet --jobs 1 --target-dir "$(target_dir)/client-only" \
+        --package tepui --no-default-features >target/checks.log 2>&1 &
+    checking=$!
+    checks="the client-only build"
 fi
 share_ensemble
 tools/scripts/nextest.sh "$tier" "${ONLY:-}" || die "tests failed"
 
 if [ -n "${checking:-}" ]; then
-    step "lints of scripts, the client-only build, the manual, licences of dependencies, examples in doc comments"
+    step "$checks"
     wait "$checking" || die "$(cat target/checks.log)"
 fi
 step "all passed"

@@ -36,6 +36,8 @@ impl Route {
             Route::Images => Check::Open,
             // The handler identifies executors.
             Route::Executor => Check::Login,
+            // Any user who may publish a port learns the same by trying.
+            Route::Ports => Check::Login,
             Route::Operator => Check::ByCall,
             Route::Audit => Check::Gate(&[Action::ViewRecord]),
             Route::Process(page) => page.check(uri, FILES),

@@ -19,6 +19,7 @@ mod routes;
 mod show;
 mod state;
 mod stream;
+mod transfers;
 mod trash;
 mod usage;
 mod validate;
@@ -51,6 +52,7 @@ use crate::AgentError;
 use crate::config::{Config, READONLY, READWRITE};
 use crate::containerizer::{Containerizer, ImageCache, ImagePull};
 use crate::logic::View;
+use crate::service::transfers::Transfers;
 use crate::service::{
     AgentPolicy, DiskUsage, ExecutorAccess, ExecutorStreams, Handle, ImageSharing, Paths, Sessions,
 };
@@ -101,6 +103,8 @@ pub(crate) struct AgentContext {
     pub(crate) images: Arc<dyn ImageCache>,
     /// None with the components of tests.
     pub(crate) image_sharing: Option<Arc<ImageSharing>>,
+    /// None with the components of tests.
+    pub(crate) transfers: Option<Arc<Transfers>>,
     pub(crate) disk: DiskUsage,
     pub(crate) policy: AgentPolicy,
     pub(crate) sessions: Sessions,
@@ -247,9 +251,17 @@ impl Api {
                 need_post(request.method())?;
                 trash::change(self, &query, &caller).await
             }
+            Route::Ports => network::check_ports(self, &query).await,
             Route::Volumes => volumes::list(self, &caller).await,
             Route::ChangeVolumes => {
                 need_post(request.method())?;
+                if matches!(query.get("action"), Some("order" | "read" | "write")) {
+                    return Box::pin(transfers::handle(self, request, &query, &caller)).await;
+                }
+                if matches!(query.get("action"), Some("compare" | "overwrite")) {
+                    let body = self.bodies.read(request).await?;
+                    return volumes::compare(self, &query, &caller, &body).await;
+                }
                 volumes::change(self, &query, &caller).await
             }
             Route::Prometheus if found.rest.is_empty() => self.prometheus(&caller).await,

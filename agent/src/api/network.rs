@@ -23,10 +23,10 @@ use crate::containerizer::Containerizer;
 use crate::joined::Joined;
 use crate::logic::View;
 
-/// Timeout for reading the container's `/etc/resolv.conf`.
+/// Timeout for reading a file of the container.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest `/etc/resolv.conf` in bytes that is read.
-const MAX_RESOLV_CONF: u64 = 64 << 10;
+/// Longest such file in bytes that is read.
+const MAX_FILE_SIZE: u64 = 64 << 10;
 /// Maximum number of ports that a request has tested.
 const MAX_PORTS: usize = 100;
 
@@ -53,12 +53,28 @@ pub(super) async fn handle(
     let tested = match query.get("ports").map(parse_ports).transpose()? {
         Some(ports) => network.check_listeners(target, ports).await,
         None => {
-            network.diagnose(Target { server, ..target }, read_resolv_conf(containerizer, &container)).await
+            let read = |path| Box::pin(read_file(containerizer, &container, path));
+            network.diagnose(Target { server, ..target }, read("/etc/hosts"), read("/etc/resolv.conf")).await
         }
     };
     let tested = tested.map_err(|error| failed(error_chain(&error)))?;
     let json = serde_json::to_vec(&tested).map_err(|error| failed(error.to_string()))?;
     Ok(with_type(StatusCode::OK, media::JSON, json.into()))
+}
+
+/// `/ports`: whether ports can be published on this host.
+pub(super) async fn check_ports(api: &Api, query: &Query) -> Result<Response<Body>, ErrorResponse> {
+    let ports = query.get("ports").unwrap_or_default();
+    let report = match api.context.containers.network() {
+        Some(network) => {
+            network.check_ports(ports).await.map_err(|error| bad_request(error_chain(&error)))?
+        }
+        None => Some(model::services::PortReport::default()),
+    };
+    let mut report = report
+        .ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "The master has no published ports"))?;
+    report.platform = images::host_platform();
+    Ok(with_type(StatusCode::OK, media::JSON, serde_json::json!(report).to_string().into_bytes().into()))
 }
 
 fn parse_ports(text: &str) -> Result<Vec<u16>, ErrorResponse> {
@@ -99,13 +115,14 @@ fn network_owner(view: &View, container: &ContainerId) -> ContainerId {
     owner.clone()
 }
 
-/// Reads `/etc/resolv.conf` as the container's command sees it, or returns why it can't be read.
-async fn read_resolv_conf(
+/// Reads a file as the container's command sees it, or returns why it can't be read.
+async fn read_file(
     containerizer: &dyn Containerizer,
     container: &ContainerId,
+    path: &str,
 ) -> Result<String, String> {
     let request = JoinRequest {
-        argv: [copy::PROGRAM, copy::GET, "/etc/resolv.conf"].map(str::to_owned).into(),
+        argv: [copy::PROGRAM, copy::GET, path].map(str::to_owned).into(),
         cwd: Some("/".into()),
         ..JoinRequest::default()
     };
@@ -117,7 +134,7 @@ async fn read_resolv_conf(
         let output = ends.nth(1).ok_or("it can't be joined without a terminal")?;
         let read = blocking(move || {
             let mut text = Vec::new();
-            copy::receive_content(&mut File::from(output).take(MAX_RESOLV_CONF), &mut text).map(|()| text)
+            copy::receive_content(&mut File::from(output).take(MAX_FILE_SIZE), &mut text).map(|()| text)
         });
         let text =
             read.await.map_err(|_| "the agent is shutting down")?.map_err(|error| error.to_string())?;

@@ -29,6 +29,8 @@ pub(super) enum Route {
     Network { takes_name: bool },
     /// `/api/forward`
     Forward,
+    /// `/ports`
+    Ports,
     /// `/trash`
     Trash,
     /// `/api/trash`
@@ -66,7 +68,7 @@ impl Route {
             Route::Process(page) => page == ProcessPage::Logging && uri.query().is_some(),
             Route::Executor | Route::Absent | Route::Audit | Route::Health | Route::Prometheus => false,
             Route::Page(_) | Route::Trash | Route::Volumes | Route::Network { takes_name: false } => false,
-            Route::Images => false,
+            Route::Images | Route::Ports => false,
         }
     }
 
@@ -88,7 +90,7 @@ impl Route {
             | Route::ChangeVolumes
             | Route::Network { takes_name: true } => Some(READWRITE),
             Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) => Some(READONLY),
-            Route::Trash | Route::Volumes | Route::Network { takes_name: false } => Some(READONLY),
+            Route::Ports | Route::Trash | Route::Volumes | Route::Network { takes_name: false } => Some(READONLY),
         }
     }
 }
@@ -121,6 +123,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("monitor/history", Route::Page(Page::History)),
     ("monitor/statistics", Route::Page(Page::Statistics)),
     ("network", Route::Network { takes_name: false }),
+    ("ports", Route::Ports),
     ("state", Route::Page(Page::State)),
     ("system/stats.json", Route::Process(ProcessPage::System)),
     ("trash", Route::Trash),

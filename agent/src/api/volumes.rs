@@ -1,9 +1,11 @@
-//! `/volumes` lists the agent's named volumes. `POST /api/volumes` creates or deletes one.
+//! `/volumes` lists the agent's named volumes. `POST /api/volumes` creates or deletes one, or compares it with a
+//! directory of a Compose project.
 
 use std::time::Duration;
 
 use http::{Response, StatusCode};
 use model::named_volumes::VolumePath;
+use model::project_files::Listing;
 use security::Caller;
 use security::access::{Action, Object};
 use serde_json::json;
@@ -21,9 +23,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) fn refusal(error: &NamedVolumeError) -> ErrorResponse {
     let status = match error {
         NamedVolumeError::Missing(_) | NamedVolumeError::Lost(_) => StatusCode::NOT_FOUND,
-        NamedVolumeError::Exists(_) | NamedVolumeError::InUse(_) | NamedVolumeError::TooMany(_) => {
-            StatusCode::CONFLICT
-        }
+        NamedVolumeError::Exists(_)
+        | NamedVolumeError::InUse(_)
+        | NamedVolumeError::Sealed(_)
+        | NamedVolumeError::TooMany(_)
+        | NamedVolumeError::NoRoom(_) => StatusCode::CONFLICT,
         NamedVolumeError::Seed(..) | NamedVolumeError::Disk(_) => StatusCode::INTERNAL_SERVER_ERROR,
     };
     ErrorResponse::new(status, &model::error_chain(error))
@@ -41,7 +45,36 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
     Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
 }
 
-/// `action=create&volume=PATH`, or `action=delete&volume=PATH`, which moves the volume to the trash.
+/// `action=compare&volume=PATH` with a [`Listing`]. The response says something about the data, so viewers get none.
+/// `action=overwrite` also decides the conflicts for the project.
+pub(super) async fn compare(
+    api: &Api,
+    query: &Query,
+    caller: &Caller,
+    body: &[u8],
+) -> Result<Response<Body>, ErrorResponse> {
+    let path = required(query.get("volume"), "volume")?.parse::<VolumePath>().map_err(bad_request)?;
+    serving::audit::set_target([&path.to_string()]);
+    let overwrites = query.get("action") == Some("overwrite");
+    if overwrites {
+        serving::audit::set_summary(format!("overwrite changed files in the volume {path}"));
+        api.permit(
+            caller,
+            vec![(Action::DestroyVolume, Object { name: None, ..Object::role(path.role()) })],
+        )?;
+    } else {
+        serving::audit::set_summary(format!("compare the volume {path} with a project"));
+    }
+    api.permit(caller, vec![(Action::CreateVolume, Object::role(path.role()))])?;
+    let wanted: Listing = serde_json::from_slice(body).map_err(bad_request)?;
+    let store = NamedVolumes::new(&api.context.paths);
+    let find = if overwrites { NamedVolumes::allow_overwrite } else { NamedVolumes::find_conflicts };
+    let conflicts = blocking(move || find(&store, &path, &wanted)).await?.map_err(|error| refusal(&error))?;
+    Ok(with_type(StatusCode::OK, media::JSON, json!(conflicts).to_string().into()))
+}
+
+/// `action=create&volume=PATH`, or `action=delete&volume=PATH`, which moves the volume to the trash. If the disk
+/// has no room for that, the volume is erased, except with `erase=false`.
 pub(super) async fn change(
     api: &Api,
     query: &Query,
@@ -63,12 +96,13 @@ pub(super) async fn change(
             let team = api.context.policy.now().grants.team_id(&object.path).cloned();
             // The ACL file names the creator here, which a named volume doesn't record.
             api.permit(caller, vec![(Action::DestroyVolume, Object { name: None, ..object })])?;
+            let may_erase = query.get("erase") != Some("false");
             let deadline = Instant::now() + RELEASE_TIMEOUT;
             loop {
                 let store = store.clone();
                 let path = path.clone();
                 let team = team.clone();
-                match blocking(move || store.delete(&path, team)).await? {
+                match blocking(move || store.delete(&path, team, may_erase)).await? {
                     Err(NamedVolumeError::InUse(_)) if Instant::now() < deadline => {
                         sleep(POLL_INTERVAL).await;
                     }
@@ -76,7 +110,7 @@ pub(super) async fn change(
                 }
             }
         }
-        _ => return Err(bad_request("'action' must be create or delete")),
+        _ => return Err(bad_request("'action' must be create, delete, compare or overwrite")),
     };
     done.map(|()| empty(StatusCode::OK)).map_err(|error| refusal(&error))
 }

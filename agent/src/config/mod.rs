@@ -29,6 +29,7 @@ mod dirs;
 mod disk_space;
 mod executors;
 mod fetcher;
+mod host_access;
 mod images;
 mod networks;
 mod privileges;
@@ -74,6 +75,8 @@ pub struct Config {
     /// Address of tasks in the host's network, if not the one listened on. `tepui dev` sets it: its agents listen on
     /// loopback addresses, at which containers don't reach their host.
     pub host_ip: Option<IpAddr>,
+    /// Where `tepui dev` serves the images of `tepui.internal`.
+    pub local_registry: Option<std::net::SocketAddr>,
     /// TLS of the HTTP API and of the link to the master, if turned on.
     pub tls: Option<TlsSettings>,
     /// Authentication and other checks of HTTP requests.
@@ -111,6 +114,8 @@ pub struct Config {
     pub overhead: Overhead,
     /// Refuse to start if the host lacks any of the isolation.
     pub isolation_strict: bool,
+    /// `--isolation` names `linux/nnp`, so neither `--host_access` nor a task's options turn it off.
+    pub enforces_nnp: bool,
     /// Parent cgroup of all containers.
     pub cgroups_root: String,
     /// Limit a task without a CPU limit to the CPU time that it requests.
@@ -132,6 +137,8 @@ pub struct Config {
     pub fetcher: Fetcher,
     /// Files and directories of the host that tasks may mount.
     pub host_volumes: HostVolumes,
+    /// What workloads that may run as root on the host get beyond the other settings.
+    pub host_access: Vec<host_access::HostAccess>,
     pub devices: Devices,
     pub networks: network::NetworkSettings,
     /// Path of the sandbox in containers with an image.
@@ -232,6 +239,7 @@ impl Config {
             hostname: hostname_flag(&flags.hostname, "a1.example.com")?,
             hostname_lookup: flags.hostname_lookup.get()?,
             host_ip: None,
+            local_registry: None,
             tls,
             guard,
             audit: AuditSettings::from_flags(&flags.audit, flags.work_dir.path().as_deref(), "agent")?,
@@ -254,6 +262,7 @@ impl Config {
             privileges: privileges::privileges(flags, &isolators)?,
             isolation: isolators.runtime,
             isolation_of_v1: isolators.only_v1,
+            enforces_nnp: isolators.nnp,
             isolation_strict: flags.isolation_strict.get()?,
             flags: displayed_flags(values, flags, &cgroups_root),
             cgroups_root,
@@ -268,6 +277,7 @@ impl Config {
             images: images::images(flags)?,
             fetcher: fetcher::fetcher(flags)?,
             host_volumes: dirs::host_volumes(flags)?,
+            host_access: host_access::HostAccess::read(flags)?,
             devices: devices::devices(flags, isolators.gpus)?,
             networks,
             sandbox_directory: seen_by_tasks(&flags.sandbox_directory)?,

@@ -217,6 +217,9 @@ model::flags! {
         bounding_capabilities: Option<Json>,
         /// Run tasks with docker.privileged. They can do everything that root can do on this host.
         allow_privileged: bool,
+        /// What tasks may use without further flags if their owner may run commands as root on this host anyway: none,
+        /// or some of paths, capabilities, privileged, devices and namespaces, separated by commas.
+        host_access: Option<String>,
         /// No effect: sandboxes of nested and standalone containers are always removed with the others.
         gc_non_executor_container_sandboxes: bool,
         /// Log file of this agent, written by another program such as syslog; served as /slave/log. tepui only reads

@@ -133,6 +133,8 @@ pub enum Effect {
     AssignNetworks(Box<link::NetworkAssignments>),
     /// Apply changes of the cluster's VIPs. After each registration the master sends all of them, if there are any.
     SetVirtualAddresses(Box<link::VirtualAddresses>),
+    /// Applies changes of the instances of services.
+    SetServices(Box<link::Services>),
     /// Apply changes of what isolated containers may reach.
     Isolate(Box<link::Isolation>),
     /// Delete the sandbox and the checkpoints of a run.

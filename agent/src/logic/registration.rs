@@ -99,6 +99,7 @@ impl State {
             Body::VirtualAddresses(message) => {
                 self.effects.push(Effect::SetVirtualAddresses(Box::new(message)));
             }
+            Body::Services(message) => self.effects.push(Effect::SetServices(Box::new(message))),
             Body::Isolation(message) => self.effects.push(Effect::Isolate(message)),
             Body::ApplyOperation(message) => self.apply_operation(*message),
             Body::AcknowledgeOperation(message) => self.acknowledge_operation(&message),
@@ -209,6 +210,7 @@ impl State {
                 problem: self.problem.clone(),
                 runs_executors: true,
                 enforces_policies: true,
+                pulls_from_servers: true,
             }
             .into();
         };
@@ -233,6 +235,7 @@ impl State {
             problem: self.problem.clone(),
             runs_executors: true,
             enforces_policies: true,
+            pulls_from_servers: true,
             executors: executors.filter_map(|executor| reported_executor(executor)).collect(),
             launch_ids: tasks().map(|task| task.launch.as_str().to_owned()).collect(),
             completed_launch_ids,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use runtime::HostUser;
-use security::access::{AccessPolicy, AccessRecord, Acls, Action, Object, Path, Restrictions, Subject};
+use security::access::{AccessPolicy, AccessRecord, Acls, Action, Object, Path, Restrictions, Rule, Subject};
 
 /// A snapshot of the rules for the processes of one workload. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -35,6 +35,19 @@ impl Confinement {
     /// The workload policy, if one applies.
     pub(crate) fn restrictions(&self) -> Option<Restrictions<'_>> {
         self.grants.restrictions_at(&self.path)
+    }
+
+    /// When a team with this top-level path was last deleted; 0 if never.
+    pub(crate) fn team_deleted_at(&self, path: &str) -> i64 {
+        self.grants.deleted_teams.get(path.trim_start_matches('/')).copied().unwrap_or_default()
+    }
+
+    /// Whether the workload may run a command as root on the host's own files.
+    pub(crate) fn may_be_host_root(&self) -> bool {
+        self.acls.is_empty()
+            && self
+                .restrictions()
+                .is_none_or(|policy| policy.allows(Rule::NoImage) && policy.allows(Rule::HostUsers))
     }
 
     /// Checks a user by its name.

@@ -293,6 +293,7 @@ impl EventLoop {
                 Effect::DeleteSandbox { container } => self.containers.delete_sandbox(&container),
                 Effect::AssignNetworks(message) => self.with_network(|it| it.update_assignments(*message)),
                 Effect::SetVirtualAddresses(message) => self.with_network(|it| it.update_vips(*message)),
+                Effect::SetServices(message) => self.with_network(|it| it.update_services(*message)),
                 Effect::Isolate(message) => self.with_network(|it| it.update_isolation(*message)),
                 Effect::Collect { run } => drop(self.garbage.send(run)),
                 Effect::Warn(text) => tracing::warn!("{text}"),

@@ -1,6 +1,7 @@
 //! Runs an agent: the event loop around the logic, the link to the master, checkpoints, containers and timers.
 
 pub(crate) mod checkpoint;
+mod cluster_registry;
 mod collector;
 mod confinement;
 mod containerizer;
@@ -17,10 +18,12 @@ mod master_link;
 pub(crate) mod named_volumes;
 pub(crate) mod nested_sandboxes;
 pub(crate) mod paths;
+mod persistent_seal;
 mod port;
 mod random;
 mod sessions;
 mod start;
+pub(crate) mod transfers;
 pub(crate) mod trash;
 mod tunnels;
 mod volume_dirs;

@@ -18,7 +18,7 @@ use wire::v1;
 use super::checkpoint::{self, CheckpointStore, FileStore, Writer};
 use super::collector;
 use super::containerizer::{Prepuller, RuntimeContainerizer, close_earlier_sandboxes};
-use super::disk::{DiskUsage, DiskWatch, pull_reserve, watch_free_space};
+use super::disk::{DiskUsage, DiskWatch, pull_reserve, watch_free_space, watch_persistent_volumes};
 use super::driver::{EventLoop, EventSources, Handle, Input};
 use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
 use super::gpus;
@@ -32,6 +32,7 @@ use super::paths::Paths;
 use super::port::{Background, HttpServer, OpenedApi, listen, open_api};
 use super::random::random;
 use super::sessions::Sessions;
+use super::transfers::Transfers;
 use super::trash::Trash;
 use super::waiters::Waiters;
 use crate::api::{AgentContext, ServerInfo};
@@ -137,16 +138,17 @@ pub async fn start_with(
     begin(config, detector, parts, frontend, Box::new(())).await
 }
 
-/// Starts the tasks that measure the disk usage of teams and of single tasks.
+/// Starts the tasks that measure the disk usage of teams and of single tasks, and look for missing volumes.
 fn watch_disk_usage(
     config: &Config,
     prepuller: Option<&Prepuller>,
     context: AgentContext,
 ) -> Vec<Background> {
     let teams = prepuller.map(|it| Background::spawn(it.team_disks().run(context.clone())));
+    let volumes = prepuller.map(|_| Background::spawn(watch_persistent_volumes(context.clone())));
     let quota = config.disk_quota;
     let tasks = quota.measured.then(|| Background::spawn(DiskWatch { quota, context }.run()));
-    teams.into_iter().chain(tasks).collect()
+    teams.into_iter().chain(volumes).chain(tasks).collect()
 }
 
 fn sweep_trash(config: &Config, paths: &Paths) -> Background {
@@ -162,8 +164,7 @@ async fn begin(
 ) -> Result<Running, AgentError> {
     let Frontend { listener, address: bound, tokens, policy, prepuller, image_sharing, host_check } =
         frontend;
-    let clock = Clock::start();
-    let since = Instant::now();
+    let (clock, since) = (Clock::start(), Instant::now());
     let paths = Paths::new(&config.work_dir);
     let master = watch::Sender::new(None);
     let (inputs, inputs_out) = mpsc::channel(MAX_QUEUED);
@@ -175,6 +176,7 @@ async fn begin(
     let tokens = tokens.filter(|_| config.executors.needs_token);
     let network = parts.containers.network().cloned();
     let context = AgentContext {
+        transfers: prepuller.as_ref().map(|it| Transfers::start(&paths, &reader, &policy, it.team_disks())),
         sessions: Sessions::new(reader.clone(), parts.containers.clone()),
         reader,
         paths: paths.clone(),
@@ -337,6 +339,7 @@ async fn images(config: &Config) -> Result<ImageStore, AgentError> {
     store.insecure_registries.clone_from(&config.images.insecure_registries);
     store.registry_ca_file.clone_from(&config.images.registry_ca_file);
     store.mirrors.clone_from(&config.images.mirrors);
+    store.cluster = super::cluster_registry::servers(config);
     store.token_services.clone_from(&config.images.token_services);
     store.local_dirs.clone_from(&config.images.local_dirs);
     let policy = config.images.policy.as_deref().map(ImagePolicy::load);

@@ -16,6 +16,7 @@ use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use model::named_volumes::VolumePath;
+use model::volumes::transfers::VolumeRef;
 use model::{Resource, Timestamp};
 use security::access::{self, AccessRecord, TeamId};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ const TRASH: &str = "volumes/trash";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an assigned entry waits for its CREATE, whatever the retention and the free space are.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// How long a named volume stays although the disk is short of space, so that a mistaken deletion can be undone.
+const MIN_RETENTION: Duration = Duration::from_secs(15 * 60);
 /// Maximum size of one entry, and of all entries, that stay although the disk is short of space.
 const MAX_SPARED_ENTRY: u64 = 1 << 20;
 const MAX_SPARED_TOTAL: u64 = 16 << 20;
@@ -69,6 +72,9 @@ pub(crate) struct TrashEntry {
     assigned_at: f64,
     /// That CREATE has happened. The record stays until it expires, as a receipt.
     is_restored: bool,
+    /// A restore, move or import has put it here, and only a purge deletes it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_kept: bool,
 }
 
 impl TrashEntry {
@@ -144,12 +150,13 @@ impl Trash {
         or_delete(self.move_in(volume, directory), name, || directory.delete_files())
     }
 
-    /// Like [`Trash::add`], for a named volume.
+    /// Like [`Trash::add`], for a named volume. Unless `may_erase` is set, a full disk is an error.
     pub(super) fn add_named(
         &self,
         volume: &VolumePath,
         directory: &Path,
         team: Option<TeamId>,
+        may_erase: bool,
     ) -> Result<(), CheckpointError> {
         let _guard = lock(&LOCK);
         let id = hex::encode(random::<6>());
@@ -165,7 +172,34 @@ impl Trash {
         };
         tracing::info!(%volume, id = entry.id, "moving a named volume to the trash");
         let moved = self.store(&entry).and_then(|()| rename(directory, &entry.path));
-        or_delete(moved, &entry.volume, || remove_tree(directory))
+        if may_erase { or_delete(moved, &entry.volume, || remove_tree(directory)) } else { moved }
+    }
+
+    /// Adds an entry that never expires.
+    pub(super) fn keep(
+        &self,
+        volume: &VolumeRef,
+        directory: &Path,
+        team: Option<TeamId>,
+    ) -> Result<TrashEntry, CheckpointError> {
+        let _guard = lock(&LOCK);
+        let id = hex::encode(random::<6>());
+        let entry = TrashEntry {
+            path: self.records.join(&id),
+            id,
+            volume: volume.name.clone(),
+            is_named: volume.path().is_some(),
+            team,
+            role: volume.role.clone(),
+            destroyed: now_secs(),
+            is_kept: true,
+            // This keeps earlier versions from deleting it after a downgrade.
+            assigned_at: f64::from(u32::MAX),
+            ..TrashEntry::default()
+        };
+        self.store(&entry)?;
+        rename(directory, &entry.path)?;
+        Ok(entry)
     }
 
     /// Moves the data of an entry to a directory that doesn't exist. Returns false if there is no such entry.
@@ -288,10 +322,12 @@ impl Trash {
     /// Deletes expired entries, and the oldest ones while their disk is short of space. Those that are being restored stay.
     fn sweep(&self, retention: Duration, is_short: impl Fn(&Path) -> bool) {
         let mut spared = Spared::default();
-        for entry in self.read_records() {
+        for entry in self.read_records().into_iter().filter(|entry| !entry.is_kept || entry.is_restored) {
+            let is_fresh = entry.is_named && now_secs() < entry.destroyed + MIN_RETENTION.as_secs_f64();
             let why = if now_secs() >= entry.destroyed + retention.as_secs_f64() {
                 "--volume_trash_retention has expired"
-            } else if entry.path.exists() && is_short(&entry.path) && !spared.admits(&entry.path) {
+            } else if !is_fresh && entry.path.exists() && is_short(&entry.path) && !spared.admits(&entry.path)
+            {
                 "its disk is short of space"
             } else {
                 continue;
@@ -415,6 +451,22 @@ mod tests {
         trash.store(&TrashEntry { assigned_at: 0.0, ..trash.list().remove(0) }).unwrap();
         trash.sweep(Duration::ZERO, |_| true);
         assert!(trash.list().is_empty() && volume(&paths, "db", "new").1.path.join("data").exists());
+    }
+
+    #[test]
+    fn named_volume_is_not_evicted_right_after_its_deletion() {
+        let (work, _, trash) = with_entries(&[]);
+        let directory = work.path().join("data");
+        fs::create_dir(&directory).unwrap();
+        fs::write(directory.join("large"), vec![1; 2 << 20]).unwrap();
+        trash.add_named(&"/data".parse().unwrap(), &directory, None, false).unwrap();
+        trash.sweep(DAY, |_| true);
+        let entry = trash.list().remove(0);
+        trash
+            .store(&TrashEntry { destroyed: entry.destroyed - MIN_RETENTION.as_secs_f64(), ..entry })
+            .unwrap();
+        trash.sweep(DAY, |_| true);
+        assert!(trash.list().is_empty());
     }
 
     #[test]

@@ -69,8 +69,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         )?;
     }
     let gets_policy = !is_exempt && before.needs_policy(&grant);
+    let warning = mistyped_holder(&before, &grant.who);
     let done = format!("granted: {grant}");
     let code = apply(flags, &Change::Grant(grant), &done)?;
+    if let Some(warning) = warning {
+        print::note(print::visible(&warning));
+    }
     if gets_policy {
         print::note(print::visible(&format!(
             "{path} belongs to no team, so it now has a restricted workload policy, but no quota. To lift the policy: \
@@ -78,4 +82,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         )));
     }
     Ok(code)
+}
+
+/// A warning about an unknown team or user that resembles a known one. It may still be an SSO group or a future user.
+fn mistyped_holder(grants: &AccessRecord, who: &Who) -> Option<String> {
+    let meant = match who {
+        Who::Team(name) => {
+            let known = grants.teams.keys().chain(grants.team_records.keys()).map(String::as_str);
+            Who::Team(model::text::nearest(name, known)?.to_owned())
+        }
+        Who::Name(name) => {
+            let known = grants.roles_by_name().into_keys().filter(|known| known.eq_ignore_ascii_case(name));
+            Who::Name(known.max_by_key(|known| known == name)?)
+        }
+        Who::Everyone => return None,
+    };
+    (meant != *who).then(|| format!("warning: {who} is not known yet; did you mean {meant}?"))
 }

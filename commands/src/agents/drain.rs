@@ -8,9 +8,11 @@ use clap::{ArgMatches, Command};
 use command_line::connection::{self, Connection, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, usage};
+use command_line::print::{self, visible};
 use serde_json::json;
 
 use super::progress::Progress;
+use super::remove::fetch_volumes;
 use super::{agent_argument, agent_of, call, check, find, print_state};
 
 model::flags! {
@@ -59,6 +61,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let agent = find(flags, &master, name).await?;
         let query = if is_forced { "" } else { "?move_tasks=true" };
         check(&call(&master, "DRAIN_AGENT", query, &agent, fields).await?)?;
+        let volumes = Box::pin(fetch_volumes(&master, &marathon, &agent, true)).await.unwrap_or_default();
+        // The persistent volumes of other frameworks can't move.
+        for one in
+            volumes.iter().filter(|one| one.volume.starts_with('/') || one.app.is_some() && !one.is_replaced)
+        {
+            let path = visible(&one.volume);
+            print::note(format_args!("the volume {path} stays; `tepui volume move {path} AGENT` moves it"));
+        }
         let mut progress = Progress::new(master, masters, marathon, &agent, marks_gone);
         let state = if waits { progress.wait(timeout).await? } else { progress.report_once().await? };
         let is_over = ["drained", "gone"].contains(&state.as_str());

@@ -51,10 +51,12 @@ struct Target {
 }
 
 #[derive(Debug, Serialize)]
-struct Volume {
+pub(super) struct Volume {
     /// The persistence id, or the path of a named volume.
-    volume: String,
-    app: Option<String>,
+    pub volume: String,
+    pub app: Option<String>,
+    /// Whether its app has left it for another copy.
+    pub is_replaced: bool,
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
@@ -86,11 +88,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if !volumes.is_empty() {
             text += &format!("; the data of these volumes remains on its disk:{}", list(&volumes));
         }
-        if volumes.iter().any(|one| one.app.is_some()) {
+        if volumes.iter().any(|one| one.app.is_some() && !one.is_replaced) {
             text += "\nApps restart with empty persistent volumes; if the host joins again, `tepui volume restore` gets the old ones.";
         }
         if volumes.iter().any(|one| one.volume.starts_with('/')) {
             text += "\nWorkloads wait for their named volumes; `tepui volume forget` lets them start over.";
+        }
+        if volumes.iter().any(|one| !one.is_replaced) {
+            text += "\nIf a volume has backups, `tepui volume restore VOLUME --to=AGENT` brings it back.";
         }
         let id = agent.map(|agent| agent.id);
         let result = json!({"id": id, "host": host, "state": "removed", "volumes": volumes});
@@ -139,7 +144,7 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
 
 /// The master knows all named volumes and the persistent ones of registered agents. Marathon knows those of its apps, even
 /// on a lost agent.
-async fn fetch_volumes(
+pub(super) async fn fetch_volumes(
     master: &Master,
     marathon: &Marathon,
     agent: &Agent,
@@ -155,13 +160,17 @@ async fn fetch_volumes(
     let mut volumes = Vec::new();
     for app in known.apps {
         let own = app.volumes.into_iter().filter(|row| row.agent_id == agent.id);
-        volumes.extend(own.map(|row| Volume { volume: row.persistence_id, app: Some(app.id.clone()) }));
+        volumes.extend(own.map(|row| Volume {
+            volume: row.persistence_id,
+            app: Some(app.id.clone()),
+            is_replaced: row.state == "replaced",
+        }));
     }
     for volume in
         reservation::fetch(master, "agent_id", &agent.id).await?.into_iter().filter_map(|row| row.volume)
     {
         if volumes.iter().all(|known| known.volume != volume) {
-            volumes.push(Volume { volume, app: None });
+            volumes.push(Volume { volume, app: None, is_replaced: false });
         }
     }
     let records = Records::fetch(master).await?;
@@ -170,12 +179,11 @@ async fn fetch_volumes(
         "the named volumes of {} are unknown; start its agent, or give --force to remove it anyway",
         visible(&agent.hostname)
     );
-    volumes.extend(
-        records
-            .all()
-            .filter(|record| record.agent_id == agent.id)
-            .map(|record| Volume { volume: record.path.clone(), app: None }),
-    );
+    volumes.extend(records.all().filter(|record| record.agent_id == agent.id).map(|record| Volume {
+        volume: record.path.clone(),
+        app: None,
+        is_replaced: false,
+    }));
     Ok(volumes)
 }
 
@@ -183,19 +191,27 @@ async fn fetch_volumes(
 fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
     let name = visible(&agent.hostname);
     ensure!(
-        volumes.is_empty(),
-        "{name} has volumes; copy their data, then give --force to abandon them:{}",
+        volumes.iter().all(|one| one.is_replaced),
+        "{name} has volumes; move them with `tepui volume move`, or give --force to abandon them:{}",
         list(volumes)
     );
     ensure!(
         agent.tasks == 0 || agent.state != "active",
         "{name} still has tasks; move them with `tepui agents drain {name} --wait`, or kill them with --force"
     );
+    ensure!(
+        volumes.is_empty(),
+        "{name} has only replaced volumes, which no app uses; give --force to abandon them:{}",
+        list(volumes)
+    );
     Ok(())
 }
 
 fn list(volumes: &[Volume]) -> String {
-    let line = |Volume { volume, app }: &Volume| match app {
+    let line = |Volume { volume, app, is_replaced }: &Volume| match app {
+        Some(app) if *is_replaced => {
+            format!("\n  {} (replaced; {} no longer uses it)", visible(volume), visible(app))
+        }
         Some(app) => format!("\n  {} (app {})", visible(volume), visible(app)),
         None => format!("\n  {}", visible(volume)),
     };
@@ -257,7 +273,8 @@ mod tests {
         let lost = agent("S1", 1, "unreachable");
         assert!(check_empty(&lost, &[]).is_ok());
         assert!(check_empty(&agent("S1", 1, "active"), &[]).is_err());
-        let volume = Volume { volume: "db#data#1".to_owned(), app: Some("/db".to_owned()) };
+        let volume =
+            Volume { volume: "db#data#1".to_owned(), app: Some("/db".to_owned()), is_replaced: false };
         assert!(check_empty(&lost, &[volume]).unwrap_err().to_string().ends_with("\n  db#data#1 (app /db)"));
     }
 }

@@ -46,10 +46,13 @@ model::flags! {
 /// Label that `--auto_rollback` sets: Marathon rolls a change back after more failed launches than this.
 const FAILURES_LABEL: (&str, &str) = ("TEPUI_DEPLOYMENT_FAILURES", "2");
 
+const CONSTRAINT_HELP: &str = "Placement constraint, such as hostname:UNIQUE or rack:IS:r2; repeatable. Replaces the app's constraints; an empty value removes them.";
+
 /// Adds the arguments that aren't flags with one value.
 pub fn describe(command: Command) -> Command {
     program_arguments(command, "Environment variable of the instances; repeatable.")
         .mut_arg("mem", |mem| mem.short('m'))
+        .arg(repeatable("constraint", "FIELD:OPERATOR[:VALUE]", CONSTRAINT_HELP).alias("constraints"))
         .arg(repeatable("expose", "HOST", expose::HELP))
         .arg(repeatable("volume", volumes::FORM, volumes::HELP).short('v'))
 }
@@ -75,6 +78,7 @@ pub struct Changes {
     networks: Option<Vec<Network>>,
     ports: Option<Ports>,
     host_names: Option<HostNames>,
+    constraints: Option<Vec<Vec<String>>>,
     volumes: Vec<Volume>,
     mounts: Vec<Mount>,
     health: HealthChange,
@@ -115,6 +119,7 @@ impl Changes {
             networks,
             ports,
             host_names: HostNames::read(&all_values(matches, "expose"))?,
+            constraints: constraints(&all_values(matches, "constraint"))?,
             volumes: sized.iter().map(|text| Volume::parse(text)).collect::<Result<_, _>>()?,
             mounts: Mount::parse_all(&mounts, &named)?,
             health: HealthChange::read(&own.health)?,
@@ -141,6 +146,7 @@ impl Changes {
             instances: self.instances.into(),
             cpus: self.cpus.into(),
             mem: self.mem.into(),
+            constraints: self.constraints.clone().into(),
             ..AppDefinition::default()
         });
         match self.program.clone() {
@@ -183,6 +189,22 @@ impl Changes {
         self.host_names.iter().try_for_each(|names| names.apply(definition, current))?;
         Ok((definition.networks != named).then_some(ImpliedNetwork { named }))
     }
+}
+
+/// None without the flag. Marathon checks operators and values.
+fn constraints(texts: &[String]) -> Result<Option<Vec<Vec<String>>>, CommandError> {
+    let mut all = Vec::new();
+    for text in texts.iter().filter(|text| !text.trim().is_empty()) {
+        let mut parts: Vec<String> = text.splitn(3, ':').map(|part| part.trim().to_owned()).collect();
+        let Some(operator) = parts.get_mut(1) else {
+            return Err(usage(format!(
+                "--constraint={text}: expected FIELD:OPERATOR[:VALUE], such as rack:IS:r2"
+            )));
+        };
+        operator.make_ascii_uppercase();
+        all.push(parts);
+    }
+    Ok((!texts.is_empty()).then_some(all))
 }
 
 fn program(
@@ -244,6 +266,20 @@ mod tests {
         let oldest = json!({"container": {"image": "docker:///web"}, "env": null});
         let now = json!({"cpus": 0.5, "env": {"B": "2"}, "container": {"docker": {"image": "web:2"}}});
         assert_eq!(applied(&changes, oldest, Value::Null), now);
+    }
+
+    #[test]
+    fn constraints_replace_those_of_the_definition() {
+        let set = |text: &str| {
+            let changes =
+                Changes { constraints: constraints(&[text.to_owned()]).ok()?, ..Changes::default() };
+            Some(
+                applied(&changes, json!({"constraints": [["a", "UNIQUE"]]}), Value::Null)["constraints"]
+                    .take(),
+            )
+        };
+        assert_eq!(set("rack: is:a:b"), Some(json!([["rack", "IS", "a:b"]])));
+        assert_eq!((set(""), set("rack==r2")), (Some(json!([])), None));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use command_line::print::{self, visible};
 use serde_json::json;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::pulls::Pulls;
 use super::stuck::StuckApps;
@@ -41,10 +41,6 @@ const UNCHECKED_APP_DELAY: Duration = Duration::from_millis(500);
 const CHECK_REPORT_DELAY: Duration = Duration::from_secs(5);
 /// Offers arrive within this time, and Marathon has read the quotas.
 const OFFER_DELAY: Duration = Duration::from_secs(3);
-/// How long an app may fail while its dependencies start.
-const STARTUP_GRACE: Duration = Duration::from_secs(60);
-/// An instance of such an app has started once it runs for this time.
-const STARTUP_CONFIRMATION: Duration = Duration::from_secs(2);
 
 /// Options of a change: force it, wait for it, print JSON.
 #[derive(Clone, Copy, Debug)]
@@ -56,9 +52,6 @@ pub struct ChangeOptions {
 }
 
 impl ChangeOptions {
-    /// Wait without a timeout, and print text.
-    pub const WAIT: ChangeOptions = ChangeOptions { wait: true, timeout: None, force: false, json: false };
-
     pub fn read(flags: &Flags) -> Result<ChangeOptions, CommandError> {
         let own: ChangeFlags = flags.typed();
         Ok(ChangeOptions {
@@ -80,18 +73,11 @@ pub struct Change {
     deployment: String,
     /// Time of the change, in Marathon's format.
     version: String,
-    /// The apps that get the [`STARTUP_GRACE`].
-    early: Vec<PathId>,
 }
 
 impl Change {
     pub fn of(accepted: Accepted) -> Change {
-        Change { deployment: accepted.deployment_id, version: accepted.version, early: Vec::new() }
-    }
-
-    /// Tolerates the first failures of apps that may start before their dependencies are ready.
-    pub fn with_early_starters(self, early: Vec<PathId>) -> Change {
-        Change { early, ..self }
+        Change { deployment: accepted.deployment_id, version: accepted.version }
     }
 
     /// Waits for the deployment to finish. Returns false at once if the user doesn't want to wait.
@@ -134,17 +120,11 @@ impl Change {
         apps: &[PathId],
     ) -> anyhow::Result<()> {
         let (mut wrong, mut found, mut has_waited) = (Vec::new(), Vec::new(), false);
-        let began = Instant::now();
         for id in apps {
             let mut app = marathon.find_app(id).await?;
             if !has_waited && app.as_deref().is_some_and(status::runs_unchecked) {
                 has_waited = true;
                 tokio::time::sleep(UNCHECKED_APP_DELAY).await;
-                app = marathon.find_app(id).await?;
-            }
-            if self.early.contains(id) && app.as_deref().is_some_and(App::lacks_instances) {
-                print::note(format_args!("{id}: restarts until its dependencies are ready"));
-                let _ = timeout_at(began + STARTUP_GRACE, wait_until_started(marathon, id)).await;
                 app = marathon.find_app(id).await?;
             }
             match status::outcome(app.as_deref(), &self.version) {
@@ -158,7 +138,15 @@ impl Change {
                         print::line(&format!("{id}: {}", visible(&address)))?;
                     }
                 }
-                Err(why) => wrong.push(format!("{id}: {why}")),
+                Err(why) => {
+                    wrong.push(format!("{id}: {why}"));
+                    let is_unexplained = app.as_ref().is_some_and(|app| {
+                        app.tasks_running < app.instances && app.failure_since(&self.version).is_none()
+                    });
+                    if is_unexplained && let Some(explained) = marathon.details(id).await.explanation {
+                        wrong.push(format!("{id}: {}; see `tepui app explain {id}`", explained.headline));
+                    }
+                }
             }
             found.extend(app.map(|app| app.json));
         }
@@ -175,16 +163,12 @@ impl Change {
         let pulls = Pulls::default();
         let mut stuck = StuckApps::new();
         let mut outage = Outage::default();
-        let mut first_seen = BTreeMap::new();
         loop {
             if let Some(progress) = outage.tolerate(self.print_progress(marathon, &pulls, notes).await)? {
                 let Some(apps) = progress else { return Ok(()) };
                 let idle_polls = apps.len() / APPS_PER_POLL;
                 for (id, app) in apps {
-                    let since = first_seen.entry(id.clone()).or_insert_with(Instant::now);
-                    if since.elapsed() > STARTUP_GRACE || !self.early.contains(&id) {
-                        stuck.check(marathon, &id, &app, &self.version).await?;
-                    }
+                    stuck.check(marathon, &id, &app, &self.version).await?;
                 }
                 for _ in 0..idle_polls {
                     tokio::time::sleep(POLL_INTERVAL).await;
@@ -268,18 +252,6 @@ impl Change {
         }
         Ok(Some(apps))
     }
-}
-
-/// Waits until the instances of an app keep running.
-async fn wait_until_started(marathon: &Marathon, id: &PathId) -> anyhow::Result<()> {
-    let mut since = Instant::now();
-    while since.elapsed() < STARTUP_CONFIRMATION {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        if marathon.find_app(id).await?.is_some_and(|app| app.lacks_instances()) {
-            since = Instant::now();
-        }
-    }
-    Ok(())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -10,7 +10,7 @@ use command_line::print::{self, TextTable, visible};
 use sdk::explanation::Explanation;
 use serde_json::{Value, json};
 
-use super::{app_argument, app_of, listeners, offers, reported, status};
+use super::{app_argument, app_or_service, listeners, offers, reported, status};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 
@@ -22,7 +22,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
     let as_json = flags.json()?;
     run_async(async {
         let app = marathon.app(&id).await?;

@@ -40,7 +40,8 @@ pub(super) fn update(flags: &Flags, matches: &ArgMatches, id: &PathId, group: &V
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
     let force = options.query().replace('?', "&");
-    let path = format!("/v2/apps?partialUpdate={}{force}", !own.replace.get()?);
+    let pull = if own.pull.get()? { "&pull=true" } else { "" };
+    let path = format!("/v2/apps?partialUpdate={}{force}{pull}", !own.replace.get()?);
     run_async(async {
         marathon.get::<Value>(&group_path(id)).await?;
         let accepted = marathon.send(Method::PUT, &path, Some(&json!(apps))).await?;

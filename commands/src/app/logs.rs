@@ -15,7 +15,7 @@ use model::overview::{AppDetails, EndedInstance};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{app_argument, app_of, pods};
+use super::{app_argument, app_or_service, pods};
 use crate::logs::{self, LogOptions, label, report};
 use crate::scheduler::logs::{TaskLocation, TaskLogs};
 
@@ -43,7 +43,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
     let (master, options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
     let follows = options.follows;
     run_async(async {

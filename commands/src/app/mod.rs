@@ -5,8 +5,8 @@ mod definition;
 mod delete;
 pub(super) mod deployment;
 mod explain;
-mod expose;
-mod failed_output;
+pub(super) mod expose;
+pub(super) mod failed_output;
 mod group_file;
 mod health;
 mod list;
@@ -15,7 +15,7 @@ mod logs;
 mod offers;
 mod pods;
 mod ports;
-mod pulls;
+pub(super) mod pulls;
 mod reported;
 mod restart;
 mod rollback;
@@ -23,15 +23,19 @@ mod scale;
 mod secrets;
 mod show;
 pub(super) mod status;
-mod stuck;
+pub(super) mod stuck;
 mod update;
 mod volumes;
 mod wipe;
 
 use api::PathId;
 use clap::{Arg, ArgMatches, Command};
+use command_line::connection::Connection;
+use command_line::flags::Flags;
 use command_line::group::{self, Member, members};
-use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
+use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, usage};
+
+use crate::compose::project::local_service;
 
 const COMMANDS: &[Member] =
     members![list, create, show, scale, restart, update, rollback, wipe, delete, logs, explain];
@@ -61,6 +65,25 @@ pub(super) fn app_of(matches: &ArgMatches) -> Result<PathId, CommandError> {
         return Err(usage(format!("'{text}' is not a valid app id; expected one such as web or /shop/web")));
     }
     Ok(id)
+}
+
+/// Like [`app_of`]. In a project's directory, the name of a service stands for its app, unless an app has that id.
+fn app_or_service(flags: &Flags, matches: &ArgMatches) -> Result<PathId, CommandError> {
+    let id = app_of(matches)?;
+    let service = matches.get_one::<String>("app").and_then(|name| local_service(name.trim()));
+    let Some(service) = service else { return Ok(id) };
+    let marathon = Connection::new(flags).marathon()?;
+    block_on(async {
+        match marathon.find_app(&id).await {
+            Ok(Some(_)) => return Ok(id),
+            // A member of a team may not view top-level apps.
+            Ok(None) | Err(client::Error::Refused { status: http::StatusCode::FORBIDDEN, .. }) => {}
+            Err(error) => return Err(failed(error)),
+        }
+        let master = marathon.registration(None).await.map_err(failed)?.master;
+        service.scope.check_origin(&master).await.map_err(failed)?;
+        Ok(service.app)
+    })
 }
 
 #[cfg(test)]

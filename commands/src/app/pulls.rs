@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::{App, Marathon, Registration};
 use command_line::print::bytes;
+use model::image_pull::unpinned;
 use tokio::sync::OnceCell;
 
 use super::status;
@@ -32,6 +33,6 @@ impl Pulls {
         let pull = instance.tasks().iter().find_map(|task| pending.pull_of(&task.id))?;
         // Rounded down to tens, so that there are at most ten messages.
         let percent = pull.done.saturating_mul(10) / pull.total * 10;
-        Some(format!("pulling {}: {percent} % of {}", pull.image, bytes(pull.total)))
+        Some(format!("pulling {}: {percent} % of {}", unpinned(&pull.image), bytes(pull.total)))
     }
 }

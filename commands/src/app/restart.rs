@@ -8,11 +8,13 @@ use command_line::invocation::{CommandResult, run_async};
 use http::Method;
 
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
-use super::{app_argument, app_of};
+use super::update::PullFlag;
+use super::{app_argument, app_or_service};
 
 model::flags! {
     pub struct RestartFlags {
         marathon: MarathonFlag,
+        pull: PullFlag,
         change: ChangeFlags,
         connection: connection::ConnectionFlags,
     }
@@ -25,10 +27,11 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
     let options = ChangeOptions::read(flags)?;
+    let pull = flags.typed::<RestartFlags>().pull.get()?;
     run_async(async {
-        let to = format!("{}/restart{}", app_path(&id), options.query());
+        let to = format!("{}/restart?pull={pull}{}", app_path(&id), options.query().replace('?', "&"));
         let answer = marathon.send(Method::POST, &to, None).await?;
         Change::of(answer).finish_apps(&marathon, options, &[id]).await
     })

@@ -9,7 +9,7 @@ use http::Method;
 use serde_json::json;
 
 use super::deployment::{Change, ChangeOptions};
-use super::{app_argument, app_of, definition};
+use super::{app_argument, app_or_service, definition};
 
 pub(super) use super::restart::FLAGS;
 
@@ -22,7 +22,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
     let options = ChangeOptions::read(flags)?;
     let count = matches.get_one::<String>("count").map_or("", String::as_str);
     let count = definition::count("instances", count)?;

@@ -1,5 +1,7 @@
 //! `tepui app show`: shows one app with its instances and earlier versions.
 
+use std::collections::BTreeMap;
+
 use clap::{ArgMatches, Command};
 use client::{AddressList, App, Details, Versions};
 use command_line::connection::{Connection, MarathonClientFlags};
@@ -8,10 +10,13 @@ use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable};
 use model::overview::AppRow;
 
-use super::{app_argument, app_of, expose, status, volumes};
+use super::{app_argument, app_or_service, expose, status, volumes};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 const MAX_VERSIONS: usize = 6;
+
+/// By version and image name.
+type Digests = BTreeMap<String, BTreeMap<String, String>>;
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -22,7 +27,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
+    let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
     let as_json = flags.json()?;
     run_async(async {
         let app = marathon.app(&id).await?;
@@ -31,15 +36,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         let versions = marathon.versions(&id).await?;
         let addresses = marathon.addresses(id.as_str()).await;
-        let Details { mut apps, volumes, .. } = marathon.details(&id).await;
+        let Details { mut apps, volumes, digests, .. } = marathon.details(&id).await;
         let problem = match marathon.problem().await {
             Some(problem) => problem,
             None => super::reported::by_hosts(flags, &id).await.join(". "),
         };
-        about(&app, &apps.pop().unwrap_or_default(), problem, &addresses).print()?;
+        about(&app, &apps.pop().unwrap_or_default(), problem, &addresses, &digests).print()?;
         if !app.tasks.is_empty() {
             print::line("")?;
-            instances(&app).print()?;
+            instances(&app, &digests).print()?;
         }
         if !volumes.is_empty() {
             print::line("")?;
@@ -50,7 +55,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })
 }
 
-fn about(app: &App, row: &AppRow, problem: String, found: &AddressList) -> TextTable {
+fn about(app: &App, row: &AppRow, problem: String, found: &AddressList, digests: &Digests) -> TextTable {
     let addresses: Vec<String> = found.addresses.iter().map(expose::describe).collect();
     let rows = [
         ("state", if row.is_crash_looping { status::CRASH_LOOP } else { status::state(app) }.to_owned()),
@@ -60,6 +65,7 @@ fn about(app: &App, row: &AppRow, problem: String, found: &AddressList) -> TextT
         ("addresses", addresses.join(", ")),
         ("DNS names", found.names.join(", ")),
         ("image", status::image(app)),
+        ("digest", digest_of(digests, app.version_info.last_config_change_at.as_deref().unwrap_or_default())),
         ("command", status::command(app)),
         ("resources", status::resources(app)),
         ("role", app.role.clone()),
@@ -88,8 +94,18 @@ fn changes(versions: &Versions) -> TextTable {
     table
 }
 
-fn instances(app: &App) -> TextTable {
-    let mut table = TextTable::new(&["INSTANCE", "STATE", "HEALTH", "ADDRESS", "STARTED"]);
+fn digest_of(digests: &Digests, version: &str) -> String {
+    let Some(all) = digests.get(version) else { return String::new() };
+    let shown = all
+        .iter()
+        .map(|(name, digest)| if all.len() == 1 { digest.clone() } else { format!("{name}@{digest}") });
+    shown.collect::<Vec<_>>().join(", ")
+}
+
+fn instances(app: &App, digests: &Digests) -> TextTable {
+    let mut columns = vec!["INSTANCE", "STATE", "HEALTH", "ADDRESS", "STARTED"];
+    columns.extend((!digests.is_empty()).then_some("DIGEST"));
+    let mut table = TextTable::new(&columns);
     for task in &app.tasks {
         let old = if app.is_current(&task.version) { "" } else { " (old)" };
         let health = match task.is_healthy() {
@@ -97,13 +113,15 @@ fn instances(app: &App) -> TextTable {
             Some(true) => "healthy",
             Some(false) => "unhealthy",
         };
-        table.row([
-            task.id.clone(),
-            format!("{}{old}", task.state),
-            health.to_owned(),
-            status::address(app, task),
-            task.started_at.clone(),
-        ]);
+        let own = digests.get(&task.version).into_iter().flat_map(BTreeMap::values);
+        let short: Vec<&str> = own.filter_map(|digest| digest.split_once(':')?.1.get(..12)).collect();
+        let (id, state) = (task.id.clone(), format!("{}{old}", task.state));
+        let (address, started) = (status::address(app, task), task.started_at.clone());
+        if digests.is_empty() {
+            table.row([id, state, health.to_owned(), address, started]);
+        } else {
+            table.row([id, state, health.to_owned(), address, started, short.join(",")]);
+        }
     }
     table
 }

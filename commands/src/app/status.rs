@@ -1,5 +1,6 @@
 //! Formats the state of apps and their instances.
 
+use api::published::{PUBLISH_LABEL, Publication};
 use client::{App, Instance, ResourceSummary, view};
 use model::overview::FieldChange;
 use serde_json::{Value, json};
@@ -23,7 +24,11 @@ pub fn state(app: &App) -> &'static str {
         "deploying"
     } else if app.instances == 0 {
         "suspended"
-    } else if app.tasks_running < app.instances {
+    } else if app.progress.failed > 0 {
+        "failed"
+    } else if app.progress.finished >= app.instances {
+        "finished"
+    } else if app.tasks_running + app.progress.finished < app.instances {
         "waiting"
     } else if app.tasks_unhealthy > 0 {
         "unhealthy"
@@ -65,7 +70,18 @@ pub fn constraints(app: &App) -> Vec<String> {
 /// The address of an app's task, such as `a1:31001,31002`. Without ports on the host it is the host alone, or the first
 /// address in the app's overlay networks.
 pub fn address(app: &App, task: &Instance) -> String {
-    let ports: Vec<String> = task.ports.iter().map(u64::to_string).collect();
+    // The host port behind a published port is internal.
+    let mappings = app.container.port_mappings.get().filter(|all| all.len() == task.ports.len());
+    let published =
+        |index: usize| Publication::parse(mappings?[index].labels.get()?.get(PUBLISH_LABEL)?.as_str()?);
+    let show = |(index, port): (usize, &u64)| match published(index) {
+        Some(Publication { port, address: Some(only) }) if !only.is_unspecified() => {
+            format!("{port} (on {only})")
+        }
+        Some(Publication { port, .. }) => port.to_string(),
+        None => port.to_string(),
+    };
+    let ports: Vec<String> = task.ports.iter().enumerate().map(show).collect();
     let is_named = app.networks.iter().any(|network| !network.name.is_empty());
     if let Some(own) = task.ip_addresses.first().filter(|_| ports.is_empty() && is_named) {
         return own.ip_address.clone();
@@ -117,6 +133,9 @@ pub fn change(change: &FieldChange) -> String {
     let show = |value: &Value| match value {
         Value::Null => "(none)".to_owned(),
         value if is_hidden || has_credentials(value) => "(not shown)".to_owned(),
+        Value::String(text) if field.starts_with("digest of ") => {
+            text.chars().take("sha256:".len() + 12).collect()
+        }
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
@@ -150,6 +169,13 @@ pub fn outcome(app: Option<&App>, version: &str) -> Result<String, String> {
         return Err(format!("the change was rolled back{}", why.unwrap_or_default()));
     }
     let App { instances: wanted, tasks_running: running, .. } = *app;
+    if app.progress.failed > 0 {
+        return Err(format!("it has failed, and isn't restarted: {}", app.progress.exit_message));
+    }
+    let wanted = wanted.saturating_sub(app.progress.finished);
+    if wanted == 0 && app.progress.finished > 0 {
+        return Ok("finished".to_owned());
+    }
     if running < wanted {
         let explain = |failure| format!(": {failure}; `tepui app logs {}` shows what it printed", app.id);
         let why = app.failure_since(version).map(explain).unwrap_or_default();

@@ -16,13 +16,15 @@ use serde_json::{Value, json};
 
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
-use super::rollback::ToVersionFlag;
-use super::{app_argument, app_of, group_file, status};
+use super::rollback::{ToVersionFlag, require_images};
+use super::{app_argument, app_or_service, group_file, status};
 use crate::scheduler::definition::{file_argument, read_file, refuse_unknown};
 
 model::shared_flags! {
     /// Print what would change, and change nothing.
     pub DryRunFlag: bool,
+    /// Deploy the images that the tags refer to now, instead of keeping the deployed digests.
+    pub PullFlag: bool,
 }
 
 model::flags! {
@@ -34,6 +36,7 @@ model::flags! {
         rollback: bool,
         to_version: ToVersionFlag,
         dry_run: DryRunFlag,
+        pull: PullFlag,
         definition: DefinitionFlags,
         change: ChangeFlags,
         connection: connection::ConnectionFlags,
@@ -62,25 +65,36 @@ pub(super) enum Update {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let id = app_of(matches)?;
+    let id = app_or_service(flags, matches)?;
     let given = read_file(matches)?;
     if let Some(group) = given.as_ref().filter(|given| group_file::defines_group(given)) {
         return group_file::update(flags, matches, &id, group);
     }
     let update = read(&id, given, flags, matches)?;
-    execute(flags, &id, update)
+    execute(flags, &id, update, flags.typed::<UpdateFlags>().pull.get()?)
 }
 
 /// Prints the changes of an update, and applies them unless this is a dry run.
-pub(super) fn execute(flags: &Flags, id: &PathId, update: Update) -> CommandResult {
+pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool) -> CommandResult {
     let own: UpdateFlags = flags.typed();
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
     let is_dry_run = own.dry_run.get()?;
+    let is_rollback = matches!(update, Update::Rollback | Update::ToVersion { .. });
     run_async(async {
         // PUT would create a missing app.
         let current = marathon.app(id).await?;
-        let request = update.request(&marathon, id, &current, options).await?;
+        let mut request = update.request(&marathon, id, &current, options).await?;
+        if is_rollback
+            && !pull
+            && options.query().is_empty()
+            && let ChangeRequest::Put(app, _) = &request
+        {
+            Box::pin(require_images(flags, &marathon, id, app)).await?;
+        }
+        if pull && let ChangeRequest::Put(_, query) | ChangeRequest::PutPod(_, query) = &mut request {
+            query.push_str("&pull=true");
+        }
         let preview = request.preview(&marathon, id).await?;
         if is_dry_run {
             return print_preview(preview, options);
@@ -139,12 +153,13 @@ fn read(
     let changes = Changes::read(flags, matches)?;
     let rollback = own.rollback.get()?;
     let version = own.to_version.text().map(str::trim);
+    let is_empty = changes.is_empty() && !own.pull.get()?;
     match (given, version) {
-        (None, None) if rollback && changes.is_empty() => Ok(Update::Rollback),
+        (None, None) if rollback && is_empty => Ok(Update::Rollback),
         _ if rollback => Err(usage("--rollback can't be combined with FILE and other changes")),
         (Some(_), Some(_)) => Err(usage("give FILE or --to_version, not both")),
         (None, Some(version)) => Ok(Update::ToVersion { version: version.to_owned(), changes }),
-        (None, None) if changes.is_empty() => Err(usage(
+        (None, None) if is_empty => Err(usage(
             "nothing to change: give FILE, flags such as --image or --cpus, --to_version or --rollback",
         )),
         (given, None) => {
@@ -219,6 +234,12 @@ impl Update {
                 let versions = marathon.versions(id).await?;
                 let version = versions.rollback_version.as_deref().unwrap_or_default();
                 match current.deployments.first() {
+                    // Undoing the deployment would revert the stack's other services, too.
+                    _ if version.is_empty()
+                        && current.labels.contains_key(api::labels::STACK_FORMAT_LABEL) =>
+                    {
+                        bail!("{id} has no earlier definition to roll back to");
+                    }
                     Some(deployment) if version.is_empty() => {
                         return Ok(ChangeRequest::Undo(deployment.id.clone()));
                     }
@@ -290,13 +311,13 @@ fn pod_in_version(current: &WithJson<App>, version: &str) -> Value {
     json!({ "version": version, "instances": instances })
 }
 
-/// An app's definition in a version, without its number of instances.
+/// An app's definition in a version, with the digests that it ran and without its number of instances.
 async fn definition_of(
     marathon: &Marathon,
     id: &PathId,
     version: &str,
 ) -> anyhow::Result<Box<AppDefinition>> {
-    let from = format!("{}/versions/{}", app_path(id), escape(version));
+    let from = format!("{}/versions/{}?embed=resolvedImages", app_path(id), escape(version));
     let found = marathon.get::<Value>(&from).await;
     let found = found
         .with_context(|| format!("can't roll back to '{version}'; `tepui app show {id}` lists versions"))?;

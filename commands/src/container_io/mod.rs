@@ -39,11 +39,19 @@ pub struct ContainerClient {
 #[error("agent {0}: {1}")]
 struct TemporaryRefusal(String, String);
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the connection to the container is lost: the network has failed, a server or the agent has stopped, or your access \
+     was revoked"
+)]
+struct ConnectionLost;
+
 /// Whether an error is temporary, so that the same request may work later.
 pub fn is_temporary(error: &anyhow::Error) -> bool {
     error.is::<HttpError>()
         || error.downcast_ref().is_some_and(client::Error::is_temporary)
         || error.is::<TemporaryRefusal>()
+        || error.is::<ConnectionLost>()
 }
 
 /// How a container exited.

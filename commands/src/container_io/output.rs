@@ -60,7 +60,9 @@ impl OutputReader {
             let message_timeout = self.message_timeout.unwrap_or(Duration::MAX);
             let piece = tokio::time::timeout(message_timeout, self.response.next()).await;
             let piece = piece.with_context(|| format!("agent {} stopped responding", self.agent))?;
-            let Some(piece) = piece.context("the connection to the container is lost")? else {
+            // A server that aborts a stream can't give its reason, and the transport's error explains nothing.
+            let piece = piece.inspect_err(|error| tracing::debug!(?error, "the output stream broke")).ok();
+            let Some(piece) = piece.ok_or(super::ConnectionLost)? else {
                 let records = std::mem::replace(&mut self.records, Decoder::new(MAX_RECORD));
                 return records.finish().map(|()| None).with_context(|| format!("agent {}", self.agent));
             };

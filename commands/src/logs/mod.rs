@@ -13,7 +13,7 @@ use command_line::invocation::CommandError;
 use command_line::print;
 use tokio::sync::watch;
 
-use super::run::output::copy_to_end;
+use super::run::output::{AccessLost, copy_to_end};
 use printer::LogPrinter;
 
 model::flags! {
@@ -55,6 +55,8 @@ pub struct LogOptions {
     /// Show only output since this time, in milliseconds since 1970.
     since: Option<i64>,
     has_times: bool,
+    /// Print both streams to the standard output.
+    is_merged: bool,
 }
 
 impl LogOptions {
@@ -80,7 +82,22 @@ impl LogOptions {
             since::parse(text, now).ok_or_else(|| own.since.invalid_value(text, expected))
         });
         let (follows, has_times) = (own.follow.get()?, own.timestamps.get()?);
-        Ok(LogOptions { shown, follows, tail, since: since.transpose()?, has_times })
+        Ok(LogOptions { shown, follows, tail, since: since.transpose()?, has_times, is_merged: false })
+    }
+
+    /// All present and future output.
+    pub fn following() -> LogOptions {
+        LogOptions { shown: [true; 2], follows: true, ..LogOptions::default() }
+    }
+
+    pub fn has_tail(&self) -> bool {
+        self.tail.is_some()
+    }
+
+    /// The same options with both streams on the standard output.
+    #[must_use]
+    pub fn merged(self) -> LogOptions {
+        LogOptions { is_merged: true, ..self }
     }
 
     /// The same options without a limit of lines or time.
@@ -104,7 +121,7 @@ impl LogOptions {
 /// Prints an error of one of several tasks, such as a lost agent, and goes on with the others.
 pub fn report(copied: anyhow::Result<()>) -> anyhow::Result<()> {
     match copied {
-        Err(error) if !print::is_closed_pipe(&error) => {
+        Err(error) if !print::is_closed_pipe(&error) && !error.is::<AccessLost>() => {
             print::note(format_args!("tepui: {error:#}"));
             Ok(())
         }

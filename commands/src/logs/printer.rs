@@ -221,6 +221,8 @@ async fn last_lines(
 }
 
 impl OutputCopy for LogPrinter {
+    const REPORTS_LOST_ACCESS: bool = true;
+
     async fn read(&mut self) -> anyhow::Result<bool> {
         let first = self.merge.begin();
         let (mut is_new, mut needs_times) = (false, false);
@@ -296,7 +298,7 @@ impl Writer {
         Writer {
             label,
             has_times: options.has_times,
-            splits: options.shown == [true; 2],
+            splits: options.shown == [true; 2] && !options.is_merged,
             skip: 0,
             skips: [false; 2],
             lines: Default::default(),

@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::{Arg, ArgMatches};
 use command_line::flags::{clean, repeatable};
 use command_line::invocation::{CommandError, usage};
-use model::docker::DeviceOption;
+use model::docker::{DeviceOption, Parameters};
 use model::flags::invalid_flag;
 use sdk::launch::TaskDescription;
 use wire::v1::Parameter;
@@ -24,8 +24,10 @@ model::flags! {
         privileged: bool,
         /// Only 'no': `tepui app create` starts a program that is restarted when it exits.
         restart: Option<String>,
-        /// No effect, as each container has an init.
-        init: bool,
+        /// Whether tepui's init is PID 1. Unless this is given, it is, except in an image that starts an init of its own.
+        init: bool = "true",
+        /// Mount the root filesystem read-only.
+        read_only: bool,
     }
 }
 
@@ -59,16 +61,23 @@ const REPEATED: &[(&str, Option<char>, &str, &str)] = &[
         "Device such as /dev/fuse or vendor.com/fpga=0, if the agent allows it (--task_devices); repeatable.",
     ),
     ("tmpfs", None, "PATH[:OPTIONS]", "Mount a tmpfs, such as /run:size=64m; repeatable."),
+    ("add_host", None, "NAME:ADDRESS", "Entry for /etc/hosts; repeatable."),
+    ("cap_drop", None, "CAPABILITY", "Capability to drop, or ALL; repeatable."),
+    ("dns", None, "ADDRESS", "DNS server; repeatable."),
+    ("group_add", None, "GROUP", "Supplementary group, by name or id; repeatable."),
+    ("security_opt", None, "OPTION", "Security option, such as no-new-privileges:false; repeatable."),
+    (
+        "stop_signal",
+        None,
+        "SIGNAL",
+        "Signal that stops the task, in place of the image's STOPSIGNAL or SIGTERM.",
+    ),
+    ("sysctl", None, "NAME=VALUE", "Sysctl of the container's namespaces; repeatable."),
 ];
 
 /// Options without an equivalent, and what to do instead.
 pub const REFUSED: &[(&str, &str)] = &[
-    ("add_host", "tasks find each other by the names that `tepui dns` serves"),
     ("link", "tasks find each other by the names that `tepui dns` serves"),
-    (
-        "cap_drop",
-        "name the capabilities that the task keeps: --bounding_capabilities='{\"capabilities\":[\"CHOWN\"]}'",
-    ),
     ("cpu_shares", "give --cpus, such as --cpus=0.5"),
     ("health_cmd", "only apps have health checks: use `tepui app create --health_cmd`"),
     ("ip6", "overlay networks have IPv4 addresses; give --ip"),
@@ -78,7 +87,6 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("mount", "give --volume=HOST:CONTAINER[:ro], or --tmpfs=PATH"),
     ("network_alias", "tasks find each other by the names that `tepui dns` serves"),
     ("publish_all", "name the ports of the container: --publish=80"),
-    ("read_only", "changes in a container are lost with it; for a volume give --volume=HOST:CONTAINER:ro"),
     ("stop_timeout", "give --kill_grace=10secs"),
     ("volumes_from", "give the same --volume=HOST:CONTAINER to both tasks"),
 ];
@@ -114,6 +122,20 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
         DeviceOption::parse(text)
             .ok_or_else(|| invalid_flag(name, text, &format!("expected {}", DeviceOption::EXPECTED)))?;
         let parameter = Parameter { key: name.to_owned(), value: text.to_owned() };
+        task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
+    }
+    let mut given: Vec<(&str, &str)> =
+        ["add_host", "cap_drop", "dns", "group_add", "security_opt", "stop_signal", "sysctl"]
+            .into_iter()
+            .flat_map(texts)
+            .collect();
+    if flags.init.is_given() {
+        given.push(("init", if flags.init.get()? { "true" } else { "false" }));
+    }
+    given.extend(flags.read_only.get()?.then_some(("read_only", "true")));
+    for (name, text) in given {
+        let parameter = Parameter { key: name.replace('_', "-"), value: text.to_owned() };
+        Parameters::default().add(&parameter.key, text).map_err(|why| usage(format!("--{name}: {why}")))?;
         task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
     }
     let label = |text: &str| {

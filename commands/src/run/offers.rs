@@ -56,6 +56,18 @@ pub fn explain_shortage(agents: &[Agent], wanted: &Resources, role: &Role) -> Op
     ))
 }
 
+/// Explains why none of these agents takes tasks. None if one does.
+pub fn explain_absence(agents: &[Agent]) -> Option<String> {
+    let describe = |agent: &Agent| match agent.problem.as_str() {
+        "" if agent.deactivated => Some(format!("{} is deactivated", agent.hostname)),
+        "" => None,
+        problem => Some(format!("{} takes no tasks: {problem}", agent.hostname)),
+    };
+    let mut causes = agents.iter().map(describe).collect::<Option<Vec<_>>>()?;
+    causes.truncate(3);
+    Some(causes.join("; "))
+}
+
 /// A quota limit that keeps a task waiting.
 pub struct QuotaShortage {
     pub text: String,

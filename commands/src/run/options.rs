@@ -114,7 +114,7 @@ pub const IGNORED: &[&str] =
 /// Default memory limit of a task that is started as in Docker, since users rarely know how much memory an image needs.
 const IMAGE_LIMITS: &str = "mem:1024";
 /// Failover timeout: the master keeps the framework this long after `tepui run` has disconnected.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Failover timeout of a task that was left running, whose scheduler never returns.
 pub const DETACHED_FAILOVER_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -156,8 +156,18 @@ pub struct RunOptions {
     pub hint: Option<String>,
     /// Print only the task's output and errors.
     pub quiet: bool,
+    /// Whether the task is a run of a Compose service, which has the default user of apps.
+    pub is_service: bool,
+    /// The only agent that may run the task.
+    pub hostname: Option<String>,
     /// Seed for ids and random delays.
     pub seed: u64,
+}
+
+/// Whether an image's name may be a mistaken program: it has neither a tag nor a registry.
+fn may_be_program(image: &str) -> bool {
+    let has_registry = image.split_once('/').is_some_and(|(first, _)| first.trim_matches('.').contains('.'));
+    !has_registry && !image.contains(':')
 }
 
 impl RunOptions {
@@ -168,12 +178,10 @@ impl RunOptions {
         getrandom::fill(&mut seed).map_err(|error| failed(anyhow::anyhow!("no random bytes: {error}")))?;
         let image = own.image.text().or(positionals.image.as_deref());
         let image = image.map(|image| image.strip_prefix("docker://").unwrap_or(image).to_owned());
-        // A name with a tag is not a mistaken program.
-        let hint =
-            positionals.image.as_ref().filter(|image| image.rfind(':') <= image.rfind('/')).map(|image| {
-                let program = format!("{image} {}", positionals.argv.join(" "));
-                format!("to run a program without an image: tepui run -- {}", program.trim_end())
-            });
+        let hint = positionals.image.as_ref().filter(|image| may_be_program(image)).map(|image| {
+            let program = format!("{image} {}", positionals.argv.join(" "));
+            format!("to run a program without an image: tepui run -- {}", program.trim_end())
+        });
         let has_size = own.mem.is_given() || own.resources.text() != own.resources.default_text();
         let usual_limits = if positionals.image.is_some() && !has_size { IMAGE_LIMITS } else { "" };
         let as_docker = positionals.are_arguments;
@@ -247,6 +255,8 @@ impl RunOptions {
             detach,
             json: own.json.get()?,
             hint,
+            is_service: false,
+            hostname: None,
             quiet: own.quiet.get()?,
             seed: u64::from_le_bytes(seed),
         };

@@ -50,7 +50,7 @@ fn exit_code(code: i32) -> u8 {
     u8::try_from(code & 0xff).ok().filter(|code| *code != 0).unwrap_or(1)
 }
 
-fn parse_code(message: &str) -> Option<i32> {
+pub fn parse_code(message: &str) -> Option<i32> {
     if let Some(rest) = after(message, "exited with status ") {
         let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
         return digits.parse().ok();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use client::Sandbox;
 use command_line::print;
+use http::StatusCode;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -14,11 +15,16 @@ const MIN_PAUSE: Duration = Duration::from_millis(150);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// Timeout for the agent after the task has terminated; then the rest of the output is given up.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long refusals are retried, since servers and agents learn of changes at different times.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Error message if our standard output or error fails.
 pub const WRITE_ERROR: &str = "cannot write the task's output";
 
 /// Output that is copied in steps.
 pub trait OutputCopy {
+    /// Whether the copy fails with [`AccessLost`]. `tepui run` learns of that from its subscription instead.
+    const REPORTS_LOST_ACCESS: bool = false;
+
     /// Reads new output. Returns false if there is none.
     async fn read(&mut self) -> anyhow::Result<bool>;
     /// Writes the output that was read.
@@ -31,11 +37,21 @@ pub trait OutputCopy {
 
 /// Copies output until `ended` is true and all of it has been read. Fails if standard output fails, or if the agent
 /// stays unreachable after the task's end.
-pub async fn copy_to_end(mut copy: impl OutputCopy, mut ended: watch::Receiver<bool>) -> anyhow::Result<()> {
+pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<bool>) -> anyhow::Result<()> {
     let (mut last_data, mut failing_since) = (Instant::now(), None);
+    let mut was_allowed = false;
+    let mut refused_since: Option<Instant> = None;
     loop {
         let (is_last, begun) = (*ended.borrow_and_update(), Instant::now());
-        match copy.read().await {
+        let read = copy.read().await;
+        was_allowed |= read.is_ok();
+        let is_refused = C::REPORTS_LOST_ACCESS && was_allowed && read.as_ref().is_err_and(is_refusal);
+        refused_since = is_refused.then_some(refused_since.unwrap_or(begun));
+        match read {
+            Err(error) if refused_since.is_some_and(|since| since.elapsed() > REFUSAL_TIMEOUT) => {
+                tracing::debug!(error = %format!("{error:#}"), "output is refused");
+                return Err(AccessLost.into());
+            }
             Ok(true) => {
                 copy.write().await?;
                 (last_data, failing_since) = (Instant::now(), None);
@@ -55,10 +71,22 @@ pub async fn copy_to_end(mut copy: impl OutputCopy, mut ended: watch::Receiver<b
             }
             Err(error) => tracing::debug!(error = %format!("{error:#}"), "output can't be read now"),
         }
-        let pause = if is_last { MIN_PAUSE } else { pause_after(last_data.elapsed()) };
+        let pause = if is_last || is_refused { MIN_PAUSE } else { pause_after(last_data.elapsed()) };
         // Waits for the pause or the task's end. If the sender is dropped, `ended` doesn't change any more.
         let _ = tokio::time::timeout(pause, wait(&mut ended, is_last)).await;
     }
+}
+
+/// The user could read the output before, but is refused now.
+#[derive(Debug, thiserror::Error)]
+#[error("your access to the output has been revoked, or has expired")]
+pub struct AccessLost;
+
+fn is_refusal(error: &anyhow::Error) -> bool {
+    matches!(
+        error.downcast_ref::<client::Error>(),
+        Some(client::Error::Refused { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, .. })
+    )
 }
 
 /// Log rotation has removed output before it was copied.

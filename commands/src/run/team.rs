@@ -71,6 +71,9 @@ pub(super) async fn apply_policy(
 async fn path_of_volumes(options: &RunOptions, detector: &dyn LeaderDetector) -> Option<Path> {
     let volumes = options.task.container.iter().flat_map(|container| &container.volumes);
     let directories = volumes.filter_map(|volume| Some(named_source(volume)?.name.rsplit_once('/')?.0));
+    // An image of the servers is for its directory too.
+    let image = options.task.base.image.as_deref().and_then(model::cluster_images::split);
+    let directories = directories.chain(image.and_then(|(name, _)| Some(name.rsplit_once('/')?.0)));
     let path = Path::of(directories.max_by_key(|directory| directory.len())?);
     let own = Path::of_role(options.role.as_str(), options.principal.as_deref());
     if labeled_path(&options.task).is_some() || options.is_role_given || path.covers(&own) {

@@ -1,13 +1,23 @@
 //! The agents of the cluster with their named volumes and settings.
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
-use client::{Agent, AgentFlags, AgentList, AgentSettings, Master};
-use futures_util::future::join_all;
+use client::{Agent, AgentFlags, AgentList, AgentSettings, App, Master};
+use command_line::print::{self, visible};
+use futures_util::future::{join, join_all};
+use model::services::PortReport;
+use model::volumes::VolumeList;
 use serde_json::Value;
 
 use super::MAX_PARALLEL;
 use crate::volume::named::Records;
+
+/// How often the master is asked about an agent that doesn't respond.
+const SILENCE_INTERVAL: Duration = Duration::from_secs(3);
+/// After how many such intervals its instances count as down.
+const MAX_SILENT_INTERVALS: usize = 3;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct AgentState {
@@ -16,6 +26,10 @@ pub(super) struct AgentState {
     pub volumes: Option<Vec<String>>,
     /// `None` if it is unreachable, or the user may not view its flags.
     pub settings: Option<AgentSettings>,
+    /// Whether it or its master is too old for published ports.
+    pub is_old: bool,
+    /// See [`PortReport::platform`]; `None` if it is unreachable.
+    pub platform: Option<String>,
 }
 
 impl AgentState {
@@ -34,7 +48,10 @@ impl AgentState {
     /// Whether tasks may mount this path of the host; `None` if that is unknown.
     pub fn allows_host_path(&self, path: &str) -> Option<bool> {
         let mut dirs = self.settings.as_ref()?.host_path_volume_dirs.split(',').map(str::trim);
-        Some(dirs.any(|dir| !dir.is_empty() && Path::new(path).starts_with(dir)))
+        Some(
+            self.settings.as_ref()?.host_access.contains("paths")
+                || dirs.any(|dir| !dir.is_empty() && Path::new(path).starts_with(dir)),
+        )
     }
 
     /// Whether its containers get the cluster's DNS; `None` if that is unknown.
@@ -56,12 +73,64 @@ pub(super) async fn fetch(master: &Master, records: &Records) -> anyhow::Result<
     Ok(all)
 }
 
+/// The agents that don't respond, by id; none if the master doesn't list them.
+pub(crate) async fn silent_agents(master: &Master) -> BTreeMap<String, Agent> {
+    // An agent's `problem` may also be one that it reports itself.
+    let VolumeList { down, .. } = master.get("/volumes").await.unwrap_or_default();
+    if down.is_empty() {
+        return BTreeMap::new();
+    }
+    let list: AgentList = master.get("/slaves").await.unwrap_or_default();
+    let all = list.slaves.into_iter().chain(list.recovered_slaves).chain(list.lost_slaves);
+    all.filter(|agent| down.contains(&agent.id)).map(|agent| (agent.id.clone(), agent)).collect()
+}
+
 async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
     let mut state = AgentState { agent: agent.clone(), ..AgentState::default() };
     let is_connected = (agent.active || agent.deactivated) && !records.list.down.contains(&agent.id);
     let Some(client) = master.client_for(agent).ok().filter(|_| is_connected) else { return state };
     let own = records.all().filter(|record| record.agent_id == agent.id && !record.is_lost());
     state.volumes = Some(own.map(|record| record.path.clone()).collect());
-    state.settings = client.get::<AgentFlags>("/flags").await.ok().map(|answer| answer.flags);
+    let (flags, ports) = tokio::select! {
+        both = join(client.get::<AgentFlags>("/flags"), client.get::<PortReport>("/ports")) => both,
+        () = Box::pin(wait_until_down(master, agent)) => return AgentState { volumes: None, ..state },
+    };
+    state.settings = flags.ok().map(|answer| answer.flags);
+    state.platform = ports.as_ref().ok().map(|report| report.platform.clone());
+    state.is_old =
+        matches!(ports, Err(client::Error::Refused { status, .. }) if status == http::StatusCode::NOT_FOUND);
     state
+}
+
+/// The ids of the agents that the master doesn't hear from. An older master names none.
+async fn list_down(master: &Master) -> Vec<String> {
+    master.get::<VolumeList>("/volumes?path=/").await.into_iter().flat_map(|list| list.down).collect()
+}
+
+/// The master notices a dead host long before a request to it times out.
+async fn wait_until_down(master: &Master, agent: &Agent) {
+    tokio::time::sleep(SILENCE_INTERVAL).await;
+    print::note(format_args!("tepui: waiting for the agent {}", visible(&agent.hostname)));
+    while !list_down(master).await.contains(&agent.id) {
+        tokio::time::sleep(SILENCE_INTERVAL).await;
+    }
+}
+
+/// Fails if an instance is on an agent that stays silent. Marathon lists it as running until the agent is declared lost.
+pub(super) async fn require_responsive(master: &Master, apps: &[App]) -> anyhow::Result<()> {
+    for round in 0.. {
+        let down = list_down(master).await;
+        let mut tasks = apps.iter().flat_map(|app| app.tasks.iter().map(move |task| (&app.id, task)));
+        let Some((id, task)) = tasks.find(|(_, task)| task.is_running() && down.contains(&task.slave_id))
+        else {
+            break;
+        };
+        let text = format!("{id}: its agent {} doesn't respond", visible(&task.host));
+        anyhow::ensure!(round < MAX_SILENT_INTERVALS, "{text}; see `tepui status`");
+        if round == 0 {
+            print::note(format_args!("{text}; waiting"));
+        }
+        tokio::time::sleep(SILENCE_INTERVAL).await;
+    }
+    Ok(())
 }

@@ -1,21 +1,28 @@
 //! `tepui apply`: makes the cluster run what the files define.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
-use command_line::flags::FlagSet;
+use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, Invocation, block_on, failed, usage};
 use command_line::logging::Level;
 use command_line::print;
 use command_line::process::forbid_core_files;
+use model::stacks::StackChange;
 
 use super::prepare::{self, Options};
+use super::record::Lease;
+use super::services::ServiceSelection;
+pub use super::watch::Wait;
 use super::{Clients, PlanFlags, RunFlags, ServerFlags, files, rollout, secrets, teardown, with_timeout};
 use crate::compose::args;
 
 model::flags! {
     pub struct ApplyFlags {
         plan: PlanFlags,
+        /// Validate and print the changes, without making them.
+        dry_run: bool,
         run: RunFlags,
         servers: ServerFlags,
     }
@@ -26,44 +33,85 @@ const FLAGS: FlagSet = FlagSet::of::<ApplyFlags>();
 pub fn describe(command: Command) -> Command {
     FLAGS
         .add_to(command.args(args()))
-        .about("Create or update a stack from Compose files or native definitions, and wait until it runs")
+        .about("Create or update a stack from Compose files or native definitions, and wait until it works")
         .after_help(
             "Everything is validated before anything changes. Ctrl-C stops only the waiting, and the same command \
              resumes.\n\nExample: tepui apply -f shop/",
         )
 }
 
+/// What `tepui compose up` adds to the flags.
+#[derive(Debug, Default)]
+pub struct Request {
+    /// Only these services and their dependencies; empty for all.
+    pub services: Vec<String>,
+    pub no_deps: bool,
+    pub scale: BTreeMap<String, u32>,
+    pub recreate: bool,
+    pub no_recreate: bool,
+    pub prune: bool,
+    /// Also start the services that have finished with success.
+    pub rerun: bool,
+    pub wait: Wait,
+    pub timeout: Option<std::time::Duration>,
+}
+
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
+    execute(&flags, crate::compose::options(matches)?, Request::default())
+}
+
+pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> CommandResult {
+    let Request { services, no_deps, scale, recreate, no_recreate, prune, rerun, wait, timeout } = request;
     let own: RunFlags = flags.typed();
-    let options = Options { volumes: own.volumes.get()?, ..Options::read(&flags)? };
+    let selection = ServiceSelection { named: services, no_deps, scale, recreate, no_recreate };
+    let mut options = Options { volumes: own.volumes.get()?, selection, ..Options::read(flags)? };
+    options.prune |= prune;
     if options.volumes && !options.prune {
         return Err(usage("--volumes destroys the data of what --prune removes; give both, or neither"));
     }
+    options.is_dry_run = flags.typed::<ApplyFlags>().dry_run.get()?;
     let is_confirmed = own.yes.get()?;
-    let timeout = own.timeout.get()?;
+    let seizes = own.force_unlock.get()?;
+    let timeout = own.timeout.get()?.or(timeout);
     forbid_core_files();
-    let source = files::read(matches)?;
+    let source = files::read(project, &options.selection.named)?;
+    let name = &source.name();
     block_on(async {
-        let clients = Clients::connect(&flags).await.map_err(|error| source.prefer_own_errors(error))?;
+        let clients = Clients::connect(flags).await.map_err(|error| source.prefer_own_errors(error))?;
+        if options.is_dry_run {
+            let plan = Box::pin(prepare::plan(&clients, &source, &options)).await.map_err(failed)?;
+            print::line(&format!("{}{name}: dry run, nothing was changed", plan.describe()))
+                .map_err(failed)?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
-            let plan = prepare::plan(&clients, source, &options).await?;
+            with_timeout(timeout, lease.acquire(seizes)).await?;
+            let plan = Box::pin(prepare::plan(&clients, &source, &options)).await?;
             // A closed pipe must not end the command with success before anything is applied.
             let _ = print::text(&plan.describe());
-            teardown::confirm(&plan.removal, is_confirmed)?;
-            let name = &plan.stack.name;
+            teardown::confirm(&plan.removal, is_confirmed).await?;
+            let begin = |settings| StackChange::Begin { origin: plan.origin.clone(), settings };
+            lease.update(begin(plan.settings.clone())).await?;
             let changes = async {
-                rollout::run(&clients, &plan).await?;
+                let has_started = rollout::run(&clients, &plan, wait, rerun).await?;
                 teardown::run(&clients, name, &plan.removal).await?;
                 if options.prune {
                     secrets::prune(&clients, name).await?;
                 }
-                Ok(())
+                Ok(has_started)
             };
-            with_timeout(timeout, Box::pin(changes)).await?;
-            let outcome = if plan.has_changes() || plan.is_resumed { "applied" } else { "up to date" };
-            anyhow::Ok(print::line(&format!("{name}: {outcome}"))?)
+            let has_started = with_timeout(timeout, Box::pin(changes)).await?;
+            let settings = super::kept_images::after_apply(&plan);
+            if settings != plan.settings {
+                lease.update(begin(settings)).await?;
+            }
+            let outcome =
+                if plan.has_changes() || plan.is_resumed || has_started { "applied" } else { "up to date" };
+            let _ = print::line(&format!("{name}: {outcome}"));
+            Ok(StackChange::Finish { is_success: true, message: outcome.to_owned() })
         };
-        Box::pin(work).await.map(|()| ExitCode::SUCCESS).map_err(failed)
+        lease.guard(Box::pin(work)).await.map_err(failed)
     })
 }

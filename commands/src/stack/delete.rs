@@ -1,19 +1,25 @@
 //! `tepui delete`: removes a stack, and keeps its data unless told otherwise.
 
-use std::process::ExitCode;
+use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::bail;
 use clap::{ArgMatches, Command};
-use command_line::flags::FlagSet;
+use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
-use command_line::print;
-use compose::stack::Stack;
+use command_line::print::{self, visible};
+use compose::stack::Kind;
+use model::stacks::StackChange;
 
 use super::files::{self, Source};
+use super::placement::PlacedVolume;
 use super::prepare::{self, Defined, Options};
-use super::removal::{Removal, Selection};
+use super::record::Lease;
+use super::removal::{Removal, Selection, named_volumes};
 use super::snapshot::{Key, Snapshot};
-use super::{Clients, RunFlags, ServerFlags, agents, invalid, secrets, teardown, warn, with_timeout};
+use super::{
+    Clients, RunFlags, ServerFlags, agents, invalid, legacy, origin, secrets, teardown, warn, with_timeout,
+};
 use crate::compose::args;
 
 model::flags! {
@@ -36,66 +42,155 @@ pub fn describe(command: Command) -> Command {
         )
 }
 
+/// What `tepui compose down` adds to the flags.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Request<'a> {
+    /// Only these services; empty for all.
+    pub services: &'a [String],
+    pub volumes: bool,
+    /// `volumes` spares those that stand for directories of the project.
+    pub keeps_directories: bool,
+    pub yes: bool,
+    /// Also remove what is no longer in the files.
+    pub orphans: bool,
+}
+
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
+    execute(&flags, crate::compose::options(matches)?, Request::default())
+}
+
+pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_>) -> CommandResult {
     let own: RunFlags = flags.typed();
-    let destroys = own.volumes.get()?;
-    let is_confirmed = own.yes.get()?;
+    request.volumes |= own.volumes.get()?;
+    request.yes |= own.yes.get()?;
+    let seizes = own.force_unlock.get()?;
     let timeout = own.timeout.get()?;
-    let source = match files::name_without_files(matches)? {
+    let source = match files::name_without_files(&project)? {
         Some(name) => Source::named(name),
-        None => files::read(matches)?,
+        None => files::read(project, &[])?,
     };
+    let name = &source.name();
     block_on(async {
-        let clients = Clients::connect(&flags).await?;
+        let clients = Clients::connect(flags).await?;
+        let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
-            let snapshot = Snapshot::fetch(&clients).await?;
-            let Defined { stack, findings, .. } =
-                prepare::define(&clients, &snapshot, source, &Options::default(), &[]).await?;
-            // Invalid definitions are missing from the stack, and an empty one stands for all of it.
-            if !findings.errors.is_empty() {
-                return Err(invalid(findings.errors));
-            }
-            let removal = plan(&clients, &snapshot, &stack, destroys).await?;
+            with_timeout(timeout, lease.acquire(seizes)).await?;
+            let (removal, last_change) = Box::pin(plan(&clients, &source, request)).await?;
             let _ = print::text(&removal.describe());
-            teardown::confirm(&removal, is_confirmed)?;
+            teardown::confirm(&removal, request.yes).await?;
             let changes = async {
-                teardown::run(&clients, &stack.name, &removal).await?;
-                secrets::prune(&clients, &stack.name).await
+                if source.project().is_none() && request.volumes && request.services.is_empty() {
+                    lease.update(StackChange::KeepImages(BTreeMap::new())).await?;
+                } else if let Err(error) =
+                    Box::pin(super::kept_images::remember(&clients, &lease, name)).await
+                {
+                    warn(format_args!("the next `apply` resolves the tags of {name} again: {error:#}"));
+                }
+                if matches!(last_change, StackChange::Delete(_)) {
+                    Box::pin(super::one_off::stop_all(&clients.master, name)).await?;
+                }
+                teardown::run(&clients, name, &removal).await?;
+                secrets::prune(&clients, name).await
             };
             with_timeout(timeout, Box::pin(changes)).await?;
-            let outcome = if removal.is_empty() { "nothing to delete" } else { "deleted" };
-            anyhow::Ok(print::line(&format!("{}: {outcome}", stack.name))?)
+            let outcome = match last_change {
+                _ if removal.is_empty() => "nothing to delete",
+                StackChange::Release if request.services.is_empty() => "deleted in part",
+                _ => "deleted",
+            };
+            let subject =
+                if request.services.is_empty() { name.clone() } else { request.services.join(", ") };
+            let _ = print::line(&format!("{subject}: {outcome}"));
+            Ok(last_change)
         };
-        Box::pin(work).await.map(|()| ExitCode::SUCCESS).map_err(failed)
+        lease.guard(Box::pin(work)).await.map_err(failed)
     })
 }
 
-/// Selects the objects of the files, or all of the stack if it was only named.
+/// Selects the objects of the files, or all of the stack if it was only named. Also returns what happens to its record.
 async fn plan(
     clients: &Clients,
-    snapshot: &Snapshot,
-    stack: &Stack,
-    destroys: bool,
-) -> anyhow::Result<Removal> {
-    snapshot.check_jobs(stack, true)?;
-    let defined: Vec<Key> = stack.objects.iter().map(Key::of).collect();
-    let (keys, others): (Vec<Key>, Vec<Key>) =
-        snapshot.owned_by(&stack.name).cloned().partition(|key| defined.is_empty() || defined.contains(key));
-    for key in others.iter().filter(|key| !snapshot.objects[*key].is_stopped()) {
-        warn(format_args!(
-            "{key} stays, because it isn't in the files; `tepui delete -p {}` removes all",
-            stack.name
-        ));
+    source: &Source,
+    request: Request<'_>,
+) -> anyhow::Result<(Removal, StackChange)> {
+    let destroys = request.volumes;
+    let snapshot = &Snapshot::fetch(clients).await?;
+    let record =
+        clients.master.find_stacks(&source.name()).await?.unwrap_or_default().pop().unwrap_or_default();
+    let options = Options::default().with_stored(record.settings);
+    let Defined { mut stack, disabled, findings, .. } =
+        prepare::define(clients, snapshot, source, &options, &[]).await?;
+    let is_named = stack.objects.is_empty();
+    let is_whole = request.services.is_empty();
+    let selected: BTreeSet<String> =
+        request.services.iter().flat_map(|name| compose::translate::ids(&stack.name, name)).collect();
+    // The volumes of other services stay, even if those aren't deployed.
+    stack.objects.retain(|object| is_whole || selected.contains(&object.id));
+    let stack = &stack;
+    // Invalid definitions are missing from the stack, and an empty one stands for all of it.
+    if !findings.errors.is_empty() {
+        return Err(invalid(findings.errors));
     }
-    for key in defined.iter().filter(|key| snapshot.objects.contains_key(*key) && !keys.contains(key)) {
+    if !is_named && let Some(other) = origin::find_other(&record.origin, &origin::of(source)) {
+        let name = &stack.name;
+        bail!(
+            "the stack {name} belongs to another project, {}; `tepui delete -p {name}` deletes it anyway",
+            visible(other)
+        );
+    }
+    snapshot.check_jobs(stack, true)?;
+    let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
+    // A service may have been deployed as a job and be an app now, or the reverse.
+    for json in
+        source.project().into_iter().flat_map(|project| legacy::deployed(project, snapshot).into_values())
+    {
+        defined.extend(json["id"].as_str().map(|id| Key::new(Kind::App, id)));
+        defined.extend(json["name"].as_str().map(|name| Key::new(Kind::Job, name)));
+    }
+    let is_selected = |key: &Key| match is_whole {
+        true => is_named || request.orphans || defined.contains(key),
+        false => selected.contains(&key.id),
+    };
+    let (keys, others): (Vec<Key>, Vec<Key>) = snapshot.owned_by(&stack.name).cloned().partition(is_selected);
+    for key in others.iter().filter(|key| is_whole && !snapshot.objects[*key].is_stopped()) {
+        let why = if disabled.contains(key) { "its profile isn't active" } else { "it isn't in the files" };
+        warn(format_args!("{key} stays, because {why}; `tepui delete -p {}` removes all", stack.name));
+    }
+    for key in
+        defined.iter().filter(|key| is_whole && snapshot.objects.contains_key(*key) && !keys.contains(key))
+    {
         warn(format_args!("{key} stays, because it doesn't belong to the stack {}", stack.name));
     }
-    let agents = if destroys {
-        agents::fetch(&clients.master, &crate::volume::named::Records::fetch(&clients.master).await?).await?
+    let records = crate::volume::named::Records::fetch(&clients.master).await?;
+    let has_replica_volumes = records.all().any(|record| model::replicas::replica_of(&record.path).is_some());
+    let agents = if destroys || has_replica_volumes {
+        agents::fetch(&clients.master, &records).await?
     } else {
         Vec::new()
     };
     let selection = Selection { keys, stack, is_stack_kept: false, destroys };
-    Ok(Removal::plan(&selection, snapshot, &agents))
+    let mut removal = Removal::plan(&selection, snapshot, &agents);
+    removal.note_unreachable(records.all());
+    // The record knows the volumes that no definition names any more.
+    let mut volumes = options.settings.volumes;
+    let staying = snapshot.objects.iter().filter(|(key, _)| !selection.keys.contains(key));
+    let mounted: BTreeSet<String> = staying.flat_map(|(_, deployed)| named_volumes(&deployed.json)).collect();
+    let directory = format!("/{}/", stack.name);
+    for path in volumes
+        .difference(&mounted)
+        .filter(|path| destroys && is_named && is_whole && path.starts_with(&directory))
+    {
+        removal.add_volume(
+            path,
+            agents.iter().filter(|state| state.has_volume(path)).map(|state| PlacedVolume::new(path, state)),
+        );
+    }
+    if request.keeps_directories {
+        removal.keep_project_directories();
+    }
+    volumes.retain(|path| {
+        records.all().any(|one| one.path == *path) && removal.volumes.iter().all(|one| one.path != *path)
+    });
+    Ok((removal, if others.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release }))
 }

@@ -11,7 +11,7 @@ use command_line::process::forbid_core_files;
 
 use super::prepare::{self, Options};
 use super::{Clients, PlanFlags, ServerFlags, files};
-use crate::compose::args;
+use crate::compose::{self, args};
 
 model::flags! {
     pub struct DiffFlags {
@@ -39,12 +39,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 fn compare(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    let options = Options::read(&flags)?;
+    let options = Options { is_diff: true, is_dry_run: true, ..Options::read(&flags)? };
     forbid_core_files();
-    let source = files::read(matches)?;
+    let source = files::read(compose::options(matches)?, &[])?;
     let plan = block_on(async {
         let clients = Clients::connect(&flags).await.map_err(|error| source.prefer_own_errors(error))?;
-        Box::pin(prepare::plan(&clients, source, &options)).await.map_err(failed)
+        Box::pin(prepare::plan(&clients, &source, &options)).await.map_err(failed)
     })?;
     match print::text(&plan.describe()).map_err(anyhow::Error::from) {
         Err(error) if !print::is_closed_pipe(&error) => Err(failed(error)),

@@ -104,7 +104,9 @@ pub(super) async fn compare(
                     ))
                 }));
             }
-            Err(errors) => {
+            Err(mut errors) => {
+                // The placement of volumes finds the same obstacles.
+                errors.retain(|new| !findings.errors.iter().any(|known| new.text.contains(&known.message)));
                 // Marathon's message about persistent volumes names no app.
                 let resident = stack.objects.iter().position(|object| changes_volumes(object, snapshot));
                 findings.errors.extend(errors.iter().map(

@@ -5,7 +5,6 @@ use std::ffi::OsStr;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
-use clap::ArgMatches;
 use command_line::invocation::{CommandError, failed, usage};
 use compose::stack::Stack;
 use compose::translate::stack_name;
@@ -14,7 +13,6 @@ use compose::{Location, Node, Problem, Project};
 use super::invalid;
 use super::native::{self, Definitions};
 use super::snapshot::Key;
-use crate::compose::options;
 
 const STDIN: &str = "-";
 const EXTENSIONS: [&str; 3] = ["json", "yaml", "yml"];
@@ -33,6 +31,17 @@ impl Source {
         }))
     }
 
+    pub fn name(&self) -> String {
+        match self {
+            Source::Compose(project) => stack_name(&project.name),
+            Source::Native(native) => native.stack.name.clone(),
+        }
+    }
+
+    pub fn project(&self) -> Option<&Project> {
+        if let Source::Compose(project) = self { Some(project) } else { None }
+    }
+
     /// The errors that were found in the files, if there are any, in place of an error about the cluster.
     pub fn prefer_own_errors(&self, error: CommandError) -> CommandError {
         match self {
@@ -43,23 +52,34 @@ impl Source {
 }
 
 /// The stack's name if `-p` is given without `-f`.
-pub(super) fn name_without_files(matches: &ArgMatches) -> Result<Option<String>, CommandError> {
-    let options = options(matches)?;
-    options.name.as_ref().filter(|_| options.files.is_empty()).map(|_| name_of(&options)).transpose()
+pub(super) fn name_without_files(options: &compose::Options) -> Result<Option<String>, CommandError> {
+    options.name.as_ref().filter(|_| options.files.is_empty()).map(|_| name_of(options)).transpose()
 }
 
-pub(super) fn read(matches: &ArgMatches) -> Result<Source, CommandError> {
-    let mut options = options(matches)?;
+/// Compose: naming `services` activates their profiles.
+pub(super) fn read(mut options: compose::Options, services: &[String]) -> Result<Source, CommandError> {
     // Like standard input, the pipe of `-f <(...)` can be read only once, and has no directory to name the stack.
     let is_pipe = |path: &PathBuf| path.metadata().is_ok_and(|file| file.file_type().is_fifo());
     let stdin = options.files.iter().position(|path| path == Path::new(STDIN));
-    if let Some(index) = stdin.or_else(|| options.files.iter().position(is_pipe)) {
+    if options.stdin.is_none()
+        && let Some(index) = stdin.or_else(|| options.files.iter().position(is_pipe))
+    {
         let path = std::mem::replace(&mut options.files[index], STDIN.into());
         options.stdin = Some(compose::read(&path).map_err(failed)?);
     }
     let refuse = |problems| failed(invalid(problems));
     let Some(documents) = native_documents(&options).map_err(refuse)? else {
-        let project = compose::load(&options).map_err(|problems| refuse(problems.0))?;
+        let load = |options: &compose::Options| compose::load(options).map_err(|problems| refuse(problems.0));
+        let mut project = load(&options)?;
+        if services.iter().any(|name| project.disabled.contains(name)) {
+            let all = load(&compose::Options { profiles: vec!["*".to_owned()], ..options.clone() })?;
+            let named =
+                services.iter().filter_map(|name| all.services.get(name)).chain(project.services.values());
+            options.profiles.extend(
+                named.flat_map(|node| node.list("profiles")).filter_map(Node::as_str).map(str::to_owned),
+            );
+            project = load(&options)?;
+        }
         if project.services.is_empty() {
             let advice = if project.disabled.is_empty() { "" } else { " without a profile; give --profile" };
             return Err(failed(anyhow::anyhow!("the files define no service{advice}")));

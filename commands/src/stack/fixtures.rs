@@ -30,6 +30,6 @@ pub fn agent(host: &str, mem: u32, volumes: &[&str]) -> AgentState {
     AgentState {
         agent: view(&json!({"id": host, "hostname": host, "active": true, "resources": resources})),
         volumes: Some(volumes.iter().map(|path| (*path).to_owned()).collect()),
-        settings: None,
+        ..AgentState::default()
     }
 }

@@ -1,30 +1,51 @@
 //! `tepui apply`, `diff` and `delete`: manage a stack that native definitions or Compose files describe.
 //!
 //! [`files`] reads the files, and [`snapshot`] the cluster. [`prepare`] has the servers validate the stack, and makes a
-//! plan with the pure functions of [`plan`], [`placement`] and [`removal`]. [`rollout`] carries it out. There is no state
-//! file: a label on each object names its stack.
+//! plan with the pure functions of [`plan`], [`placement`] and [`removal`]. [`rollout`] carries it out. A label on each
+//! object names its stack, and the master keeps the stack's [`record`].
 
 mod agents;
 pub mod apply;
+mod build;
+pub(crate) mod build_only;
+mod builder;
+pub(crate) mod capacity;
 pub mod delete;
 pub mod diff;
 mod dry_run;
 mod files;
+mod firewall;
 #[cfg(test)]
 mod fixtures;
+pub(crate) mod image_lookup;
+mod images;
+pub(crate) mod kept_images;
+mod legacy;
+mod mount_diff;
 pub mod native;
 mod networks;
+pub(crate) mod one_off;
+pub(crate) mod origin;
+mod pack;
 mod placement;
 mod plan;
+mod ports;
 mod prepare;
+mod privileges;
+mod project_files;
 mod pull_secret;
-mod removal;
+pub(crate) mod record;
+pub(crate) mod removal;
+mod replica_volumes;
 mod rollout;
+mod schedules;
 mod secrets;
+mod services;
 mod snapshot;
 mod subnet;
 mod succession;
 mod teardown;
+pub(crate) mod watch;
 
 use std::future::Future;
 use std::time::Duration;
@@ -37,8 +58,13 @@ use command_line::invocation::{CommandError, failed};
 use command_line::print::{self, visible};
 use compose::{Problem, Problems};
 
+use crate::cluster_images::registry::Registry;
+
+pub(crate) use agents::silent_agents;
+pub use build::{BuildFlags, BuilderFlags};
+
 /// Maximum number of requests in parallel.
-const MAX_PARALLEL: usize = 32;
+pub(crate) const MAX_PARALLEL: usize = 32;
 
 model::flags! {
     /// The servers of the cluster.
@@ -53,18 +79,25 @@ model::flags! {
     pub struct PlanFlags {
         /// Remove the stack's apps, pods, jobs and networks that are no longer in the files.
         prune: bool,
-        /// Take over apps, pods and jobs that belong to no stack, or to another one.
+        /// Take over apps, pods and jobs that belong to no stack, or to another one, and a stack of another project.
         adopt: bool,
-        /// Start over with empty volumes in place of missing ones, or those that an unreachable agent may have.
+        /// Start over with empty volumes in place of missing ones. Services that aren't deployed also give up those on
+        /// unreachable agents.
         force: bool,
+        /// Compose: if a file of a writable directory has changed both in the project and in its volume, use the project's.
+        overwrite_files: bool,
         /// Treat warnings as errors.
         strict: bool,
-        /// Compose: publish ports on any free port of the agent, instead of the given ones.
+        /// Resolve the tags of all images again, and deploy those that have moved.
+        pull: bool,
+        /// Compose: publish ports on any free port of the agent, instead of the given ones. The stack keeps it.
         dynamic_ports: bool,
-        /// Compose: memory limit of services without one, in MB or as a size such as 1G. Default: unlimited.
+        /// Compose: memory limit of services without one, in MB or as a size such as 1G, or none. The stack keeps it.
         default_memory_limit: Option<String>,
-        /// Secret with Docker's config.json for pulling the images, instead of that of `tepui image login`.
+        /// Secret with Docker's config.json for pulling the images, instead of that of `tepui image login`, or none.
+        /// The stack keeps it.
         pull_secret: Option<String>,
+        building: BuildFlags,
     }
 
     /// Flags of `apply` and `delete`.
@@ -73,30 +106,34 @@ model::flags! {
         volumes: bool,
         /// Don't ask before volumes are destroyed.
         yes: bool,
+        /// Take over from another command that is changing the stack, instead of waiting for it.
+        force_unlock: bool,
         /// Stop waiting after this time, with exit code 1. Running the command again resumes it.
         timeout: Option<Duration>,
     }
 }
 
-struct Clients {
-    marathon: Marathon,
-    chronos: Chronos,
-    master: Master,
+pub(crate) struct Clients {
+    pub marathon: Marathon,
+    pub chronos: Chronos,
+    pub master: Master,
+    registry: Option<Registry>,
     /// Whether this is a cluster of `tepui server`, which always has Chronos and DNS.
     is_joined: bool,
     /// Whether nothing says that the cluster has a Chronos.
-    is_chronos_optional: bool,
+    pub is_chronos_optional: bool,
 }
 
 impl Clients {
-    async fn connect(flags: &Flags) -> Result<Clients, CommandError> {
+    pub async fn connect(flags: &Flags) -> Result<Clients, CommandError> {
         let connection = Connection::new(flags);
         let marathon = connection.marathon()?;
         let chronos = connection.chronos()?;
         let master = marathon.registration(connection.optional_masters()?).await.map_err(failed)?.master;
         let is_joined = flags.context.is_some() || flags.local_server.is_some();
         let is_chronos_optional = !is_joined && !flags.typed::<ChronosFlag>().chronos.is_given();
-        Ok(Clients { marathon, chronos, master, is_joined, is_chronos_optional })
+        let registry = Box::pin(Registry::find(flags, &master)).await?;
+        Ok(Clients { marathon, chronos, master, registry, is_joined, is_chronos_optional })
     }
 }
 
@@ -134,10 +171,10 @@ fn invalid(mut problems: Vec<Problem>) -> anyhow::Error {
     super::compose::invalid(Problems(problems))
 }
 
-async fn with_timeout(
+async fn with_timeout<T>(
     limit: Option<Duration>,
-    work: impl Future<Output = anyhow::Result<()>>,
-) -> anyhow::Result<()> {
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
     let Some(limit) = limit else { return work.await };
     let expired = |_| anyhow!("not finished after {limit:?}; run the command again to resume");
     tokio::time::timeout(limit, work).await.map_err(expired)?

@@ -9,12 +9,13 @@ use client::ResourceSummary;
 use compose::Location;
 use compose::stack::{Object, PlacementSet, Stack, pinned_host};
 use model::overview::FieldChange;
+use model::replicas::replica_of;
 use model::volumes::{self, Obstacle, Terms, VolumeMap, VolumeRecord};
 use serde_json::Value;
 
-use super::Findings;
 use super::agents::AgentState;
 use super::snapshot::Snapshot;
+use super::{Findings, replica_volumes};
 use crate::volume::named::Records;
 
 /// A named volume on an agent.
@@ -46,6 +47,12 @@ enum PlacementError {
     MissingExternal(String),
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
+    #[error(
+        "services that share a volume run on one agent, but their volumes are on different agents: {0}. Fetch what you \
+         need with `tepui cp`; then `tepui compose down SERVICE` moves a service's anonymous volumes to the trash, and \
+         `tepui volume delete` a named one"
+    )]
+    Scattered(String),
     #[error("the volumes are on {0}, which the placement constraints exclude")]
     Excluded(String),
     #[error(
@@ -74,6 +81,8 @@ struct Demand<'a> {
     members: Vec<&'a Object>,
     /// The host to which its deployed members are pinned.
     pinned: Option<&'a str>,
+    /// The volumes that its deployed members mount.
+    mounted: Vec<String>,
 }
 
 /// The result of [`place`].
@@ -81,6 +90,8 @@ struct Demand<'a> {
 pub(super) struct Placed {
     /// The volumes to create.
     pub volumes: Vec<PlacedVolume>,
+    /// The volumes of replicas that `--force` gives up.
+    pub given_up: Vec<VolumeRecord>,
     /// The objects that are pinned only because they were deployed so, each with its own constraints.
     needless_pins: Vec<(usize, Option<Value>)>,
 }
@@ -114,7 +125,8 @@ pub(super) fn place(
     findings: &mut Findings,
 ) -> Placed {
     let mut placer = Placer { agents, map: records.to_map(), force, promised: BTreeMap::new() };
-    let mut placed = Placed::default();
+    let given_up = replica_volumes::check(stack, snapshot, agents, &mut placer.map, force, findings);
+    let mut placed = Placed { given_up, ..Placed::default() };
     let has_errors = !findings.errors.is_empty();
     let deployed_pin = |object: &Object| pinned_host(&snapshot.find(object)?.json).map(str::to_owned);
     for (index, set) in stack.placement_sets.clone().iter().enumerate() {
@@ -122,10 +134,17 @@ pub(super) fn place(
         let pinned = members.iter().find_map(|member| deployed_pin(member));
         let given_up = placer.give_up(set, members.iter().any(|member| snapshot.find(member).is_some()));
         let needs_pin = !records.is_tracked || placer.needs_pin(set, &members);
-        let state = match placer.choose(&Demand { set, members, pinned: pinned.as_deref() }) {
+        let deployed = members.iter().filter_map(|member| snapshot.find(member));
+        let mounted = deployed.flat_map(|old| super::removal::named_volumes(&old.json)).collect();
+        let state = match placer.choose(&Demand { set, members, mounted, pinned: pinned.as_deref() }) {
             Ok(state) => state,
             // An error about a port or a host path names the cause more precisely.
             Err(PlacementError::NoAgent { .. }) if has_errors => continue,
+            Err(PlacementError::Obstacle(Obstacle::Lost(copy)))
+                if has_errors && replica_of(&copy.path).is_some() =>
+            {
+                continue;
+            }
             Err(error) => {
                 findings.errors.push(set.location.problem(error.to_string()));
                 continue;
@@ -233,22 +252,35 @@ impl<'a> Placer<'a> {
             mounts: set.volumes.iter().map(|volume| (volume.path.clone(), false)).collect(),
             terms: Terms::single(),
         };
+        // New shared volumes must be where the replicas have their own.
+        for member in &demand.members {
+            wanted
+                .mounts
+                .extend(replica_volumes::in_use(member, &self.map).into_iter().map(|path| (path, false)));
+        }
         let is_accepted =
             |copy: &VolumeRecord| self.agent(&copy.agent_id).is_none_or(|state| accepts(set, state));
         let is_pinned = |copy: &VolumeRecord| Some(copy.host.as_str()) == demand.pinned && is_accepted(copy);
         self.map.exclude(&mut wanted, |copy| {
             !is_accepted(copy) || !is_pinned(copy) && self.map.copies(&copy.path).iter().any(is_pinned)
         });
-        let placement = self.map.place(&wanted)?;
+        let placement = self.map.place(&wanted).map_err(|obstacle| match obstacle {
+            Obstacle::Scattered(places) => PlacementError::Scattered(places),
+            other => PlacementError::Obstacle(other),
+        })?;
         match placement.only.iter().flat_map(BTreeMap::keys).collect::<Vec<_>>()[..] {
             [] => Ok(None),
             [only] if self.agent(only).is_some() => Ok(self.agent(only)),
-            _ => Err(Obstacle::Ambiguous { path: set.volumes[0].path.clone(), hosts: placement.to_string() }
-                .into()),
+            _ => Err(Obstacle::Ambiguous {
+                path: wanted.mounts.into_keys().next().unwrap_or_default(),
+                hosts: placement.to_string(),
+            }
+            .into()),
         }
     }
 
-    /// The agent with the most free memory. One that is full for now is taken only if no other has room.
+    /// The agent with the members' former volumes, so that their data can be copied. Otherwise that with the most free
+    /// memory; one that is full for now is taken only if no other has room.
     fn choose_new(&mut self, demand: &Demand<'_>) -> Result<&'a AgentState, PlacementError> {
         let set = demand.set;
         let fits = |state: &&AgentState| {
@@ -270,7 +302,8 @@ impl<'a> Placer<'a> {
             let mem = free("mem") - promised.iter().map(|other| other.mem).sum::<f64>();
             let is_taken =
                 |port: &u16| used.has_port(*port) || promised.iter().any(|other| other.ports.contains(port));
-            (cpus >= set.cpus && mem >= set.mem && !set.ports.iter().any(is_taken), mem)
+            let has_room = cpus >= set.cpus && mem >= set.mem && !set.ports.iter().any(is_taken);
+            ([demand.mounted.iter().any(|path| state.has_volume(path)), has_room], mem)
         };
         // The last of equal agents wins, so the list is reversed.
         let best = self.agents.iter().rev().filter(fits).max_by(|a, b| {
@@ -314,9 +347,15 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
     for published in &stack.published_ports {
         let port = published.port;
         if !agents.iter().any(|state| state.agent.resources.has_port(port)) {
+            let is_mapped = stack.objects[published.object].definition["requirePorts"] != true;
+            let otherwise = if is_mapped {
+                "give --dynamic_ports to take any free port"
+            } else {
+                "remove network_mode: host"
+            };
             problems.push(published.location.problem(format!(
                 "no agent offers the port {port}; add it to an agent's --resources, as in \
-                 'ports:[{port}-{port},31000-32000]', or give --dynamic_ports to take any free port"
+                 'ports:[{port}-{port},31000-32000]', or {otherwise}"
             )));
         }
     }
@@ -382,8 +421,12 @@ mod tests {
     /// Places `/db` with two volumes. Returns its pin and the number of new volumes, or the error.
     fn placed_by(records: &Records, agents: &[AgentState], pinned: Option<&str>, force: bool) -> String {
         let mut stack = stack(json!([{"id": "/db"}]));
-        let volume =
-            |path: &str| Volume { path: path.to_owned(), external: false, location: Location::default() };
+        let volume = |path: &str| Volume {
+            path: path.to_owned(),
+            external: false,
+            backup: None,
+            location: Location::default(),
+        };
         let volumes = vec![volume("/a"), volume("/b")];
         stack.placement_sets.push(PlacementSet {
             members: vec![0],
@@ -415,6 +458,24 @@ mod tests {
         assert!(
             placed(&[agent("a1", 64, &[])], None, false).starts_with("no active agent has 0 CPUs and 128 MB")
         );
+    }
+
+    #[test]
+    fn replacement_of_a_volume_is_created_beside_it() {
+        let agents = [agent("a1", 256, &["/shop/old"]), agent("a2", 512, &[])];
+        let deployed =
+            snapshot(json!([{"id": "/shop/db", "container": {"volumes": [{"external": {"name": "old"}}]}}]));
+        let mut stack = stack(json!([{"id": "/shop/db"}]));
+        let volumes = vec![Volume {
+            path: "/shop/new".to_owned(),
+            external: false,
+            backup: None,
+            location: Location::default(),
+        }];
+        stack.placement_sets.push(PlacementSet { members: vec![0], volumes, ..PlacementSet::default() });
+        let placed =
+            place(&mut stack, &deployed, &agents, &records(&agents), false, &mut Findings::default());
+        assert_eq!(placed.volumes, [PlacedVolume::new("/shop/new", &agents[0])]);
     }
 
     #[test]

@@ -7,11 +7,15 @@ use client::Deployment;
 use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
 use model::overview::FieldChange;
+use model::stacks::{Origin, StackSettings};
+use model::volumes::VolumeRecord;
 use serde_json::Value;
 
 use super::Findings;
 use super::placement::PlacedVolume;
+use super::project_files::Overwrite;
 use super::removal::{Removal, Stop};
+use super::schedules::ScheduleChange;
 use super::secrets::{self, NewSecret};
 use super::snapshot::{Key, Snapshot};
 use crate::app::status;
@@ -31,6 +35,16 @@ impl Action {
     pub fn is_change(&self) -> bool {
         matches!(self, Action::Create | Action::Update(_))
     }
+
+    /// Whether instances get a new definition, as opposed to being scaled.
+    pub fn replaces(&self) -> bool {
+        match self {
+            Action::Update(changes) => changes
+                .iter()
+                .any(|change| !matches!(change.field.as_str(), "instances" | "scaling.instances")),
+            other => other.is_change(),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +55,10 @@ pub(super) struct Plan {
     /// The indexes of the jobs, with parents before their children.
     pub job_order: Vec<usize>,
     pub volumes: Vec<PlacedVolume>,
+    /// The volumes of replicas that start over.
+    pub given_up: Vec<VolumeRecord>,
+    pub overwrites: Vec<Overwrite>,
+    pub schedules: Vec<ScheduleChange>,
     pub secrets: Vec<NewSecret>,
     /// Whether a deployment of the stack is running already. It is awaited, or replaced if its definitions change.
     pub is_resumed: bool,
@@ -49,6 +67,15 @@ pub(super) struct Plan {
     /// Apps to be pruned whose volume or port another app takes over. They must have ended before it starts.
     pub predecessors: Vec<Stop>,
     pub removal: Removal,
+    /// The former apps of services that are jobs now, and the reverse. They are deleted first.
+    pub twins: Vec<Key>,
+    /// The ids of the objects that the command isn't about.
+    pub skipped: BTreeSet<String>,
+    /// The roles of one-shot jobs, and of the apps and pods that get a new one.
+    pub roles: BTreeMap<String, String>,
+    /// What the stack's record gets.
+    pub origin: Origin,
+    pub settings: StackSettings,
     /// Texts that [`Plan::describe`] must not print.
     pub passwords: Vec<String>,
 }
@@ -60,7 +87,13 @@ impl Plan {
 
     pub fn has_changes(&self) -> bool {
         let has_action = self.actions.iter().any(|action| !matches!(action, Action::Keep));
-        has_action || !self.volumes.is_empty() || !self.secrets.is_empty() || !self.removal.is_empty()
+        has_action
+            || !self.twins.is_empty()
+            || !self.volumes.is_empty()
+            || !self.given_up.is_empty()
+            || !self.schedules.is_empty()
+            || !self.secrets.is_empty()
+            || !self.removal.is_empty()
     }
 
     /// A line for each change.
@@ -70,7 +103,14 @@ impl Plan {
             .iter()
             .map(|volume| format!("+ volume {} on {}", volume.path, volume.host))
             .collect();
+        let replace = |old: &VolumeRecord| {
+            format!("~ volume {}: starts empty, in place of that on {}", old.path, old.host)
+        };
+        lines.extend(self.given_up.iter().map(replace));
+        lines.extend(self.overwrites.iter().flat_map(Overwrite::describe));
+        lines.extend(self.schedules.iter().map(ScheduleChange::describe));
         lines.extend(self.secrets.iter().map(|secret| format!("+ secret {}", secret.path)));
+        lines.extend(self.twins.iter().map(|key| format!("- {key}")));
         for (object, action) in self.steps() {
             let key = Key::of(object);
             match action {
@@ -93,7 +133,13 @@ impl Plan {
 
 fn describe_change(change: &FieldChange, passwords: &[String]) -> String {
     let field = &change.field;
-    let entry = |value: &Value| value.as_str().and_then(secrets::without_digest).map(str::to_owned);
+    if field == super::services::RESTART_FIELD {
+        return format!("{field} {}", change.new.as_str().unwrap_or_default());
+    }
+    let entry = |value: &Value| {
+        let text = value.as_str()?;
+        secrets::without_digest(text).or(compose::build::packed_repository(text)).map(str::to_owned)
+    };
     if entry(&change.old).is_some_and(|old| Some(old) == entry(&change.new)) {
         return format!("{field}: content changed");
     }
@@ -134,10 +180,13 @@ pub(super) fn check_ownership(stack: &Stack, snapshot: &Snapshot, adopts: bool, 
     }
 }
 
-/// Gives apps and pods without a number of instances their current one, so that `apply` doesn't undo scaling.
+/// Gives apps and pods without a number of instances their current one, so that `apply` doesn't undo scaling. As
+/// under Docker, a Compose service that was scaled to 0 starts again.
 pub(super) fn keep_counts(stack: &mut Stack, snapshot: &Snapshot) {
     for object in &mut stack.objects {
         let Some(count) = snapshot.find(object).map(|deployed| deployed.count()) else { continue };
+        let is_service = object.definition["labels"][api::labels::STACK_FORMAT_LABEL].is_string();
+        let count = if is_service && count == 0 { Value::from(1) } else { count };
         let parent = match object.kind {
             Kind::App => &mut object.definition,
             Kind::Pod => &mut object.definition["scaling"],
@@ -308,6 +357,18 @@ mod tests {
         let counts: Vec<&Value> = stack.objects[..4].iter().map(|app| &app.definition["instances"]).collect();
         assert_eq!(json!(counts), json!([5, 1, "all", 2]));
         assert_eq!(stack.objects[4].definition["scaling"], json!({"instances": 4}));
+    }
+
+    #[test]
+    fn only_a_compose_service_without_a_count_returns_from_zero() {
+        let mut stack = stack(json!([{"id": "/a"}, {"id": "/b", "instances": 0}, {"id": "/c"}]));
+        for service in &mut stack.objects[..2] {
+            service.definition["labels"][api::labels::STACK_FORMAT_LABEL] = json!("2");
+        }
+        let deployed = ["/a", "/b", "/c"].map(|id| json!({"id": id, "instances": 0}));
+        keep_counts(&mut stack, &snapshot(json!(deployed)));
+        let counts: Vec<&Value> = stack.objects.iter().map(|app| &app.definition["instances"]).collect();
+        assert_eq!(json!(counts), json!([1, 0, 0]));
     }
 
     #[test]

@@ -1,25 +1,33 @@
-//! Makes the plan of a stack: reads what it needs from the cluster, and changes nothing.
+//! Makes the plan of a stack: reads what it needs from the cluster, and changes no workload.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use anyhow::bail;
 use client::{Permissions, escape};
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
+use command_line::print::visible;
+use compose::build::BuildOptions;
 use compose::stack::{Kind, Stack};
 use compose::translate::{self, stack_name, translate};
 use compose::{Location, Node, Project};
+use model::overview::FieldChange;
 use model::secrets::SecretPath;
+use model::stacks::StackSettings;
 use security::access::Rule;
 
 use super::agents::{self, AgentState};
+use super::build::{Building, Work};
 use super::dry_run::{self, Located};
 use super::files::{self, Source};
-use super::plan::{self, Action, Plan};
+use super::images::{self, Images};
+use super::plan::{self, Plan};
 use super::removal::{self, Removal, Selection, Stop};
+use super::services::ServiceSelection;
 use super::snapshot::{Key, Snapshot};
-use super::subnet;
 use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets, succession, warn};
+use super::{capacity, legacy, mount_diff, origin, privileges, subnet};
 use crate::app::status;
 use crate::scheduler::definition::parse_amount;
 use crate::volume::named::Records;
@@ -29,16 +37,38 @@ const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 const MIN_SECRET_LENGTH: usize = 4;
 
 /// The values of [`PlanFlags`], and `--volumes`.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Options {
     pub prune: bool,
     pub volumes: bool,
     pub adopt: bool,
     pub force: bool,
+    pub overwrite_files: bool,
     pub strict: bool,
-    pub dynamic_ports: bool,
-    pub default_memory_limit: Option<f64>,
-    pub pull_secret: Option<SecretPath>,
+    pub pull: bool,
+    /// The plan is only printed.
+    pub is_diff: bool,
+    /// No image is pushed.
+    pub is_dry_run: bool,
+    pub building: Building,
+    /// The plan is for `compose run` of the named service.
+    pub is_one_off: bool,
+    pub selection: ServiceSelection,
+    /// Those of the flags; while a plan is made, completed from the stack's record.
+    pub settings: StackSettings,
+    pub given: GivenSettings,
+    /// See [`translate::Options::legacy`].
+    pub legacy: BTreeSet<String>,
+    /// The cluster is too old for the current format of the translation.
+    pub is_old_cluster: bool,
+}
+
+/// The settings that the command line overrides.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct GivenSettings {
+    dynamic_ports: bool,
+    default_memory_limit: bool,
+    pull_secret: bool,
 }
 
 impl Options {
@@ -47,19 +77,49 @@ impl Options {
         let limit = &own.default_memory_limit;
         let megabytes = |text| {
             let amount = parse_amount("mem", text).ok().filter(|amount| *amount > 0.0);
-            amount.ok_or_else(|| limit.invalid_value(text, "expected MB, or a size such as 512M or 2G"))
+            amount.ok_or_else(|| limit.invalid_value(text, "expected MB, a size such as 512M or 2G, or none"))
         };
-        let pull_secret = own.pull_secret.text().map(str::parse::<SecretPath>).transpose();
+        let is_set = |text: &&str| !text.trim().eq_ignore_ascii_case("none");
+        let pull_secret = own.pull_secret.text().filter(is_set).map(str::parse::<SecretPath>).transpose();
+        let pull_secret = pull_secret.map_err(|why| own.pull_secret.invalid_value("…", why.to_string()))?;
         Ok(Options {
-            pull_secret: pull_secret.map_err(|why| own.pull_secret.invalid_value("…", why.to_string()))?,
             prune: own.prune.get()?,
-            volumes: false,
             adopt: own.adopt.get()?,
             force: own.force.get()?,
+            overwrite_files: own.overwrite_files.get()?,
             strict: own.strict.get()?,
-            dynamic_ports: own.dynamic_ports.get()?,
-            default_memory_limit: limit.text().map(megabytes).transpose()?,
+            pull: own.pull.get()?,
+            building: Building::read(flags)?,
+            settings: StackSettings {
+                dynamic_ports: own.dynamic_ports.get()?,
+                default_memory_limit: limit.text().filter(is_set).map(megabytes).transpose()?,
+                pull_secret: pull_secret.map(|path| path.to_string()),
+                ..StackSettings::default()
+            },
+            given: GivenSettings {
+                dynamic_ports: own.dynamic_ports.is_given(),
+                default_memory_limit: limit.is_given(),
+                pull_secret: own.pull_secret.is_given(),
+            },
+            ..Options::default()
         })
+    }
+
+    /// Completes the flags with the stored settings.
+    pub fn with_stored(&self, mut settings: StackSettings) -> Options {
+        if self.given.dynamic_ports {
+            settings.dynamic_ports = self.settings.dynamic_ports;
+        }
+        if self.given.default_memory_limit {
+            settings.default_memory_limit = self.settings.default_memory_limit;
+        }
+        if self.given.pull_secret {
+            settings.pull_secret.clone_from(&self.settings.pull_secret);
+        }
+        if let Some(registry) = &self.building.registry {
+            settings.build_registry.clone_from(registry);
+        }
+        Options { settings, ..self.clone() }
     }
 }
 
@@ -70,11 +130,12 @@ pub(super) struct Defined {
     /// The source of each native object.
     nodes: Vec<Node>,
     /// What the services of inactive profiles would be.
-    disabled: BTreeSet<Key>,
+    pub disabled: BTreeSet<Key>,
     /// The paths of native files.
     files: Vec<PathBuf>,
     /// The values of the variables that look like passwords.
     passwords: Vec<String>,
+    images: Images,
     pub findings: Findings,
 }
 
@@ -82,16 +143,23 @@ pub(super) struct Defined {
 pub(super) async fn define(
     clients: &Clients,
     snapshot: &Snapshot,
-    source: Source,
+    source: &Source,
     options: &Options,
     agents: &[AgentState],
 ) -> anyhow::Result<Defined> {
     let project = match source {
         Source::Compose(project) => project,
         Source::Native(native) => {
-            let findings = Findings { errors: native.errors, ..Findings::default() };
-            let (stack, nodes, files) = (native.stack, native.nodes, native.files);
-            return Ok(Defined { stack, nodes, files, findings, ..Defined::default() });
+            let findings = Findings { errors: native.errors.clone(), ..Findings::default() };
+            let mut stack = native.stack.clone();
+            stack.objects.iter_mut().filter(|_| options.pull).for_each(images::pull);
+            return Ok(Defined {
+                stack,
+                nodes: native.nodes.clone(),
+                files: native.files.clone(),
+                findings,
+                ..Defined::default()
+            });
         }
     };
     let name = stack_name(&project.name);
@@ -103,9 +171,13 @@ pub(super) async fn define(
     let has_time_zones =
         allowed.clone().any(|is_allowed| is_allowed.is_some()) && allowed.all(|it| it != Some(false));
     let networks = &snapshot.networks;
-    let options = translate::Options {
-        default_memory_limit: options.default_memory_limit,
-        dynamic_ports: options.dynamic_ports,
+    let mut translation = translate::Options {
+        default_memory_limit: options.settings.default_memory_limit,
+        legacy: options.legacy.clone(),
+        deployed: legacy::deployed(project, snapshot),
+        dynamic_ports: options.settings.dynamic_ports,
+        has_old_agents: agents.iter().any(|state| state.is_old),
+        is_host_forbidden: forbids(Rule::HostNetwork),
         networks: networks
             .networks
             .iter()
@@ -113,25 +185,48 @@ pub(super) async fn define(
             .chain(&networks.cni)
             .cloned()
             .collect(),
+        images: Default::default(),
         time_zone_files: has_time_zones && !forbids(Rule::HostPaths),
         network: policy.as_ref().and_then(|policy| policy.policy.networks.first().cloned()),
         limits_are_requests: forbids(Rule::BeyondQuota),
+        build: BuildOptions {
+            builds_all: options.building.is_wanted == Some(true),
+            pulls: options.pull,
+            registry: options.settings.build_registry.clone(),
+            has_cluster_registry: clients.registry.is_some(),
+            kept: options.settings.images.clone(),
+            made: options.building.made.clone().unwrap_or_default(),
+        },
     };
-    let mut stack = translate(&project, &options).map_err(|problems| invalid(problems.0))?;
-    removal::label_external_volumes(&mut stack);
+    if !options.is_old_cluster {
+        legacy::drop_refused(project, &mut translation);
+    }
+    let mut stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
     let homes: Vec<String> = roles.iter().flatten().map(|(_, path)| path.to_string()).collect();
     // At once, since the first refused request ends the command.
     advise_home(&name, &homes).into_iter().for_each(warn);
-    let findings = Findings {
-        errors: Vec::new(),
-        warnings: std::mem::take(&mut stack.warnings),
-        notes: std::mem::take(&mut stack.notes),
-    };
+    let mut findings = Findings::default();
+    let inputs = images::Inputs { project, draft: &stack, translation: &translation, agents, options };
+    let images = Box::pin(Images::choose(clients, &inputs)).await?;
+    translation.images = images.declared();
+    stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
+    images.pin(&mut stack);
+    options.selection.complete(&mut stack, project, snapshot);
+    removal::label_external_volumes(&mut stack);
+    findings.warnings.append(&mut stack.warnings);
+    findings.notes.append(&mut stack.notes);
     let variables = project.environment.iter();
     let passwords =
         variables.filter(|(name, value)| status::is_secret(name) && value.len() >= MIN_SECRET_LENGTH);
     let passwords = passwords.map(|(_, value)| value.clone()).collect();
-    Ok(Defined { stack, disabled: disabled(&project, &name), passwords, findings, ..Defined::default() })
+    Ok(Defined {
+        stack,
+        disabled: disabled(project, &name),
+        passwords,
+        images,
+        findings,
+        ..Defined::default()
+    })
 }
 
 /// Advice for a user who has roles only at these paths, if the stack is outside of them.
@@ -150,91 +245,207 @@ fn disabled(project: &Project, name: &str) -> BTreeSet<Key> {
     keys.collect()
 }
 
-/// Validates the stack and compares it with the cluster. Prints the warnings, and fails with all errors.
-pub(super) async fn plan(clients: &Clients, source: Source, options: &Options) -> anyhow::Result<Plan> {
-    let mut snapshot = Snapshot::fetch(clients).await?;
-    let needs_agents = options.volumes || matches!(source, Source::Compose(_));
-    let records = if needs_agents { Records::fetch(&clients.master).await? } else { Records::default() };
-    let agents = if needs_agents { agents::fetch(&clients.master, &records).await? } else { Vec::new() };
-    let is_compose = matches!(source, Source::Compose(_));
-    let Defined { mut stack, nodes, disabled, files, passwords, mut findings } =
-        define(clients, &snapshot, source, options, &agents).await?;
+/// Validates the stack, makes its images, and compares it with the cluster. Prints the warnings, and fails with all errors.
+pub(super) async fn plan(clients: &Clients, source: &Source, options: &Options) -> anyhow::Result<Plan> {
+    let (mut plan, mut findings, work) = Box::pin(validate(clients, source, options)).await?;
+    let is_valid = findings.errors.is_empty() && (!options.strict || findings.warnings.is_empty());
+    if let Some(project) = source.project().filter(|_| is_valid && !work.is_empty()) {
+        let mut options = options.clone();
+        let made = Box::pin(work.run(clients, project, &options)).await?;
+        options.building.made = Some(made);
+        // The definitions depend on the images, and the cluster may have changed during a long build.
+        (plan, findings, _) = Box::pin(validate(clients, source, &options)).await?;
+    }
+    findings.report(options.strict).map(|()| plan)
+}
+
+async fn validate(
+    clients: &Clients,
+    source: &Source,
+    options: &Options,
+) -> anyhow::Result<(Plan, Findings, Work)> {
+    let master = &clients.master;
+    let name = source.name();
+    let needs_agents = options.volumes || source.project().is_some();
+    let of_master = async {
+        let records = if needs_agents { Records::fetch_complete(master).await? } else { Records::default() };
+        let agents = if needs_agents { agents::fetch(master, &records).await? } else { Vec::new() };
+        anyhow::Ok((records, agents, master.find_stacks(&name).await?))
+    };
+    let (snapshot, of_master) = tokio::join!(Box::pin(Snapshot::fetch(clients)), Box::pin(of_master));
+    let mut snapshot = snapshot?;
+    let (records, agents, found) = of_master?;
+    let is_old_cluster = found.is_none();
+    let mut record = found.unwrap_or_default().pop().unwrap_or_default();
+    record.settings.volumes.retain(|path| !needs_agents || records.all().any(|volume| volume.path == *path));
+    let origin = origin::of(source);
+    let is_deployed = snapshot.owned_by(&name).next().is_some();
+    // Native definitions may reuse the name of a deleted project if they leave its volumes alone.
+    if let Source::Native(native) = source
+        && !is_deployed
+        && origin::find_other(&record.origin, &origin).is_some()
+    {
+        let mut mounted = native.stack.objects.iter().flat_map(|one| removal::named_volumes(&one.definition));
+        if !mounted.any(|path| record.settings.volumes.contains(&path)) {
+            record.settings.volumes.clear();
+        }
+    }
+    let exists = is_deployed || !record.settings.volumes.is_empty();
+    if let Some(other) = origin::find_other(&record.origin, &origin).filter(|_| exists && !options.adopt) {
+        bail!(
+            "the stack {name} belongs to another project, {}; give this one its own name with -p, or take over that \
+             stack and its volumes with --adopt",
+            visible(other)
+        );
+    }
+    if let Some(last) =
+        record.last_result.as_ref().filter(|_| exists && record.origin.directory != origin.directory)
+        && options.building.made.is_none()
+    {
+        let text = format!(
+            "{name}: last applied from another directory, {}, by {}",
+            record.origin.directory, last.user
+        );
+        command_line::print::note(visible(&text));
+    }
+    let mut options = Options { is_old_cluster, ..options.with_stored(record.settings) };
+    if let Some(project) = source.project() {
+        options.legacy = match is_old_cluster {
+            true => legacy::for_old_cluster(project, &snapshot),
+            false => legacy::candidates(project, &snapshot, &mut options),
+        };
+    }
+    let (mut plan, mut findings) = loop {
+        let draft = Box::pin(draft(clients, source, &options, &mut snapshot, &agents, &records)).await?;
+        if is_old_cluster || !legacy::drop_changed(&mut options.legacy, &draft.0) {
+            break draft;
+        }
+    };
+    plan::check_deployments(&plan, &snapshot, &mut findings);
+    Box::pin(privileges::check(master, &plan, &agents, &mut findings)).await;
+    Box::pin(capacity::check(clients, &plan, &agents, &mut findings)).await?;
+    Box::pin(super::replica_volumes::check_scheduler(&clients.marathon, &plan, &mut findings)).await;
+    plan.origin = origin;
+    plan.schedules = super::schedules::plan(&plan.stack, records.list.backups.as_ref(), &mut findings);
+    for volume in plan.stack.placement_sets.iter().flat_map(|set| &set.volumes) {
+        if volume.external {
+            plan.settings.volumes.remove(&volume.path);
+        } else {
+            plan.settings.volumes.insert(volume.path.clone());
+        }
+    }
+    let work =
+        source.project().map(|project| Work::select(&plan.stack, project, &options, &agents, &mut findings));
+    Ok((plan, findings, work.transpose()?.unwrap_or_default()))
+}
+
+/// The plan for one choice of [`Options::legacy`].
+async fn draft(
+    clients: &Clients,
+    source: &Source,
+    options: &Options,
+    snapshot: &mut Snapshot,
+    agents: &[AgentState],
+    records: &Records,
+) -> anyhow::Result<(Plan, Findings)> {
+    let Defined { mut stack, nodes, disabled, files, passwords, images, mut findings } =
+        define(clients, snapshot, source, options, agents).await?;
+    images.check(options, agents, &mut findings);
     snapshot.match_job_names(&stack);
-    if let Some(secret) = &options.pull_secret {
-        super::pull_secret::add(&mut stack, secret);
+    let snapshot = &*snapshot;
+    if let Some(secret) =
+        options.settings.pull_secret.as_ref().and_then(|path| path.parse::<SecretPath>().ok())
+    {
+        super::pull_secret::add(&mut stack, &secret);
     }
     snapshot.check_jobs(&stack, options.prune)?;
-    plan::check_ownership(&stack, &snapshot, options.adopt, &mut findings);
-    plan::keep_counts(&mut stack, &snapshot);
-    let taken = match stack.objects.iter().any(|object| networks::needs_subnet(object, &snapshot)) {
+    plan::check_ownership(&stack, snapshot, options.adopt, &mut findings);
+    plan::keep_counts(&mut stack, snapshot);
+    let taken = match stack.objects.iter().any(|object| networks::needs_subnet(object, snapshot)) {
         true => subnet::taken(&clients.master, &snapshot.networks).await?,
         false => Vec::new(),
     };
-    networks::complete(&mut stack, &snapshot, taken, &mut findings);
-    if is_compose {
-        placement::check_agents(&stack, &agents, !clients.is_joined, &mut findings);
+    networks::complete(&mut stack, snapshot, taken, &mut findings);
+    if let Some(project) = source.project() {
+        super::ports::assign(&clients.master, &mut stack, snapshot, agents, project, options, &mut findings)
+            .await?;
+        super::firewall::check(&clients.master, &stack, agents, &mut findings).await;
+        placement::check_agents(&stack, agents, !clients.is_joined, &mut findings);
     }
-    let placed = placement::place(&mut stack, &snapshot, &agents, &records, options.force, &mut findings);
+    let placed = placement::place(&mut stack, snapshot, agents, records, options.force, &mut findings);
+    let directories = super::project_files::list(&stack, source.project());
     let secrets = secrets::resolve(&clients.master, &mut stack, &mut findings).await?;
     let located = Located { stack: &stack, nodes: &nodes };
-    let mut changes = dry_run::compare(clients, located, &snapshot, &secrets, &mut findings).await?;
+    let mut changes = dry_run::compare(clients, located, snapshot, &secrets, &mut findings).await?;
     if placed.unpin_changed(&mut stack, &changes) {
         let located = Located { stack: &stack, nodes: &nodes };
-        changes = dry_run::compare(clients, located, &snapshot, &secrets, &mut Findings::default()).await?;
+        changes = dry_run::compare(clients, located, snapshot, &secrets, &mut Findings::default()).await?;
     }
-    let objects = stack.objects.iter().zip(changes);
-    let actions = objects.map(|(object, changes)| plan::action(object, &snapshot, changes)).collect();
+    let mut plan = Plan {
+        stack,
+        volumes: placed.volumes,
+        given_up: placed.given_up,
+        secrets,
+        passwords,
+        ..Plan::default()
+    };
+    plan.settings.clone_from(&options.settings);
+    plan.settings.pulled.extend(images.moved_for_jobs());
+    add_actions(&mut plan, changes, snapshot, source.project().is_some());
+    if let Some(project) = source.project() {
+        options.selection.adapt(&mut plan, project, snapshot)?;
+    }
 
-    let mut leftovers = plan::leftovers(&stack, &snapshot, &disabled);
+    let stack = &plan.stack;
+    let mut leftovers = plan::leftovers(stack, snapshot, &disabled);
+    leftovers.retain(|key| !plan.twins.contains(key));
     if !leftovers.is_empty() {
-        let beside = files::defined_beside(&files, &stack);
+        let beside = files::defined_beside(&files, stack);
         for key in leftovers.extract_if(.., |key| beside.contains_key(key)).filter(|_| options.prune) {
             let why = format!("{key} stays, because {} defines it", beside[&key].display());
             findings.notes.push(Location::default().problem(why));
         }
     }
-    let predecessors = succession::predecessors(&stack, &snapshot, &leftovers, options.prune, &mut findings);
-    succession::note_unmounted(&stack, &snapshot, &mut findings);
+    plan.predecessors = succession::predecessors(stack, snapshot, &leftovers, options.prune, &mut findings);
+    succession::note_unmounted(stack, snapshot, &mut findings);
     if !options.prune {
         let reported = leftovers.drain(..).filter(|key| !snapshot.objects[key].is_stopped());
         let note =
             |key| Location::default().problem(format!("{key} is no longer in the files; --prune removes it"));
         findings.notes.extend(reported.map(note));
     }
-    let job_order = plan::order_jobs(&stack, &snapshot, &leftovers, &mut findings);
-    let running = plan::running(&stack, &snapshot);
+    plan.job_order = plan::order_jobs(stack, snapshot, &leftovers, &mut findings);
+    let running = plan::running(stack, snapshot);
     let is_blocker = |key: &&Key| running.iter().any(|deployment| deployment.affects(&key.id));
-    let blockers = leftovers.iter().filter(is_blocker).map(|key| Stop::of(key, &snapshot)).collect();
-    let selection =
-        Selection { keys: leftovers, stack: &stack, is_stack_kept: true, destroys: options.volumes };
-    let removal = Removal::plan(&selection, &snapshot, &agents);
-    let is_resumed = !running.is_empty();
-    let plan = Plan {
-        stack,
-        actions,
-        job_order,
-        volumes: placed.volumes,
-        secrets,
-        is_resumed,
-        blockers,
-        predecessors,
-        removal,
-        passwords,
-    };
-    plan::check_deployments(&plan, &snapshot, &mut findings);
-    note_outages(&plan, &snapshot, &mut findings);
-    findings.report(options.strict).map(|()| plan)
+    plan.blockers = leftovers.iter().filter(is_blocker).map(|key| Stop::of(key, snapshot)).collect();
+    let selection = Selection { keys: leftovers, stack, is_stack_kept: true, destroys: options.volumes };
+    plan.removal = Removal::plan(&selection, snapshot, agents);
+    plan.is_resumed = !running.is_empty();
+    super::project_files::note_early_copies(&plan, &directories, snapshot, options, &mut findings);
+    plan.overwrites = Box::pin(super::project_files::check(
+        &clients.master,
+        &plan,
+        &directories,
+        agents,
+        options,
+        &mut findings,
+    ))
+    .await;
+    Ok((plan, findings))
 }
 
-/// Reports unchanged apps that lack instances, because `apply` doesn't wait for them.
-fn note_outages(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
-    for (object, _) in plan.steps().filter(|(_, action)| matches!(action, Action::Keep) && !plan.is_resumed) {
-        let Some(app) = snapshot.find(object).map(|deployed| &deployed.json) else { continue };
-        let (running, wanted, id) = (&app["tasksRunning"], &app["instances"], &object.id);
-        if running.as_u64() < wanted.as_u64() {
-            let text =
-                format!("only {running} of {wanted} instances of {id} run; see `tepui app explain {id}`");
-            findings.notes.push(Location::default().problem(text));
+/// Turns the results of the dry runs into actions.
+fn add_actions(plan: &mut Plan, changes: Vec<Vec<FieldChange>>, snapshot: &Snapshot, is_compose: bool) {
+    let team = plan.stack.name.split('/').next();
+    for (object, mut changes) in plan.stack.objects.iter().zip(changes) {
+        let role =
+            changes.iter().find(|change| change.field == "role").and_then(|change| change.new.as_str());
+        plan.roles.extend(
+            role.or(team.filter(|_| object.one_shot)).map(|role| (object.id.clone(), role.to_owned())),
+        );
+        if let Some(deployed) = snapshot.find(object).filter(|_| is_compose) {
+            mount_diff::rewrite(&mut changes, &deployed.json, &object.definition);
         }
+        plan.actions.push(plan::action(object, snapshot, changes));
     }
 }

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::PathId;
 use api::definition::Container;
 use command_line::print::visible;
-use compose::stack::{Kind, Stack};
+use compose::stack::{Kind, Stack, is_project_directory};
 use model::named_volumes::NamedVolume;
+use model::replicas::{is_of_app, replica_of};
+use model::volumes::VolumeRecord;
 use serde_json::{Value, json};
 
 use super::agents::AgentState;
@@ -84,8 +86,48 @@ impl Removal {
                 None => removal.deleted.push(key.clone()),
             }
         }
+        removal.add_replica_volumes(selection, &staying, agents);
         removal.add_named_volumes(selection, snapshot, &staying, agents);
         removal
+    }
+
+    /// Anonymous volumes go to the trash with their service, even without `--volumes`.
+    fn add_replica_volumes(
+        &mut self,
+        selection: &Selection<'_>,
+        staying: &BTreeMap<Key, &Value>,
+        agents: &[AgentState],
+    ) {
+        let group = format!("/{}", selection.stack.name);
+        let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect();
+        let is_removed = |path: &&String| {
+            // An earlier `delete` may have been interrupted, or have missed an agent.
+            let is_left = !selection.is_stack_kept
+                && replica_of(path).is_some()
+                && path.rsplit_once('/').is_some_and(|(parent, _)| parent == group)
+                && !staying.keys().any(|key| is_of_app(path, &key.id));
+            (is_left || self.deleted.iter().any(|key| is_of_app(path, &key.id))) && !mounted.contains(*path)
+        };
+        for state in agents {
+            let own = state.volumes.iter().flatten().filter(is_removed);
+            self.volumes.extend(own.map(|path| PlacedVolume::new(path, state)));
+        }
+    }
+
+    /// Names the anonymous volumes that can't go to the trash. A new service of that name would wait for them.
+    pub fn note_unreachable<'a>(&mut self, records: impl Iterator<Item = &'a VolumeRecord>) {
+        for record in records {
+            let VolumeRecord { id, path, host, agent_id, .. } = record;
+            if self.deleted.iter().any(|key| is_of_app(path, &key.id))
+                && !self.volumes.iter().any(|one| one.path == *path && one.agent_id == *agent_id)
+            {
+                self.remarks.push(if record.is_lost() {
+                    format!("{}; {}", record.loss(), record.loss_remedy())
+                } else {
+                    format!("volume {path} stays on {host}; delete the stack again when that is back, or run `tepui volume forget {id}`")
+                });
+            }
+        }
     }
 
     fn add_named_volumes(
@@ -106,8 +148,8 @@ impl Removal {
             }
         }
         let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect();
-        paths.retain(|path| !mounted.contains(path));
-        let remark = |path: &String| format!("volume {path} stays; `tepui volume delete {path}` removes it");
+        paths.retain(|path| !mounted.contains(path) && replica_of(path).is_none());
+        let remark = |path: &String| remark_about(path);
         if !selection.destroys {
             return self.remarks.extend(paths.iter().filter(|_| !self.deleted.is_empty()).map(remark));
         }
@@ -115,7 +157,7 @@ impl Removal {
         let directory = format!("/{}", selection.stack.name);
         let is_left = |path: &&String| {
             let is_inside = path.rsplit_once('/').is_some_and(|(parent, _)| parent == directory);
-            is_inside && !paths.contains(*path) && !mounted.contains(*path)
+            is_inside && replica_of(path).is_none() && !paths.contains(*path) && !mounted.contains(*path)
         };
         self.remarks.extend(
             agents.iter().flat_map(|state| state.volumes.iter().flatten()).filter(is_left).map(remark),
@@ -130,12 +172,30 @@ impl Removal {
         }
     }
 
+    /// Also destroys these copies of a volume.
+    pub fn add_volume(&mut self, path: &str, copies: impl Iterator<Item = PlacedVolume>) {
+        self.remarks.retain(|remark| *remark != remark_about(path));
+        self.volumes.retain(|volume| volume.path != path);
+        self.volumes.extend(copies);
+    }
+
+    /// Docker never removes a project's directories, and here their volumes have the only copy of what was written.
+    pub fn keep_project_directories(&mut self) {
+        for PlacedVolume { path, .. } in self.volumes.extract_if(.., |one| is_project_directory(&one.path)) {
+            self.remarks.push(format!(
+                "volume {path} stays, because it is a directory of the project; `tepui volume delete {path}` removes it"
+            ));
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.deleted.is_empty() && self.stopped.is_empty() && self.volumes.is_empty()
     }
 
+    /// The number of volumes whose removal needs a confirmation.
     pub fn destroyed_count(&self) -> usize {
-        self.persistent.len() + self.volumes.len()
+        self.persistent.len()
+            + self.volumes.iter().filter(|volume| replica_of(&volume.path).is_none()).count()
     }
 
     /// A line for each change.
@@ -148,6 +208,10 @@ impl Removal {
             .chain(self.volumes.iter().map(|volume| format!("- volume {} on {}", volume.path, volume.host)));
         lines.map(|line| visible(&line) + "\n").collect()
     }
+}
+
+fn remark_about(path: &str) -> String {
+    format!("volume {path} stays; `tepui volume delete {path}` removes it")
 }
 
 /// The definitions that exist after the removal.
@@ -166,7 +230,7 @@ fn uses_network(workload: &Value, name: &str) -> bool {
 }
 
 /// The paths of the named volumes that an app, a pod or a job mounts.
-pub(super) fn named_volumes(workload: &Value) -> Vec<String> {
+pub(crate) fn named_volumes(workload: &Value) -> Vec<String> {
     let text = |field: &str| workload[field].as_str().unwrap_or_default();
     let path = PathId::new(&format!("{}/{}/{}", text("group"), text("name"), text("id")));
     let home = path.top().unwrap_or_else(PathId::root);

@@ -1,30 +1,40 @@
 //! Carries out a plan, except for its removals. Each step can be repeated, so a second `apply` resumes after a failure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, anyhow, bail};
 use api::JobName;
 use api::PathId;
-use client::{Accepted, Deployment, Marathon, escape, pod_path};
-use command_line::print;
-use compose::stack::{Kind, Object};
+use client::{App, Chronos, History, Marathon, escape, pod_path};
+use command_line::print::{self, visible};
+use compose::stack::{Kind, Object, STARTED_LABEL};
 use futures_util::future::join_all;
 use http::Method;
 use serde_json::{Value, json};
 
 use super::plan::{self, Action, Plan};
 use super::snapshot::Key;
+use super::watch::{self, Feed, Target, Wait};
 use super::{Clients, secrets, teardown};
-use crate::app::deployment::{Change, ChangeOptions};
+use crate::app::{expose, status};
 use crate::job::run::run_once;
 use crate::volume;
 
-pub(super) async fn run(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
-    let Clients { marathon, master, .. } = clients;
+const FAILURES_LABEL: &str = "TEPUI_DEPLOYMENT_FAILURES";
+
+/// Creates the networks, volumes and secrets.
+pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
+    let master = &clients.master;
     for (network, _) in
         plan.steps().filter(|(object, action)| object.kind == Kind::Network && action.is_change())
     {
         master.create_network(&network.definition).await.with_context(|| failed_to_send(network))?;
+    }
+    for lost in &plan.given_up {
+        volume::named::forget(master, lost).await?;
+    }
+    for overwrite in &plan.overwrites {
+        overwrite.send(master).await?;
     }
     for new in &plan.volumes {
         for lost in &new.replaces {
@@ -35,113 +45,177 @@ pub(super) async fn run(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
     for new in &plan.secrets {
         secrets::create(master, &new.path, &plan.stack.secrets[new.entry].content).await?;
     }
+    Ok(())
+}
+
+/// `reruns`: services that have finished with success run again. Returns whether anything was started.
+pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool) -> anyhow::Result<bool> {
+    let may_roll_back = |(object, action): &(&Object, &Action)| {
+        matches!(action, Action::Update(_))
+            && action.replaces()
+            && object.definition["labels"][FAILURES_LABEL].is_string()
+    };
+    let revocable: Vec<&String> = selected(plan).filter(may_roll_back).map(|(app, _)| &app.id).collect();
+    // What is pruned afterwards is needed again if its successor fails, or if one of its clients is rolled back.
+    let is_risky = !plan.predecessors.is_empty() || !revocable.is_empty() && !plan.removal.is_empty();
+    let wait = if is_risky { Wait::Works } else { wait };
+    let marathon = &clients.marathon;
+    let name = &plan.stack.name;
+    for schedule in &plan.schedules {
+        Box::pin(schedule.send(&clients.master)).await?;
+    }
+    create_resources(clients, plan).await?;
+    Box::pin(teardown::delete_workloads(clients, name, &plan.twins)).await?;
     for one in plan.blockers.iter().chain(&plan.predecessors) {
         teardown::stop(marathon, one).await.with_context(|| format!("failed to stop {}", one.key))?;
     }
     for one in &plan.predecessors {
-        let id = PathId::new(&one.key.id);
-        print::note(format_args!("{id}: stops first, to free its volumes and ports"));
-        while marathon.find_app(&id).await?.is_some_and(|app| !app.tasks.is_empty()) {
-            tokio::time::sleep(teardown::RETRY_INTERVAL).await;
+        print::note(format_args!("{}: stops first, to free its volumes and ports", one.key.id));
+    }
+    watch::stopped(marathon, name, plan.predecessors.iter().map(|one| one.key.id.as_str()).collect()).await?;
+    let early = early_starters(plan);
+    let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect();
+    let mut started = BTreeMap::new();
+    let target = |id: &String, sent| (id.clone(), Target::new(sent, early.contains(&PathId::new(id))));
+    for &phase in &phases {
+        let own = deploy(marathon, plan, phase, reruns).await?;
+        let has_jobs = selected(plan).any(|(object, _)| object.kind == Kind::Job && object.phase == phase);
+        if has_jobs {
+            let targets = own.iter().map(|(id, sent)| target(id, sent.clone())).collect();
+            Box::pin(watch::apps(marathon, name, targets, wait.max(Wait::Healthy))).await?;
+            run_jobs(clients, plan, phase, reruns).await?;
+        }
+        started.extend(own);
+    }
+    // Unchanged apps count only now, since a later phase may have repaired them.
+    let apps = selected(plan).filter(|(object, _)| matches!(object.kind, Kind::App | Kind::Pod));
+    let targets = apps.map(|(app, _)| target(&app.id, started.get(&app.id).cloned().flatten())).collect();
+    let mut apps = Box::pin(watch::apps(marathon, name, targets, wait)).await?;
+    apps.retain(|app| selected(plan).any(|(object, _)| object.id == app.id));
+    if wait == Wait::Works {
+        Box::pin(super::agents::require_responsive(&clients.master, &apps)).await?;
+    }
+    for app in &apps {
+        let id = &app.id;
+        if started.contains_key(id) {
+            report(marathon, app).await;
+        } else if app.instances == 0 {
+            print::note(format_args!("{id}: stays scaled to 0"));
+        }
+        if !app.deployments.is_empty() && revocable.contains(&id) {
+            print::note(format_args!(
+                "{id}: is still watched, and rolled back if it fails; --wait waits for the result"
+            ));
         }
     }
-    for phase in plan.stack.objects.iter().map(|object| object.phase).collect::<BTreeSet<_>>() {
-        deploy(marathon, plan, phase).await?;
-        run_jobs(clients, plan, phase).await?;
-    }
-    if plan.removal.is_empty() { Ok(()) } else { require_instances(marathon, plan).await }
+    Ok(!started.is_empty() || reruns && selected(plan).any(|(object, _)| object.one_shot))
 }
 
-/// Fails if an unchanged app is down. It may be the successor of a pruned one, from an `apply` that failed.
-async fn require_instances(marathon: &Marathon, plan: &Plan) -> anyhow::Result<()> {
-    for (object, _) in plan
-        .steps()
-        .filter(|(object, action)| matches!(object.kind, Kind::App | Kind::Pod) && !action.is_change())
-    {
-        let id = PathId::new(&object.id);
-        if marathon.find_app(&id).await?.is_some_and(|app| app.tasks_running == 0 && app.instances > 0) {
-            bail!("nothing is pruned while no instance of {id} runs; see `tepui app explain {id}`");
-        }
+fn selected(plan: &Plan) -> impl Iterator<Item = (&Object, &Action)> {
+    plan.steps().filter(|(object, _)| !plan.skipped.contains(&object.id))
+}
+
+/// Prints the state and the addresses of an app. A closed pipe doesn't stop the command.
+async fn report(marathon: &Marathon, app: &App) {
+    let mut lines = vec![status::outcome(Some(app), "").unwrap_or_else(|why| why)];
+    let has_no_ports = app.container.port_mappings.get().is_some_and(Vec::is_empty);
+    if app.tasks_running > 0 && (app.pod.is_some() || !has_no_ports) {
+        lines.extend(expose::addresses(marathon, &app.id).await);
     }
-    Ok(())
+    for line in lines {
+        let _ = print::line(&format!("{}: {}", app.id, visible(&line)));
+    }
 }
 
 fn failed_to_send(object: &Object) -> String {
     format!("{}: failed to apply {}", object.location, Key::of(object))
 }
 
-/// Sends the changed apps and pods of a phase, and waits for them and for those that were being deployed already.
-async fn deploy(marathon: &Marathon, plan: &Plan, phase: usize) -> anyhow::Result<()> {
-    let of_phase = || plan.steps().filter(|(object, _)| object.phase == phase);
+/// Sends the changed apps and pods of a phase, and gives failed ones another try. Returns those that are starting, with
+/// the version of their change.
+async fn deploy(
+    marathon: &Marathon,
+    plan: &Plan,
+    phase: usize,
+    reruns: bool,
+) -> anyhow::Result<BTreeMap<String, Option<String>>> {
+    let of_phase = || selected(plan).filter(move |(object, _)| object.phase == phase);
     let changed = |kind| of_phase().filter(move |(object, action)| object.kind == kind && action.is_change());
     let force = plan.is_resumed;
-    let mut sent: Vec<(Accepted, Vec<PathId>)> = Vec::new();
+    let mut started = BTreeMap::new();
+    let kept: BTreeSet<&String> =
+        of_phase().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
+    let live =
+        if kept.is_empty() { Vec::new() } else { Feed::new(marathon, &plan.stack.name).next().await?.apps };
+    for app in live.iter().filter(|app| kept.contains(&app.id)) {
+        let progress = &app.progress;
+        let is_restarted = progress.failed > 0 || (reruns || progress.is_server) && progress.finished > 0;
+        // The files match the cluster again, and the request clears the warning about the rollback.
+        let is_reverted = progress.rolled_back.is_some() && progress.finished == 0;
+        if is_restarted || is_reverted || progress.state == "delayed" {
+            match marathon
+                .0
+                .send(Method::DELETE, &format!("/v2/queue{}/delay", escape(&app.id)), None)
+                .await?
+                .status
+                .as_u16()
+            {
+                // With 404 it has been launched meanwhile.
+                204 | 404 => {}
+                status => bail!("failed to start {} again: HTTP {status}", app.id),
+            }
+        }
+        if is_restarted || !app.deployments.is_empty() {
+            started.insert(app.id.clone(), None);
+        }
+    }
     // Pods go first, since apps can depend on them.
     for (pod, _) in changed(Kind::Pod) {
-        let id = PathId::new(&pod.id);
-        let path = format!("{}?force={force}", pod_path(&id));
+        let path = format!("{}?force={force}", pod_path(&PathId::new(&pod.id)));
         let accepted = marathon.send(Method::PUT, &path, Some(&pod.definition)).await;
-        sent.push((accepted.with_context(|| failed_to_send(pod))?, vec![id]));
+        started.insert(pod.id.clone(), Some(accepted.with_context(|| failed_to_send(pod))?.version));
     }
     let apps: Vec<&Value> = changed(Kind::App).map(|(app, _)| &app.definition).collect();
     if !apps.is_empty() {
         // Never `PUT /v2/groups`, which deletes omitted apps with their persistent volumes.
         let path = format!("/v2/apps?partialUpdate=false&force={force}");
         let accepted = marathon.send(Method::PUT, &path, Some(&json!(apps))).await?;
-        sent.push((accepted, changed(Kind::App).map(|(app, _)| PathId::new(&app.id)).collect()));
+        started.extend(changed(Kind::App).map(|(app, _)| (app.id.clone(), Some(accepted.version.clone()))));
     }
-    if plan.is_resumed {
-        for deployment in marathon.get::<Vec<Deployment>>("/v2/deployments").await? {
-            let mut affected = plan.steps().filter(|(object, _)| deployment.affects(&object.id));
-            let is_replaced_later =
-                affected.any(|(object, action)| object.phase > phase && action.is_change());
-            let kept =
-                of_phase().filter(|(object, action)| !action.is_change() && deployment.affects(&object.id));
-            let kept: Vec<PathId> = kept.map(|(object, _)| PathId::new(&object.id)).collect();
-            if !kept.is_empty() && !is_replaced_later {
-                let Deployment { id, version, .. } = deployment;
-                sent.push((Accepted { deployment_id: id, version, ..Accepted::default() }, kept));
-            }
-        }
-    }
-    let changes: Vec<(Change, Vec<PathId>)> = sent
-        .into_iter()
-        .map(|(one, ids)| (Change::of(one).with_early_starters(early_starters(plan)), ids))
-        .collect();
-    for (change, _) in changes.iter().rev() {
-        change.finish(marathon, ChangeOptions::WAIT).await?;
-    }
-    for (change, ids) in &changes {
-        change.report(marathon, ChangeOptions::WAIT, ids).await?;
-    }
-    Ok(())
+    Ok(started)
 }
 
-/// The apps with a dependency that restarts and has no health check. Marathon starts them as soon as that runs, and as
-/// under Compose they may exit until it accepts connections.
+/// The apps with a dependency that restarts and whose health they don't await. Marathon starts them as soon as that
+/// runs, and as under Compose they may exit until it accepts connections.
 fn early_starters(plan: &Plan) -> Vec<PathId> {
-    let is_unchecked = |app: &Object| app.definition["healthChecks"][0].is_null();
-    let unchecked = plan.steps().filter(|(object, action)| action.is_change() && is_unchecked(object));
-    let unchecked: BTreeSet<&str> = unchecked.map(|(object, _)| object.id.as_str()).collect();
+    let changed = plan.steps().filter(|(_, action)| action.is_change());
+    let changed: BTreeMap<&str, &Value> =
+        changed.map(|(object, _)| (object.id.as_str(), &object.definition)).collect();
     let is_early = |app: &&Object| {
+        let started = app.definition["labels"][STARTED_LABEL].as_str().unwrap_or_default();
         let dependencies = app.definition["dependencies"].as_array().into_iter().flatten();
-        dependencies.filter_map(Value::as_str).any(|id| unchecked.contains(id))
+        dependencies.filter_map(Value::as_str).any(|id| {
+            changed.get(id).is_some_and(|other| {
+                other["healthChecks"][0].is_null() || started.split(',').any(|own| own == id)
+            })
+        })
     };
     plan.stack.objects.iter().filter(is_early).map(|app| PathId::new(&app.id)).collect()
 }
 
 /// Sends the changed jobs of a phase, and runs its one-shot jobs in parallel.
-async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize) -> anyhow::Result<()> {
+async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize, reruns: bool) -> anyhow::Result<()> {
     let chronos = &clients.chronos;
     let mut due = Vec::new();
     for (job, action) in
         plan.job_order.iter().map(|index| (&plan.stack.objects[*index], &plan.actions[*index]))
     {
-        if job.phase != phase || matches!(action, Action::Keep) {
+        if job.phase != phase || plan.skipped.contains(&job.id) || matches!(action, Action::Keep) && !reruns {
             continue;
         }
         if job.one_shot && matches!(action, Action::Update(_)) {
-            // A run of the old definition may hang, and its success must not count for the new one.
+            wait_until_idle(chronos, &JobName::new(&job.id).map_err(|why| anyhow!(why))?).await?;
+            // A run of the old definition may wait for an agent, and must not count for the new one.
             chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(&job.id)), None).await?;
         }
         if action.is_change() {
@@ -159,4 +233,21 @@ async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize) -> anyhow::Resul
         bail!("{}", failures.join("\n"));
     }
     Ok(())
+}
+
+/// Waits for the run of an interrupted `apply`. Killing it could leave a migration half done.
+async fn wait_until_idle(chronos: &Chronos, job: &JobName) -> anyhow::Result<()> {
+    let mut is_noted = false;
+    let is_idle = |history: &History| {
+        let running = history.runs.iter().find(|run| run.outcome == "running");
+        let Some(task) = running.and_then(|run| run.task.as_ref()) else { return Some(()) };
+        if !std::mem::replace(&mut is_noted, true) {
+            print::note(format_args!(
+                "{job}: waiting for its earlier run to finish; `tepui stop {}` stops it",
+                visible(&task.id)
+            ));
+        }
+        None
+    };
+    Ok(Box::pin(chronos.follow(job, is_idle)).await?)
 }

@@ -66,13 +66,16 @@ pub(super) async fn resolve(
     Ok(new)
 }
 
+/// The SHA-256 of a file in hexadecimal.
+pub(super) fn hash(content: &[u8]) -> String {
+    digest(&SHA256, content).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// Asks the master for keyed digests. A plain hash in a name would expose a weak password.
 async fn digests(master: &Master, stack: &Stack) -> anyhow::Result<Vec<String>> {
     if stack.secrets.is_empty() {
         return Ok(Vec::new());
     }
-    let hash =
-        |content: &[u8]| digest(&SHA256, content).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     let hashes: Vec<String> = stack.secrets.iter().map(|secret| hash(&secret.content)).collect();
     let request = json_request(PATH, &json!({"directory": format!("/{}", stack.name), "hashes": hashes}));
     let reply = master.send(&request, FEATURE).await.context("mounted files need the secret store")?;

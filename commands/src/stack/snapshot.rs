@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::bail;
+use client::stack_apps::STOPPED_LABEL;
 use client::{Deployment, Volumes};
 use compose::stack::{Kind, LABEL, Object, Stack};
 use model::overview::{Networks, VolumeRow};
 use serde_json::{Value, json};
 
 use super::{Clients, warn};
-
-/// Marks an app or pod that was scaled to 0 instead of being deleted. Its value is the number of instances before.
-pub(super) const STOPPED_LABEL: &str = "tepui.stack.stopped";
 
 /// The identity of an object.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::definition::AppDefinition;
+use api::definition::{AppDefinition, Container};
 use compose::stack::{Kind, Object, Stack};
+use model::replicas::replica_of;
+use serde_json::Value;
 
 use super::Findings;
 use super::removal::{Stop, named_volumes};
@@ -24,14 +26,16 @@ pub(super) fn predecessors(
         .flat_map(|app| named_volumes(&app.definition).into_iter().map(move |path| (path, app)))
         .collect();
     let published = stack.published_ports.iter().filter(|one| is_new(&&stack.objects[one.object]));
-    let ports: BTreeSet<u16> = published.map(|one| one.port).collect();
+    let mut ports: BTreeSet<u16> = published.map(|one| one.port).collect();
+    ports.extend(
+        stack.objects.iter().flat_map(|app| api::published::of_app(&app.definition)).map(|one| one.port),
+    );
     let mut stops = Vec::new();
     for key in leftovers.iter().filter(|key| key.kind == Kind::App) {
         let old = &snapshot.objects[key].json;
         let shared = named_volumes(old).into_iter().find_map(|path| volumes.get_key_value(&path));
         let app = AppDefinition::from_json(old);
-        let has_port =
-            app.port_mappings().iter().filter_map(|one| one.host_port.get()).any(|port| ports.contains(port));
+        let has_port = api::published::of_app(old).iter().any(|one| ports.contains(&one.port));
         if prunes && (shared.is_some() || has_port) {
             stops.push(Stop::of(key, snapshot));
         } else if let Some((path, new)) = shared.filter(|_| app.instances != 0.into()) {
@@ -52,15 +56,35 @@ pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut 
     for object in &stack.objects {
         let before = snapshot.find(object).map(|deployed| named_volumes(&deployed.json));
         for path in before.into_iter().flatten().filter(|path| seen.insert(path.clone())) {
-            let text = format!("{} no longer mounts the volume {path}; its data stays there", object.id);
+            let until = if replica_of(&path).is_some() { " until the service is deleted" } else { "" };
+            let new = snapshot.find(object).and_then(|old| successor(&path, &old.json, &object.definition));
+            let advice = new.map(|new| {
+                format!(
+                    ". To carry it over, stop the service and run `tepui run -v {path}:/old:ro -v /{new}:/new busybox \
+                     cp -a /old/. /new`, after emptying /new if the service has initialized it"
+                )
+            });
+            let text = format!(
+                "{} no longer mounts the volume {path}; its data stays there{until}{}",
+                object.id,
+                advice.unwrap_or_default()
+            );
             findings.notes.push(object.location.problem(text));
         }
     }
 }
 
+/// The name of the volume that takes over the mount point of the one with this path.
+fn successor(path: &str, old: &Value, new: &Value) -> Option<String> {
+    let [old, new] = [old, new].map(Container::of);
+    let before = old.volumes.items().iter().find(|one| one.external_name() == path.strip_prefix('/'))?;
+    let after = new.volumes.items().iter().find(|one| one.container_path == before.container_path)?;
+    after.external_name().filter(|name| name.contains('/')).map(str::to_owned)
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
     use crate::stack::fixtures::{snapshot, stack};

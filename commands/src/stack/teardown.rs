@@ -1,5 +1,6 @@
 //! Carries out a removal.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
@@ -7,24 +8,26 @@ use anyhow::{Context as _, ensure};
 use api::PathId;
 use api::definition::{AppDefinition, PodDefinition, Scalars};
 use api::labels::INSTANCES_LABEL;
+use client::stack_apps::STOPPED_LABEL;
 use client::{Accepted, Marathon, app_path, escape, pod_path};
 use command_line::print::{self, visible};
 use compose::stack::Kind;
+use futures_util::future::join_all;
 use http::Method;
 use tokio::time::Instant;
 
-use super::Clients;
 use super::removal::{Removal, Stop};
-use super::snapshot::STOPPED_LABEL;
-use crate::app::deployment::{Change, ChangeOptions};
+use super::snapshot::Key;
+use super::watch::{self, Feed};
+use super::{Clients, MAX_PARALLEL};
 use crate::volume;
 
 /// How long networks and volumes may stay in use after their last task was killed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
-pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Asks before volumes are destroyed. They have been listed already.
-pub(super) fn confirm(removal: &Removal, is_confirmed: bool) -> anyhow::Result<()> {
+pub(super) async fn confirm(removal: &Removal, is_confirmed: bool) -> anyhow::Result<()> {
     let volumes = match removal.destroyed_count() {
         0 => return Ok(()),
         _ if is_confirmed => return Ok(()),
@@ -36,34 +39,48 @@ pub(super) fn confirm(removal: &Removal, is_confirmed: bool) -> anyhow::Result<(
         "{volumes} would be destroyed; give --yes to confirm. Nothing was changed"
     );
     print::note(format_args!("Destroy {volumes}? [y/N]"));
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
+    // On a thread of its own, so that the lease is renewed and Ctrl-C works meanwhile.
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || sender.send(io::stdin().lines().next()));
+    let answer = receiver.await?.transpose()?.unwrap_or_default();
     ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), "cancelled; nothing was changed");
     Ok(())
 }
 
-pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> anyhow::Result<()> {
-    let Clients { marathon, chronos, master, .. } = clients;
-    let mut changes = Vec::new();
-    for key in &removal.deleted {
-        let sent = match key.kind {
-            Kind::Job => {
-                chronos.send(Method::DELETE, &format!("/job/{}", escape(&key.id)), None).await.map(drop)
-            }
-            Kind::App | Kind::Pod => {
-                let path = format!("{}?force=true", app_path(&PathId::new(&key.id)));
-                marathon.send(Method::DELETE, &path, None).await.map(|accepted| changes.push(accepted))
-            }
-            Kind::Network => Ok(()),
-        };
+/// Deletes jobs, apps and pods. As under Compose, a service stops before its dependencies, which it may need to shut down.
+pub(super) async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]) -> anyhow::Result<()> {
+    let Clients { marathon, chronos, .. } = clients;
+    for key in keys.iter().filter(|key| key.kind == Kind::Job) {
+        let sent = chronos.send(Method::DELETE, &format!("/job/{}", escape(&key.id)), None).await;
         sent.with_context(|| format!("failed to delete {key}"))?;
     }
+    let mut left: Vec<&Key> = keys.iter().filter(|key| matches!(key.kind, Kind::App | Kind::Pod)).collect();
+    let apps = if left.len() > 1 { Feed::new(marathon, name).next().await?.apps } else { Vec::new() };
+    while !left.is_empty() {
+        let running = apps.iter().filter(|app| left.iter().any(|key| key.id == app.id));
+        let needed: BTreeSet<&String> = running.flat_map(|app| &app.dependencies).collect();
+        let is_cycle = left.iter().all(|key| needed.contains(&key.id));
+        let next: Vec<&Key> = left.extract_if(.., |key| is_cycle || !needed.contains(&key.id)).collect();
+        for keys in next.chunks(MAX_PARALLEL) {
+            let paths: Vec<String> =
+                keys.iter().map(|key| format!("{}?force=true", app_path(&PathId::new(&key.id)))).collect();
+            let sent = join_all(paths.iter().map(|path| marathon.send(Method::DELETE, path, None))).await;
+            for (key, sent) in keys.iter().zip(sent) {
+                sent.with_context(|| format!("failed to delete {key}"))?;
+            }
+        }
+        watch::stopped(marathon, name, next.iter().map(|key| key.id.as_str()).collect()).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> anyhow::Result<()> {
+    let Clients { marathon, master, .. } = clients;
+    Box::pin(delete_workloads(clients, name, &removal.deleted)).await?;
     for one in &removal.stopped {
-        changes.push(stop(marathon, one).await.with_context(|| format!("failed to stop {}", one.key))?);
+        stop(marathon, one).await.with_context(|| format!("failed to stop {}", one.key))?;
     }
-    for accepted in changes {
-        Change::of(accepted).finish(marathon, ChangeOptions::WAIT).await?;
-    }
+    watch::stopped(marathon, name, removal.stopped.iter().map(|one| one.key.id.as_str()).collect()).await?;
     for key in removal.deleted.iter().filter(|key| key.kind == Kind::Network) {
         if master.remove_network(&key.id).await.is_err() {
             print::note(format_args!("{key}: waits until the agents have released its addresses"));
@@ -73,13 +90,20 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
         }
     }
     for one in &removal.volumes {
-        retry(async || volume::named::delete(master, &one.agent_id, &one.path).await).await?;
+        retry(async || volume::named::move_to_trash(master, &one.agent_id, &one.path).await).await?;
     }
     for remark in &removal.remarks {
         print::note(format_args!("{name}: {}", visible(remark)));
     }
-    if removal.destroyed_count() > 0 {
-        print::note(format_args!("{name}: `tepui volume restore` gets volumes back from the trash"));
+    if removal.destroyed_count() > 0 || !removal.volumes.is_empty() {
+        print::note(format_args!(
+            "{name}: `tepui volume restore` gets volumes back from the trash, by default for up to a day"
+        ));
+    }
+    if removal.destroyed_count() == 0 && !removal.volumes.is_empty() {
+        print::note(format_args!(
+            "{name}: anonymous volumes and an image's VOLUMEs go with their service; named volumes outlast it"
+        ));
     }
     Ok(())
 }

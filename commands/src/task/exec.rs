@@ -6,7 +6,7 @@ use clap::{Arg, ArgMatches, Command};
 use client::Master;
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags, all_values, repeatable};
-use command_line::invocation::CommandResult;
+use command_line::invocation::{CommandError, CommandResult};
 use command_line::terminal;
 use wire::v1::environment::Variable;
 use wire::v1::tty_info::WindowSize;
@@ -66,24 +66,32 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: ExecFlags = flags.typed();
     let (is_typed, is_terminal) = (own.interactive.get()?, own.tty.get()?);
-    let variable = |(name, value)| Variable { name, value: Some(value), ..Variable::default() };
-    let variables = environment(&all_values(matches, "env"))?.into_iter().map(variable).collect();
-    let arguments = all_values(matches, "argv");
-    let command = CommandInfo {
-        shell: Some(false),
-        value: arguments.first().cloned(),
-        arguments,
-        environment: Some(Environment { variables }),
-        user: own.user.get()?,
-        ..CommandInfo::default()
-    };
+    let command = command_of(all_values(matches, "argv"), matches, own.user.get()?)?;
     let input = if is_typed { Input::Typed { detaches: false } } else { Input::Nothing };
     let (wanted, streams) = (task_of(matches), Streams { input, is_terminal });
     let workdir = own.workdir.text();
     with_master(flags, async |master| exec(&master, wanted, command, workdir, streams).await)
 }
 
-async fn exec(
+/// A command with the variables of `--env`.
+pub(crate) fn command_of(
+    arguments: Vec<String>,
+    matches: &ArgMatches,
+    user: Option<String>,
+) -> Result<CommandInfo, CommandError> {
+    let variable = |(name, value)| Variable { name, value: Some(value), ..Variable::default() };
+    let variables = environment(&all_values(matches, "env"))?.into_iter().map(variable).collect();
+    Ok(CommandInfo {
+        shell: Some(false),
+        value: arguments.first().cloned(),
+        arguments,
+        environment: Some(Environment { variables }),
+        user,
+        ..CommandInfo::default()
+    })
+}
+
+pub(crate) async fn exec(
     master: &Master,
     wanted: &str,
     command: CommandInfo,

@@ -55,6 +55,26 @@ pub fn find_all<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<Vec<&'a Tas
     if let Some(task) = all.iter().rev().find(|task| task.id == wanted) {
         return Ok(vec![task]);
     }
+    let active = |tasks: &[&'a Task]| -> Vec<&'a Task> {
+        tasks.iter().copied().filter(|task| !task.is_terminal()).collect()
+    };
+    let named = named(all, wanted);
+    if let Some(&newest) = named.last() {
+        return Ok(Some(active(&named)).filter(|tasks| !tasks.is_empty()).unwrap_or_else(|| vec![newest]));
+    }
+    let near: Vec<&Task> = all.iter().filter(|task| task.id.starts_with(wanted)).collect();
+    if near.is_empty() {
+        bail!("no task '{wanted}'; `tepui task list --all` lists all tasks");
+    }
+    Ok(Some(active(&near)).filter(|tasks| !tasks.is_empty()).unwrap_or(near))
+}
+
+/// Whether a task has exactly this id or name.
+pub fn is_known(all: &[Task], wanted: &str) -> bool {
+    all.iter().any(|task| task.id == wanted) || !named(all, wanted).is_empty()
+}
+
+fn named<'a>(all: &'a [Task], wanted: &str) -> Vec<&'a Task> {
     let path = name_of_app(wanted);
     let app = PathId::new(wanted);
     let is_named = |task: &&Task| {
@@ -68,18 +88,7 @@ pub fn find_all<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<Vec<&'a Tas
             || name.strip_prefix(JOB_PREFIX) == Some(wanted)
             || fixed_name(task).is_some_and(|name| name == wanted)
     };
-    let active = |tasks: &[&'a Task]| -> Vec<&'a Task> {
-        tasks.iter().copied().filter(|task| !task.is_terminal()).collect()
-    };
-    let named: Vec<&Task> = all.iter().filter(is_named).collect();
-    if let Some(&newest) = named.last() {
-        return Ok(Some(active(&named)).filter(|tasks| !tasks.is_empty()).unwrap_or_else(|| vec![newest]));
-    }
-    let near: Vec<&Task> = all.iter().filter(|task| task.id.starts_with(wanted)).collect();
-    if near.is_empty() {
-        bail!("no task '{wanted}'; `tepui task list --all` lists all tasks");
-    }
-    Ok(Some(active(&near)).filter(|tasks| !tasks.is_empty()).unwrap_or(near))
+    all.iter().filter(is_named).collect()
 }
 
 /// Marathon: the tasks of `/shop/web` have the name `web.shop`.

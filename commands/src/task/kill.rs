@@ -1,16 +1,19 @@
 //! `tepui task kill`: sends a signal to tasks.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::bail;
+use api::InstanceId;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use client::{Master, call_request};
-use command_line::connection::{self, with_master};
+use client::{Marathon, Master, app_path, call_request};
+use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags, all_values};
 use command_line::invocation::CommandResult;
 use command_line::print;
-use http::StatusCode;
+use http::{Method, StatusCode};
 use model::flags::{BadFlag, invalid_flag};
+use model::services::STACK_LABEL;
 use serde_json::json;
 use wire::v1::agent::{Call, call};
 
@@ -19,6 +22,7 @@ use super::{RunningTask, find_launched, task_argument};
 model::flags! {
     pub struct KillFlags {
         master: connection::MasterFlag,
+        marathon: connection::MarathonFlag,
         json: connection::JsonFlag,
         /// TERM (15): SIGTERM, and SIGKILL after the grace period. KILL (9): SIGKILL at once. Others are refused.
         signal: String = "TERM",
@@ -27,6 +31,8 @@ model::flags! {
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<KillFlags>();
+/// A kill must work without Marathon.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn describe(command: Command) -> Command {
     let nine = Arg::new("nine").short('9').action(ArgAction::SetTrue).conflicts_with("signal");
@@ -58,10 +64,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let text = if matches.get_flag("nine") { "KILL" } else { own.signal.text() };
     let (signal, as_json) = (signal(text)?, flags.json()?);
     let wanted = all_values(matches, "task");
+    let marathon = Connection::new(flags).marathon().ok();
     let has_failed = with_master(flags, async |master| {
         let mut has_failed = false;
         for task in &wanted {
-            match kill(&master, task, signal, as_json).await {
+            match Box::pin(kill(&master, marathon.as_ref(), task, signal, as_json)).await {
                 // If a task has just exited, the others are killed all the same.
                 Err(error) if wanted.len() > 1 && !print::is_closed_pipe(&error) => {
                     print::note(format_args!("tepui: {error:#}"));
@@ -75,12 +82,36 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-async fn kill(master: &Master, wanted: &str, signal: u32, as_json: bool) -> anyhow::Result<()> {
+async fn kill(
+    master: &Master,
+    marathon: Option<&Marathon>,
+    wanted: &str,
+    signal: u32,
+    as_json: bool,
+) -> anyhow::Result<()> {
     let task = find_launched(master, wanted).await?;
+    if let Some(marathon) = marathon {
+        follow_moved_tag(marathon, task.id.as_str()).await;
+    }
     send_signal(&task, signal).await?;
     let id = &task.id;
     let text = format!("signal {signal} sent to task {id}");
     Ok(print::result(as_json, &json!({"id": id, "signal": signal}), &text)?)
+}
+
+/// With `forcePullImage`, a killed instance is replaced with the tag's current image. To Marathon this kill looks like a
+/// crash, so an empty update has it resolve the tag.
+async fn follow_moved_tag(marathon: &Marathon, task: &str) -> Option<()> {
+    let id = InstanceId::of_task(task)?.app;
+    let app = tokio::time::timeout(LOOKUP_TIMEOUT, marathon.find_app(&id)).await.ok()?.ok()??;
+    let is_forced = app.json["container"]["docker"]["forcePullImage"] == true;
+    if is_forced && !app.labels.contains_key(STACK_LABEL) && app.tasks.iter().any(|one| one.id == task) {
+        marathon
+            .send(Method::PATCH, &format!("{}?force=true", app_path(&id)), Some(&json!({})))
+            .await
+            .ok()?;
+    }
+    Some(())
 }
 
 /// Sends a signal through the task's agent, because the master has no call that kills one task of another framework.

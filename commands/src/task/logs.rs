@@ -12,8 +12,10 @@ use command_line::invocation::CommandResult;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::find::find_all;
-use super::{task_argument, task_of};
+use super::find::{find_all, is_known};
+use super::{expand_service, task_argument, task_of};
+use crate::compose::logs::StackLogs;
+use crate::compose::project::Scope;
 use crate::logs::{self, LogOptions, label, report};
 
 model::flags! {
@@ -33,7 +35,8 @@ pub(super) fn describe(command: Command) -> Command {
         .about("Print the output of a task")
         .after_help(
             "The task's stdout and stderr are printed to stdout and stderr. If several running tasks have \
-             the name, such as the instances of an app, each line begins with the one that wrote it.",
+             the name, such as the instances of an app, each line begins with the one that wrote it. The name of \
+             a stack selects all of its services.",
         )
         .arg(task_argument())
 }
@@ -46,20 +49,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 async fn print(master: &Master, options: LogOptions, wanted: &str) -> anyhow::Result<()> {
     let answer = master.tasks().await?;
+    let wanted = &expand_service(master, &answer, wanted).await?;
+    let scope = Scope::of_stack(wanted.trim_matches('/'));
+    if !is_known(&answer, wanted) && !scope.tasks(&answer).is_empty() {
+        return StackLogs { scope, options, has_prefix: true, ..StackLogs::default() }.print(master).await;
+    }
     let (tasks, follows) = (find_all(&answer, wanted)?, options.follows);
     let (count, mut lost) = (tasks.len(), 0);
     let (mut ends, mut copies) = (Vec::new(), JoinSet::new());
     for &task in &tasks {
         let (end, ended) = watch::channel(!follows || task.is_terminal());
         let label = (count > 1).then(|| label(&task.id));
-        let master = master.clone();
-        let (description, options) = (task.clone(), options.clone());
-        let copy = async move {
-            let Task { id, executor_id, framework_id, slave_id, .. } = &description;
-            let executor = if executor_id.is_empty() { id } else { executor_id };
-            let sandbox = Sandbox::of_task(master.agent(slave_id).await?, framework_id, executor, id);
-            options.print(sandbox, label, ended).await
-        };
+        let copy = print_task(master.clone(), task.clone(), options.clone(), label, ended);
         if follows {
             ends.push((task.clone(), end));
             copies.spawn(copy);
@@ -89,6 +90,20 @@ async fn print(master: &Master, options: LogOptions, wanted: &str) -> anyhow::Re
         copied = copied => copied,
         ended = wait_for_ends(master, &ends) => ended,
     }
+}
+
+/// Prints the output of a task until it has `ended`. `label` is written before each line.
+pub(crate) async fn print_task(
+    master: Master,
+    task: Task,
+    options: LogOptions,
+    label: Option<String>,
+    ended: watch::Receiver<bool>,
+) -> anyhow::Result<()> {
+    let Task { id, executor_id, framework_id, slave_id, .. } = &task;
+    let executor = if executor_id.is_empty() { id } else { executor_id };
+    let sandbox = Sandbox::of_task(master.agent(slave_id).await?, framework_id, executor, id);
+    options.print(sandbox, label, ended).await
 }
 
 /// Reports the termination of each task through its channel. Returns only if the master has not responded for a minute.

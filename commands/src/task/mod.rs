@@ -2,14 +2,14 @@
 
 mod attach;
 mod cp;
-mod exec;
+pub(crate) mod exec;
 mod find;
 mod kill;
 mod list;
-mod logs;
-mod names;
-mod stop;
-mod table;
+pub(crate) mod logs;
+pub(crate) mod names;
+pub(crate) mod stop;
+pub(crate) mod table;
 mod top;
 
 use std::process::ExitCode;
@@ -23,9 +23,10 @@ use command_line::print;
 use tokio::task::JoinHandle;
 use wire::v1::ContainerId;
 
+use crate::compose::project::local_service;
 use crate::container_io::attach::Outcome;
 use crate::container_io::{ContainerClient, ContainerEnd};
-use find::{find, pick};
+use find::{find, is_known, pick};
 
 const COMMANDS: &[Member] = members![list, logs, exec, attach, cp, top, stop, kill];
 
@@ -48,6 +49,16 @@ pub fn task_of(matches: &ArgMatches) -> &str {
     matches.get_one::<String>("task").map_or("", String::as_str)
 }
 
+/// In a project's directory, the name of a service stands for its app or job, unless a task has that name.
+async fn expand_service(master: &Master, tasks: &[Task], wanted: &str) -> anyhow::Result<String> {
+    let Some(service) = (!is_known(tasks, wanted)).then(|| local_service(wanted)).flatten() else {
+        return Ok(wanted.to_owned());
+    };
+    service.scope.check_origin(master).await?;
+    let is_job = !is_known(tasks, service.app.as_str()) && is_known(tasks, &service.job);
+    Ok(if is_job { service.job } else { service.app.to_string() })
+}
+
 /// A task that has not terminated.
 pub struct RunningTask {
     pub id: String,
@@ -65,7 +76,7 @@ pub async fn find_running(master: &Master, wanted: &str) -> anyhow::Result<Runni
 /// Like [`find_running`], but picks one of several instances of an app, and says which.
 pub async fn pick_running(master: &Master, wanted: &str) -> anyhow::Result<RunningTask> {
     let tasks = master.tasks().await?;
-    let (task, is_choice) = pick(&tasks, wanted)?;
+    let (task, is_choice) = pick(&tasks, &expand_service(master, &tasks, wanted).await?)?;
     let agent = agent_of_active(master, task).await?;
     let running = RunningTask::new(task.clone(), task.container_id().map(str::to_owned), agent)?;
     if is_choice {
@@ -87,7 +98,7 @@ async fn find_launched(master: &Master, wanted: &str) -> anyhow::Result<RunningT
 /// Finds a task that has not terminated, and its agent.
 async fn find_active(master: &Master, wanted: &str) -> anyhow::Result<(Task, AgentClient)> {
     let tasks = master.tasks().await?;
-    let task = find(&tasks, wanted)?;
+    let task = find(&tasks, &expand_service(master, &tasks, wanted).await?)?;
     Ok((task.clone(), agent_of_active(master, task).await?))
 }
 

@@ -63,7 +63,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// Stops a task and returns its id.
-async fn stop(master: &Master, wanted: &str) -> anyhow::Result<String> {
+pub(crate) async fn stop(master: &Master, wanted: &str) -> anyhow::Result<String> {
     let answer = master.tasks().await?;
     if let Some(app) = app_of(&find_all(&answer, wanted)?) {
         bail!(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::published::PUBLISH_LABEL;
 use client::{Agent, Task};
 use command_line::print::TextTable;
 
@@ -37,7 +38,11 @@ pub(super) fn table(tasks: &[&Task], agents: &[Agent], now: f64, is_wide: bool) 
 fn age(task: &Task, now: f64) -> String {
     let times = task.statuses.iter().filter_map(|status| status.timestamp);
     let Some(begin) = times.min_by(f64::total_cmp) else { return "-".to_owned() };
-    let seconds = (now - begin).max(0.0);
+    rounded_duration((now - begin).max(0.0))
+}
+
+/// Seconds in a single unit.
+pub(crate) fn rounded_duration(seconds: f64) -> String {
     let (size, unit) = match seconds {
         s if s < 120.0 => (1.0, 's'),
         s if s < 7200.0 => (60.0, 'm'),
@@ -47,14 +52,17 @@ fn age(task: &Task, now: f64) -> String {
     format!("{:.0}{unit}", (seconds / size).floor())
 }
 
-/// Host ports with the container ports that they lead to: `8000->80, 31001->53/udp`.
+/// Published or host ports with the container ports that they lead to: `8000->80, 31001->53/udp`.
 fn ports(task: &Task) -> String {
     let networks = task.container.network_infos.iter().chain([&task.container.docker]);
     let mapped: Vec<String> = networks
         .flat_map(|network| &network.port_mappings)
         .map(|mapping| {
             let protocol = if mapping.protocol.eq_ignore_ascii_case("udp") { "/udp" } else { "" };
-            format!("{}->{}{protocol}", mapping.host_port, mapping.container_port)
+            let own = task.discovery.ports.ports.iter().filter(|port| port.number == mapping.host_port);
+            let published = own.flat_map(|port| &port.labels.labels).find(|label| label.key == PUBLISH_LABEL);
+            let outer = published.map_or_else(|| mapping.host_port.to_string(), |label| label.value.clone());
+            format!("{outer}->{}{protocol}", mapping.container_port)
         })
         .collect();
     if !mapped.is_empty() {

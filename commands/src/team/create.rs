@@ -1,5 +1,6 @@
 //! `tepui team create`: creates a team, or adds what an existing one lacks.
 
+use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
 use command_line::connection::{self, ChronosFlag, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags, repeatable};
@@ -12,7 +13,7 @@ use serde_json::json;
 
 use super::definitions::{Schedulers, migration_warnings, refuse_leftovers};
 use super::settings::{self, Settings};
-use super::{fetch_team, name_argument};
+use super::{fetch_team, image_quota, name_argument};
 use crate::policy::workloads::Workloads;
 use crate::policy::{fetch_grants, rules};
 
@@ -39,6 +40,7 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(name_argument())
         .arg(repeatable("members", "NAMES", "Users who may edit the team's path, comma-separated"))
         .args(settings::arguments())
+        .arg(image_quota::argument())
         .arg(Arg::new("subnet").long("subnet").value_name("SUBNET").help(subnet))
         .after_help(format!(
             "If everyone is still admin of the cluster, this turns on RBAC: you become admin, and the \
@@ -60,6 +62,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     };
     let subnet: Option<Subnet> = matches.get_one::<String>("subnet").map(parse).transpose()?;
     settings.team.subnet = subnet.map(|subnet| subnet.to_string());
+    let images = image_quota::parse(matches, &settings.team.name)?;
     let as_json = flags.json()?;
     let force = own.force.get()?;
     let schedulers = Schedulers::from_flags(flags)?;
@@ -71,7 +74,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let exists = before.team_records.contains_key(name);
         let is_namesake = !exists && before.was_team_deleted(&path);
         if is_namesake && !force {
-            refuse_leftovers(&schedulers.definitions(&workloads, &path).await.unwrap_or_default())?;
+            let found = schedulers.definitions(&workloads, &path).await;
+            refuse_leftovers(
+                &found.context("failed to list the deleted team's apps and jobs; --force skips that")?,
+            )?;
         }
         let grants = settings.submit(&master, TeamChange::Create).await?;
         if exists && before.team_users(name) != grants.team_users(name) {
@@ -100,6 +106,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                  policy set {}",
                 grant.path
             )));
+        }
+        if let Some(quota) = &images {
+            Box::pin(image_quota::set(flags, &master, quota)).await?;
         }
         fetch_team(&master, name).await
     })?;
@@ -132,8 +141,8 @@ fn report_closing(before: &AccessRecord, after: &AccessRecord) {
         print::note(visible(&format!("granted: {grant}")));
     }
     print::note(
-        "closed the cluster: everyone is no longer admin. Servers that connect later need a grant, such as: tepui access \
-         grant marathon edit",
+        "RBAC is now on: users have only the roles that you grant. Servers that connect later also need one, such as: \
+         tepui access grant marathon edit",
     );
 }
 

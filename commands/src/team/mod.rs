@@ -5,9 +5,11 @@
 mod create;
 mod definitions;
 mod delete;
+mod image_quota;
 mod list;
 mod settings;
 mod show;
+mod typos;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,11 +76,14 @@ struct Team {
     /// The subnet of its own network.
     subnet: Option<String>,
     policy: WorkloadPolicy,
+    /// Whether membership gives a role at its path.
+    #[serde(skip)]
+    has_grant: bool,
 }
 
-/// Makes a change, and returns the new grants.
+/// Makes a change, and returns the new grants. The caller has looked for the apps and jobs of a deleted team.
 async fn submit(master: &Master, change: &TeamChange, force: bool) -> anyhow::Result<AccessRecord> {
-    let request = json_request(&format!("/access/teams?force={force}"), &json!(change));
+    let request = json_request(&format!("/access/teams?force={force}&checked=true"), &json!(change));
     let answer = master.send(&request, "team records").await?;
     AccessRecord::from_json(&answer.body)
         .with_context(|| format!("/access/teams at {}: invalid answer", answer.from))
@@ -125,6 +130,10 @@ impl Team {
             grants.rows.iter().filter(|row| path.covers(&row.path) && !(row.path == path && is_implied(row)));
         Team {
             id: grants.team_id(&path).cloned(),
+            has_grant: grants
+                .rows
+                .iter()
+                .any(|row| matches!(&row.who, Who::Team(team) if team == name) && row.path.covers(&path)),
             admins: grants.team_admins(name),
             grants: others.cloned().collect(),
             name: name.to_owned(),

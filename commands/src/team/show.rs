@@ -8,6 +8,8 @@ use command_line::print::{self, TextTable};
 use serde_json::json;
 
 use super::{fetch_team, name_argument, name_of};
+use crate::cluster_images::describe_quota;
+use crate::cluster_images::registry::Registry;
 use crate::policy::{cell, rules};
 use crate::role;
 
@@ -20,7 +22,21 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = name_of(matches)?;
     let as_json = flags.json()?;
-    let team = with_master(flags, async |master| fetch_team(&master, name).await)?;
+    let (team, images) = with_master(flags, async |master| {
+        let team = fetch_team(&master, name).await?;
+        // Older servers and separate components keep no images.
+        let images = match Box::pin(Registry::find(flags, &master)).await {
+            Ok(Some(registry)) => registry.quota(&team.path.to_string()).await.ok().flatten(),
+            _ => None,
+        };
+        Ok((team, images))
+    })?;
+    // Users who may not view the team's grants don't see its members either.
+    if !team.has_grant && !team.members.is_empty() {
+        print::note(format_args!(
+            "warning: membership gives no role at /{name}; restore it with `tepui access grant team:{name} edit /{name}`"
+        ));
+    }
     let properties = [
         ("id", cell(&team.id)),
         ("path", team.path.to_string()),
@@ -31,10 +47,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ("quota", role::cell(&team.quota)),
         ("used", role::cell(&team.used)),
         ("stored", print::bytes(team.stored_bytes)),
+        ("images", images.map(describe_quota).unwrap_or_default()),
         ("networks", cell(&team.policy.networks)),
         ("subnet", cell(&team.subnet)),
         ("policy", rules::summary(&team.policy)),
     ];
+    let mut json = json!(team);
+    json["images"] = json!(images);
     let table = TextTable::of_properties(["team", name], properties).with_whole_last_column();
-    finish(if as_json { print::json(&json!(team)) } else { table.print() })
+    finish(if as_json { print::json(&json) } else { table.print() })
 }

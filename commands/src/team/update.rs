@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use wire::query::encode;
 
 use super::settings::{self, Settings};
-use super::{Team, fetch_team, name_argument};
+use super::{Team, fetch_team, image_quota, name_argument};
 use crate::policy::workloads::Workloads;
 use crate::policy::{fetch_grants, rules};
 use crate::token::api::TokenApi;
@@ -19,7 +19,7 @@ use crate::token::api::TokenApi;
 model::flags! {
     pub struct UpdateFlags {
         master: connection::MasterFlag,
-        /// Also set a quota below the team's use, and remove members whose frameworks are subscribed.
+        /// Also set a quota below the team's use, accept names that look mistyped, and remove members whose frameworks are subscribed.
         force: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
@@ -36,6 +36,7 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(repeatable("add", "NAMES", "Members to add, comma-separated"))
         .arg(repeatable("remove", "NAMES", "Users to remove with their grants in the team, comma-separated"))
         .args(settings::arguments())
+        .arg(image_quota::argument())
         .after_help(format!(
             "Resources that --quota doesn't name keep their limits. `mem:none` removes one, and `none` all of \
              them.\n\n{}\n\nExample: tepui team update shop --add=carl --quota=cpus:8",
@@ -50,27 +51,52 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     settings.team.add = settings::members(matches, "add")?.unwrap_or_default();
     settings.team.remove = settings::members(matches, "remove")?.unwrap_or_default();
     let TeamSettings { name, add, remove, .. } = &settings.team;
-    if settings.team == (TeamSettings { name: name.clone(), ..TeamSettings::default() }) {
+    let images = image_quota::parse(matches, name)?;
+    let is_unchanged = settings.team == (TeamSettings { name: name.clone(), ..TeamSettings::default() });
+    if is_unchanged && images.is_none() {
         return Err(usage(
-            "nothing to change: give --members, --add, --remove, --admins, --quota, --allow or --deny",
+            "nothing to change: give --members, --add, --remove, --admins, --quota, --images, --allow or --deny",
         ));
     }
     if let Some(user) = add.intersection(remove).next() {
         return Err(usage(format!("both --add and --remove name {}", visible(user))));
     }
     let as_json = flags.json()?;
+    let force = own.force.get()?;
     let path = Path::of(name);
     let api = TokenApi::of_masters(Connection::new(flags).masters()?);
     let team = with_master(flags, async |master| {
         let before = fetch_grants(&master).await?;
         let users = before.team_users(name);
+        for user in remove.difference(&users) {
+            if let Some(meant) = users.difference(remove).find(|known| known.eq_ignore_ascii_case(user)) {
+                anyhow::bail!(visible(&format!("{user} is not a member of {name}; did you mean {meant}?")));
+            }
+        }
+        let administered = Box::pin(api.administered_paths()).await;
+        if !force {
+            let caller: Value = Box::pin(api.send(&HttpRequest::get("/access/may"))).await?;
+            let author = caller["name"].as_str().filter(|_| !administered.contains(&Path::root()));
+            super::typos::check(&before, &settings.team, author)?;
+        }
         let tokens = Box::pin(api.issued()).await.unwrap_or_default();
+        if let Some(quota) = &images {
+            let team = Box::pin(fetch_team(&master, name)).await?;
+            Box::pin(image_quota::set(flags, &master, quota)).await?;
+            if is_unchanged {
+                return Ok(Some(team));
+            }
+        }
         let grants = settings.submit(&master, TeamChange::Update).await?;
         if settings.team.changes_rules() {
             Workloads::fetch(&master).await?.warn_about_violations(&grants, &path);
         }
         for user in remove.difference(&users) {
             print::note(visible(&format!("warning: {user} is not a member of {name}")));
+        }
+        // An admin who has left the team can't view it any more.
+        if !grants.team_records.contains_key(name) {
+            return Ok(None);
         }
         if let Some(all) = &settings.team.members {
             for user in (&users - all).difference(&grants.team_users(name)) {
@@ -84,12 +110,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 print::note(visible(&format!("warning: {user} keeps access by the grant '{row}'")));
             }
         }
-        if tokens.iter().any(|token| token.kind == "ci") {
+        // To a former admin, the tokens that are now hidden would look revoked.
+        if tokens.iter().any(|token| token.kind == "ci")
+            && Box::pin(api.administered_paths()).await == administered
+        {
             Box::pin(api.ended_since(&tokens)).await.lines().iter().for_each(print::note);
-        }
-        // An admin who has left the team can't view it any more.
-        if !grants.team_records.contains_key(name) {
-            return Ok(None);
         }
         for user in before.team_admins(name).difference(&grants.team_admins(name)) {
             print::note(visible(&format!("{user} is no longer an admin of {name}")));

@@ -62,6 +62,12 @@ async fn revoke_one(api: &TokenApi, id: &str, before: &[Token], as_json: bool) -
         None => json!(api.revoke_join_token(id).await?),
         Some(token) => {
             api.update(json!({ "revoke": { "id": id } })).await?;
+            if token.is_current && token.kind == "login" {
+                print::note(
+                    "warning: this was the login that you are using. For a new one, an admin or root on a server must \
+                     run `tepui token create user --name=NAME`",
+                );
+            }
             let mut ended = api.ended_since(before).await;
             ended.revoked.clear();
             lines.extend(ended.lines());

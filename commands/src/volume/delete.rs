@@ -9,7 +9,10 @@ use command_line::print::{self, visible};
 use model::volumes::Presence;
 use serde_json::json;
 
-use super::{Kind, MISSING, TRASHED, UNREACHABLE, fetch_all, find, named, volume_argument, volume_of};
+use super::{
+    Kind, MISSING, TRASHED, UNREACHABLE, dependents, fetch_all, fetch_trash, find, named, volume_argument,
+    volume_of,
+};
 
 model::flags! {
     pub struct ChangeFlags {
@@ -20,7 +23,19 @@ model::flags! {
     }
 }
 
-pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
+model::flags! {
+    pub struct DeleteFlags {
+        /// Erase the volume permanently if its disk is too full to move it to the trash.
+        force: bool,
+        /// Delete the volume even if an idle app or job would then start on an empty one.
+        yes: bool,
+        chronos: connection::ChronosFlag,
+        change: ChangeFlags,
+    }
+}
+
+pub(super) const CHANGE_FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
+pub(super) const FLAGS: FlagSet = FlagSet::of::<DeleteFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Move a named volume that no task uses to its agent's trash").arg(volume_argument())
@@ -29,7 +44,9 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
-    let volume = with_master(flags, async |master| {
+    let is_forced = flags.typed::<DeleteFlags>().force.get()?;
+    let is_confirmed = flags.typed::<DeleteFlags>().yes.get()?;
+    let (volume, is_erased) = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
         let volume = find(flags, &master, &all, volume_of(matches), |one| one.state != TRASHED).await?;
         let name = visible(&volume.volume);
@@ -46,14 +63,22 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             volume.id
         );
         named::await_copies(&master, &volume.volume).await?;
-        let agent = crate::agents::find(flags, &master, &volume.agent_id).await;
-        if let Some(problem) = agent.ok().and_then(|agent| agent.problem) {
-            print::note(visible(&format!(
-                "warning: an agent that is short of space erases all but tiny volumes in its trash at once, and {} reports: {problem}",
-                volume.host
-            )));
+        if !is_confirmed && volume.record.as_ref().is_some_and(|record| record.state == Presence::Present) {
+            let found = Box::pin(dependents::of(flags, &master, &marathon, volume)).await;
+            let found =
+                found.with_context(|| format!("failed to find the users of {name} (--yes skips that)"))?;
+            ensure!(
+                found.is_empty(),
+                "{name} is mounted by {}, which would start on an empty volume; stop or delete its users first{}",
+                visible(&found.join(", ")),
+                if volume.users.is_empty() { ", or give --yes" } else { "" }
+            );
         }
-        let deleted = named::delete(&master, &volume.agent_id, &volume.volume).await;
+        let deleted = if is_forced {
+            named::delete(&master, &volume.agent_id, &volume.volume).await
+        } else {
+            named::move_to_trash(&master, &volume.agent_id, &volume.volume).await
+        };
         match &volume.record {
             // Its only launch has failed before it created anything.
             Some(record) if record.state == Presence::Creating && volume.users.is_empty() => {
@@ -65,8 +90,23 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 format!("{name} is mounted by {}", visible(&users))
             })?,
         }
-        Ok(volume.clone())
+        let is_erased = is_forced && {
+            let trash = fetch_trash(&master.agent(&volume.agent_id).await?).await?;
+            !trash
+                .iter()
+                .any(|entry| entry.volume == volume.volume && all.iter().all(|old| old.id != entry.id))
+        };
+        let agent = crate::agents::find(flags, &master, &volume.agent_id).await;
+        if let Some(problem) = agent.ok().and_then(|agent| agent.problem).filter(|_| !is_erased) {
+            print::note(visible(&format!(
+                "warning: {} reports: {problem}. While space is short, the trash keeps the volume for only 15 minutes; \
+                 `tepui volume purge {name}` frees the space now",
+                volume.host
+            )));
+        }
+        Ok((volume.clone(), is_erased))
     })?;
-    let text = format!("{} on {}: moved to the trash", volume.volume, volume.host);
+    let outcome = if is_erased { "erased" } else { "moved to the trash" };
+    let text = format!("{} on {}: {outcome}", volume.volume, volume.host);
     finish(print::result(as_json, &json!({"deleted": volume}), &visible(&text)))
 }

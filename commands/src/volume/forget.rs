@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{MISSING, UNREACHABLE, fetch_all, find, named, volume_argument, volume_of};
 
-pub(super) use super::delete::FLAGS;
+pub(super) use super::delete::CHANGE_FLAGS as FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
     command

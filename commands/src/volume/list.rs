@@ -3,20 +3,22 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
+use client::{AgentList, Marathon, Master, Volumes};
 use command_line::connection::{self, Connection, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
 use serde_json::json;
 
-use super::{Kind, Volume, fetch_all};
+use super::{Kind, REPLACED, UNREACHABLE, Volume, fetch_all};
 
 model::flags! {
     pub struct ListFlags {
         master: connection::MasterFlag,
         marathon: MarathonFlag,
         json: connection::JsonFlag,
-        /// Also show the disk usage of named volumes, and the users. Those in parentheses are not running.
+        /// Also show the disk usage of named volumes, the users, and the age of the last backup. Users in parentheses
+        /// are not running.
         wide: bool,
         connection: connection::ConnectionFlags,
     }
@@ -32,27 +34,90 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
     let is_wide = flags.typed::<ListFlags>().wide.get()?;
-    let volumes = with_master(flags, async |master| fetch_all(&master, &marathon).await)?;
+    let volumes = with_master(flags, async |master| {
+        let mut all = fetch_all(&master, &marathon).await?;
+        all.extend(Box::pin(fetch_unreachable(&master, &marathon, &all)).await?);
+        anyhow::Ok(all)
+    })?;
     finish(if as_json { print::json(&json!({"volumes": volumes})) } else { table(volumes, is_wide).print() })
+}
+
+/// The persistent volumes on agents that are not registered, which only Marathon knows. They have no ID meanwhile.
+pub(super) async fn fetch_unreachable(
+    master: &Master,
+    marathon: &Marathon,
+    listed: &[Volume],
+) -> anyhow::Result<Vec<Volume>> {
+    let AgentList { recovered_slaves, lost_slaves, .. } = master.get("/slaves").await?;
+    let away: Vec<String> = recovered_slaves.into_iter().chain(lost_slaves).map(|agent| agent.id).collect();
+    let mut volumes = Vec::new();
+    if away.is_empty() {
+        return Ok(volumes);
+    }
+    let known = marathon.get::<Volumes>("/v2/volumes").await.unwrap_or_else(|error| {
+        print::note(format_args!(
+            "the persistent volumes of lost agents are unknown: {}",
+            model::error_chain(&error)
+        ));
+        Volumes::default()
+    });
+    for app in known.apps {
+        let rows = app.volumes.into_iter().filter(|row| {
+            away.contains(&row.agent_id) && listed.iter().all(|one| one.volume != row.persistence_id)
+        });
+        volumes.extend(rows.map(|row| Volume {
+            id: "-".to_owned(),
+            volume: row.persistence_id,
+            state: if row.state == REPLACED { REPLACED } else { UNREACHABLE }.to_owned(),
+            app: Some(app.id.clone()),
+            agent_id: row.agent_id,
+            host: row.host,
+            role: app.role.clone(),
+            size: row.size,
+            ..Volume::default()
+        }));
+    }
+    if !volumes.is_empty() {
+        let backups = super::named::Records::fetch(master).await?.list.backups.unwrap_or_default();
+        for one in &mut volumes {
+            let status =
+                backups.statuses.iter().find(|it| it.volume.name == one.volume && it.copy == one.agent_id);
+            one.last_backup = status.and_then(|status| status.history.succeeded);
+        }
+    }
+    Ok(volumes)
 }
 
 fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
     let mut heading = vec!["ID", "STATE", "APP", "HOST", "SIZE", "DESTROYED"];
-    heading.extend(["USED", "USERS"].into_iter().filter(|_| is_wide).chain(["VOLUME"]));
+    heading.extend(["USED", "USERS", "BACKUP"].into_iter().filter(|_| is_wide).chain(["VOLUME"]));
     let mut table = TextTable::new(&heading).with_whole_last_column();
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     for one in volumes {
         let destroyed = one.destroyed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let destroyed = destroyed.map(|since_epoch| print::utc(since_epoch.as_secs()));
         let size = or_dash((one.kind == Kind::Persistent).then(|| print::mebibytes(one.size)));
+        let state = if one.is_kept { "replaced".to_owned() } else { one.state };
         let app = or_dash(one.app);
         if is_wide {
             let users = one.users.into_iter().chain(one.past_users.iter().map(|path| format!("({path})")));
             let users = or_dash(users.reduce(|all, user| format!("{all},{user}")));
+            let backup = or_dash(one.last_backup.map(super::backups::age));
             let used = or_dash(one.used_bytes.map(print::bytes));
-            table.row([one.id, one.state, app, one.host, size, or_dash(destroyed), used, users, one.volume]);
+            table.row([
+                one.id,
+                state,
+                app,
+                one.host,
+                size,
+                or_dash(destroyed),
+                used,
+                users,
+                backup,
+                one.volume,
+            ]);
         } else {
-            table.row([one.id, one.state, app, one.host, size, or_dash(destroyed), one.volume]);
+            table.row([one.id, state, app, one.host, size, or_dash(destroyed), one.volume]);
         }
     }
     table

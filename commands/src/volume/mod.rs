@@ -3,14 +3,30 @@
 //! The master knows the named and persistent volumes, and Marathon which of the latter belong to apps. Each agent knows
 //! its trash.
 
+mod backup;
+mod backups;
+mod constraints;
 mod create;
 mod delete;
+mod dependents;
+mod export;
 mod forget;
+mod from_backup;
+mod import;
+mod jobs;
 mod list;
+mod lookup;
 pub(crate) mod named;
 mod purge;
+mod relocate;
 mod restore;
+mod room;
+pub(crate) mod schedule;
+mod session;
 pub(crate) mod sources;
+mod switch;
+mod target;
+mod users;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,9 +51,12 @@ use wire::media;
 use super::reservation;
 use named::Records;
 
-const COMMANDS: &[Member] = members![list, create, delete, restore, purge, forget];
+const COMMANDS: &[Member] = members![
+    list, create, delete, restore, purge, forget, export, import, relocate as "move", backup, backups, schedule, target
+];
 const ORPHANED: &str = "orphaned";
 const TRASHED: &str = "trashed";
+const REPLACED: &str = "replaced";
 const MISSING: &str = "missing";
 const UNREACHABLE: &str = "unreachable";
 /// A host may have failed before the master has noticed it.
@@ -46,7 +65,7 @@ const TRASH_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_PARALLEL: usize = 64;
 
 pub fn describe(command: Command) -> Command {
-    group::describe(command, "List, delete, restore and purge named and persistent volumes", COMMANDS)
+    group::describe(command, "List, back up, restore, move and delete named and persistent volumes", COMMANDS)
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
@@ -89,6 +108,10 @@ struct Volume {
     size: f64,
     /// The disk usage of a named volume, as last measured.
     used_bytes: Option<u64>,
+    /// When this copy was last backed up, in seconds since the epoch.
+    last_backup: Option<u64>,
+    /// Whether it is in the trash until it is purged, since a restore or a move has replaced it.
+    is_kept: bool,
     /// The apps, jobs and tasks that mount it now.
     users: BTreeSet<String>,
     /// The paths of the other workloads that have mounted a named volume, and return to it.
@@ -104,6 +127,16 @@ struct Volume {
     /// Marathon's id of its reservation, if it exists.
     #[serde(skip)]
     reservation: Option<String>,
+    /// The instance of its app that has it, or had it.
+    #[serde(skip)]
+    instance: Option<String>,
+}
+
+impl Volume {
+    /// What tells its backups from those of other copies.
+    fn copy(&self) -> &String {
+        self.record.as_ref().map_or(&self.agent_id, |record| &record.id)
+    }
 }
 
 fn label<'a>(row: &'a Reservation, key: &str) -> Option<&'a str> {
@@ -114,7 +147,7 @@ fn label<'a>(row: &'a Reservation, key: &str) -> Option<&'a str> {
 fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework]) -> Option<Volume> {
     let volume = row.volume.clone()?;
     let of_app = known.apps.iter().find_map(|app| {
-        Some((app.id.as_str(), app.volumes.iter().find(|one| one.persistence_id == volume)?.state.as_str()))
+        Some((app.id.as_str(), app.volumes.iter().find(|one| one.persistence_id == volume)?))
     });
     let reservation = label(row, RESERVATION_LABEL);
     let framework = label(row, FRAMEWORK_LABEL).unwrap_or_default();
@@ -125,9 +158,9 @@ fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework
         reservation.zip(known.reservations.as_ref()).is_some_and(|(id, all)| all.iter().all(|one| one != id));
     let state = match of_app {
         // Its agent is back, which Marathon learns only from an offer.
-        Some((_, "lost")) => "replaced",
-        Some((_, state)) => state,
-        None if is_unknown && !is_of_other => ORPHANED,
+        Some((_, row)) if row.state == "lost" => REPLACED,
+        Some((_, row)) => row.state.as_str(),
+        None if is_unknown && !is_of_other && row.used_by.is_empty() => ORPHANED,
         None if row.used_by.is_empty() => "unused",
         None => "in use",
     };
@@ -135,6 +168,7 @@ fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework
         id: row.id.clone(),
         state: state.to_owned(),
         app: of_app.map(|(app, _)| app.to_owned()),
+        instance: of_app.map(|(_, row)| row.instance.clone()),
         users: of_app
             .filter(|_| !row.used_by.is_empty())
             .map(|(app, _)| app.to_owned())
@@ -166,6 +200,7 @@ async fn change_trash(agent: &AgentClient, query: &str) -> anyhow::Result<()> {
 
 async fn post(agent: &AgentClient, path: String) -> anyhow::Result<()> {
     let reply = agent.send(&HttpRequest::post(path, media::JSON, Bytes::new())).await?;
+    anyhow::ensure!(reply.status != StatusCode::CONFLICT, "{}", visible(&reply.message()));
     anyhow::ensure!(
         reply.status.is_success(),
         "agent {agent}: {} {}",
@@ -198,11 +233,21 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     let mut volumes: Vec<Volume> =
         rows.iter().filter_map(|row| describe_existing(row, &known, &frameworks)).collect();
     let list = Records::fetch(master).await?.list;
+    for volume in volumes.iter_mut().filter(|one| one.state == "in use" && list.down.contains(&one.agent_id))
+    {
+        UNREACHABLE.clone_into(&mut volume.state);
+    }
     for host in list.unlisted.values() {
         print::note(visible(&format!("the named volumes of {host} are not known yet")));
     }
     volumes.extend(fetch_trashed(master, &list).await?);
     volumes.extend(list.volumes.into_iter().map(|row| describe_named(row, &list.down)));
+    let backups = list.backups.unwrap_or_default();
+    let times = backups.last_backups();
+    for volume in &mut volumes {
+        let time = times.get(&(volume.volume.as_str(), volume.copy().as_str())).copied();
+        volume.last_backup = time;
+    }
     volumes.sort_by(|a, b| (&a.host, &a.volume, &a.id).cmp(&(&b.host, &b.volume, &b.id)));
     Ok(volumes)
 }
@@ -210,8 +255,9 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
 fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
     let ListedVolume { record, users } = row;
     let state = match record.state {
-        Presence::Missing | Presence::Stranded => MISSING,
+        Presence::Missing | Presence::Stranded | Presence::Deleted => MISSING,
         _ if down.contains(&record.agent_id) => UNREACHABLE,
+        _ if record.is_sealed => "moving",
         _ if record.containers > 0 || !users.is_empty() => "in use",
         _ => "unused",
     };
@@ -272,6 +318,7 @@ async fn fetch_trashed_on(agent: &AgentClient, place: &Volume) -> anyhow::Result
         role: entry.role,
         size: entry.size,
         destroyed: entry.destroyed,
+        is_kept: entry.is_kept,
         disk: entry.disk,
         ..place.clone()
     });
@@ -292,6 +339,26 @@ async fn paths_for(master: &Master, name: &str) -> Vec<String> {
     }
     let paths: BTreeSet<String> = homes.iter().map(|home| format!("{}/{name}", home.top_level())).collect();
     paths.into_iter().collect()
+}
+
+fn is_below(paths: &[String], place: &str) -> bool {
+    paths.iter().any(|path| {
+        place
+            .strip_prefix(path.trim_end_matches('/'))
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    })
+}
+
+/// A line for each current volume of the apps, jobs and stacks at these paths.
+fn list_below(volumes: &[Volume], paths: &[String]) -> String {
+    let is_own = |one: &&Volume| {
+        ![TRASHED, REPLACED].contains(&one.state.as_str())
+            && (is_below(paths, &one.volume)
+                || users::workloads(one).iter().any(|path| is_below(paths, path)))
+    };
+    let lines =
+        volumes.iter().filter(is_own).map(|one| visible(&format!("  {} on {}", one.volume, one.host)));
+    Vec::from_iter(lines).join("\n")
 }
 
 /// The only volume with this id, persistence id or name, which `@HOST` may follow. Of several, those that the command
@@ -322,14 +389,21 @@ async fn find<'a>(
     if found.iter().copied().any(is_usable) {
         found.retain(|one| is_usable(one));
     }
+    let below = list_below(volumes, &paths);
     match found[..] {
         [only] => Ok(only),
+        [] if !below.is_empty() => {
+            bail!("there is no volume '{}'; name one of these:\n{below}", visible(wanted))
+        }
         [] => match volumes.iter().find(|one| one.volume.ends_with(&format!("/{wanted}"))) {
             Some(one) => {
                 bail!("there is no volume '{}'; did you mean {}?", visible(wanted), visible(&one.volume))
             }
             None => bail!("there is no volume '{}'; see `tepui volume list`", visible(wanted)),
         },
+        [first, ..] if found.iter().all(|one| one.agent_id == first.agent_id) => {
+            bail!("several volumes are named '{}'; give an ID from `tepui volume list`", visible(wanted))
+        }
         _ => bail!(
             "several volumes are named '{}'; give an ID from `tepui volume list`, or add @HOST or @AGENT_ID",
             visible(wanted)

@@ -37,6 +37,17 @@ impl Records {
         })
     }
 
+    /// Also waits for the agents that are reconnecting after an upgrade or a restore. No volume is created before that.
+    pub async fn fetch_complete(master: &Master) -> anyhow::Result<Records> {
+        loop {
+            let records = Records::fetch(master).await?;
+            if records.list.unlisted.is_empty() || !records.list.expects_reports {
+                return Ok(records);
+            }
+            sleep(POLL_INTERVAL * 5).await;
+        }
+    }
+
     pub fn all(&self) -> impl Iterator<Item = &VolumeRecord> {
         self.list.volumes.iter().map(|row| &row.record)
     }
@@ -151,8 +162,15 @@ pub(crate) async fn create(master: &Master, agent_id: &str, path: &str) -> anyho
     await_report(master, agent_id, path, true).await
 }
 
-/// Moves a volume to its agent's trash.
-pub(crate) async fn delete(master: &Master, agent_id: &str, path: &str) -> anyhow::Result<()> {
+/// Moves a volume to its agent's trash, and fails if the disk has no room for that.
+pub(crate) async fn move_to_trash(master: &Master, agent_id: &str, path: &str) -> anyhow::Result<()> {
+    let request = format!("/api/volumes?action=delete&erase=false&volume={}", encode(path));
+    post(&master.agent(agent_id).await?, request).await?;
+    await_report(master, agent_id, path, false).await
+}
+
+/// Moves a volume to its agent's trash, or erases it if the disk has no room for that.
+pub(super) async fn delete(master: &Master, agent_id: &str, path: &str) -> anyhow::Result<()> {
     post(&master.agent(agent_id).await?, format!("/api/volumes?action=delete&volume={}", encode(path)))
         .await?;
     await_report(master, agent_id, path, false).await

@@ -5,26 +5,40 @@ use api::labels::RESERVATION_LABEL;
 use clap::{ArgMatches, Command};
 use client::Master;
 use command_line::connection::{Connection, with_master};
-use command_line::flags::Flags;
+use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
 use serde_json::json;
 use wire::query::encode;
 
 use super::{
-    ORPHANED, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, label,
+    ORPHANED, REPLACED, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, label,
     volume_argument, volume_of,
 };
 use crate::reservation;
 use crate::reservation::release::release;
 
-pub(super) use super::delete::FLAGS;
+model::flags! {
+    pub struct PurgeFlags {
+        /// Delete all backups of the volume instead of its data.
+        backups: bool,
+        /// Delete the backups without asking.
+        yes: bool,
+        change: super::delete::ChangeFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<PurgeFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Permanently delete the data of a trashed or orphaned volume").arg(volume_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: PurgeFlags = flags.typed();
+    if own.backups.get()? {
+        return super::backups::purge(flags, volume_of(matches), own.yes.get()?);
+    }
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
     let volume = with_master(flags, async |master| {
@@ -57,6 +71,11 @@ async fn purge(master: &Master, volume: &Volume) -> anyhow::Result<()> {
         _ if is_live_named(volume) => {
             bail!("{name} is not in the trash; `tepui volume delete` moves it there")
         }
+        (REPLACED, Some(app)) => bail!(
+            "{name} still has its reservation; `tepui app wipe {} {}` moves it to the trash",
+            visible(app),
+            visible(volume.instance.as_deref().unwrap_or_default())
+        ),
         (_, Some(app)) => bail!("{name} belongs to {}; `tepui app wipe` moves it to the trash", visible(app)),
         (_, None) => {
             bail!("{name} is neither trashed nor orphaned; `tepui reservation release` moves it to the trash")

@@ -1,20 +1,25 @@
 //! `tepui volume restore`: gives a trashed, orphaned or replaced volume to an app, or brings a named one back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use api::{PathId, ReservationId, Uuid};
 use clap::{Arg, ArgMatches, Command};
-use client::{AgentClient, AppVolumes, Marathon, Master, Volumes};
+use client::{AgentClient, AppVolumes, Marathon, Master, Volumes, json_request};
 use command_line::connection::{self, Connection, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
 use http::Method;
+use model::volumes::transfers::{Step, VolumeRef};
 use serde_json::{Value, json};
 use wire::query::encode;
 
+use super::from_backup::{self, Request};
+use super::lookup::{text_of, to_argument};
+use super::session::transfer;
+use super::users::retry;
 use super::{
     Kind, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, volume_argument,
     volume_of,
@@ -25,11 +30,19 @@ model::flags! {
     pub struct RestoreFlags {
         master: connection::MasterFlag,
         marathon: MarathonFlag,
+        chronos: connection::ChronosFlag,
         json: connection::JsonFlag,
         /// The instance that gets the volume, if the app has several.
         instance: Option<String>,
+        /// Replace the data by that of a backup without asking.
+        yes: bool,
         connection: connection::ConnectionFlags,
     }
+}
+
+api::responses! {
+    struct ReplacedList { apps: Vec<ReplacedOfApp> }
+    struct ReplacedOfApp { id: String, replaced: BTreeSet<VolumeRef> }
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<RestoreFlags>();
@@ -41,9 +54,12 @@ pub(super) fn describe(command: Command) -> Command {
     let app = "App to restore the volume to, along with the other volumes of the same instance. Without \
                it, the next volume that a framework creates with the same role and id gets the data";
     command
-        .about("Give a trashed, orphaned or replaced volume to an app, or bring a named volume back from the trash")
+        .about("Restore a volume from a backup or from the trash, or give an orphaned or replaced one to an app")
         .arg(volume_argument())
         .arg(Arg::new("app").value_name("APP").help(app))
+        .arg(Arg::new("backup").long("backup").value_name("ID").help("ID from `tepui volume backups`, or `latest`"))
+        .arg(to_argument())
+        .arg(Arg::new("as").long("as").value_name("NAME").help("Restore a backup as a new named volume, and stop nothing"))
         .after_help("The app's instance restarts on the volume's agent. The volumes that it had are kept as replaced.")
 }
 
@@ -53,20 +69,47 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let app = matches.contains_id("app").then(|| app_of(matches)).transpose()?;
     let instance = own.instance.text().map(str::trim);
+    let [backup, to, copy] = ["backup", "to", "as"].map(|name| text_of(matches, name));
+    if backup.or(to).or(copy).is_some() {
+        let volume = volume_of(matches);
+        let backup = backup.unwrap_or("latest");
+        let is_confirmed = own.yes.get()?;
+        return from_backup::run(flags, &Request { volume, backup, to, copy, app, instance, is_confirmed });
+    }
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
         let volume = find(flags, &master, &all, volume_of(matches), |one| !is_live_named(one)).await?;
         match &app {
             _ if volume.kind == Kind::Named => {
                 let name = visible(&volume.volume);
-                ensure!(volume.state == TRASHED, "{name} is not in the trash");
+                ensure!(
+                    volume.state == TRASHED,
+                    "{name} is not in the trash; for a backup, give --backup=latest"
+                );
+                ensure!(
+                    !volume.is_kept || volume.id.eq_ignore_ascii_case(volume_of(matches)),
+                    "the trash has only a replaced copy of {name}; give --backup=latest for the last backup, or go \
+                     back to that copy with `tepui volume restore {}`",
+                    visible(&volume.id)
+                );
                 ensure!(app.is_none(), "{name} is a named volume, which belongs to no app; omit the app");
                 let agent = master.agent(&volume.agent_id).await?;
                 change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
                 super::named::await_report(&master, &volume.agent_id, &volume.volume, true).await?;
             }
             Some(app) => {
-                Restore { master: &master, marathon: &marathon, app, instance }.run(&all, volume).await?;
+                for one in all
+                    .iter()
+                    .filter(|one| one.reservation.is_some() && one.reservation == volume.reservation)
+                {
+                    Box::pin(unseal(&master, one)).await;
+                }
+                let restore = Restore { master: &master, marathon: &marathon, app, instance };
+                let restored = restore.run(&all, volume).await;
+                // After a failure this seals the same volume again.
+                let sealed = Box::pin(restore.seal_replaced()).await;
+                restored?;
+                sealed.unwrap_or_else(|error| warn_unsealed(&error));
             }
             None => {
                 ensure!(
@@ -87,6 +130,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))
 }
 
+pub(super) fn warn_unsealed(error: &anyhow::Error) {
+    print::note(format_args!(
+        "warning: failed to mark the old volumes as replaced, so take a new `tepui backup`: {error:#}"
+    ));
+}
+
+/// Lets tasks mount a replaced volume again. Older masters and agents refuse that, and have no seals.
+async fn unseal(master: &Master, volume: &Volume) {
+    let Ok(job) = transfer(&volume.agent_id, &volume.reference(), "unseal", Step::Unseal) else { return };
+    if let Err(error) = master.send(&json_request("/volumes", &json!({"transfer": job})), "seals").await {
+        tracing::debug!("{error}");
+    }
+}
+
 /// The name of one of Marathon's volumes, and the uuid of its reservation.
 fn parts(volume: &Volume) -> Option<(&str, &str)> {
     volume.volume.split_once('#')?.1.rsplit_once('#')
@@ -97,15 +154,15 @@ async fn assign(agent: &AgentClient, entry: &Volume, role: &str, volume: &str) -
     change_trash(agent, &format!("action=restore&id={id}&role={role}&volume={volume}")).await
 }
 
-struct Restore<'a> {
-    master: &'a Master,
-    marathon: &'a Marathon,
-    app: &'a PathId,
-    instance: Option<&'a str>,
+pub(super) struct Restore<'a> {
+    pub master: &'a Master,
+    pub marathon: &'a Marathon,
+    pub app: &'a PathId,
+    pub instance: Option<&'a str>,
 }
 
 impl Restore<'_> {
-    async fn run(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<()> {
+    pub async fn run(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<()> {
         let reservation = match &volume.reservation {
             Some(reservation) => reservation.clone(),
             None if volume.state == TRASHED => self.recreate(all, volume).await?,
@@ -115,12 +172,31 @@ impl Restore<'_> {
         Ok(())
     }
 
+    /// Keeps a Marathon from an older backup off the volumes that the app has left.
+    async fn seal_replaced(&self) -> anyhow::Result<()> {
+        for volume in self.fetch_replaced().await? {
+            self.master.send(&json_request("/volumes", &json!({"seal": volume})), "seals").await?;
+        }
+        Ok(())
+    }
+
     fn body(&self, reservation: &str, volume: &Volume) -> Value {
         json!({"app": self.app, "reservation": reservation, "agentId": volume.agent_id, "instance": self.instance})
     }
 
+    /// The volumes that the app has left. An older Marathon names none.
+    pub async fn fetch_replaced(&self) -> anyhow::Result<BTreeSet<VolumeRef>> {
+        let known: ReplacedList = retry(|| self.marathon.get("/v2/volumes")).await?;
+        Ok(known
+            .apps
+            .into_iter()
+            .filter(|app| app.id == self.app.as_str())
+            .flat_map(|app| app.replaced)
+            .collect())
+    }
+
     async fn fetch_app(&self) -> anyhow::Result<AppVolumes> {
-        let known: Volumes = self.marathon.get("/v2/volumes").await?;
+        let known: Volumes = retry(|| self.marathon.get("/v2/volumes")).await?;
         let found = known.apps.into_iter().find(|app| app.id == self.app.as_str());
         found
             .with_context(|| format!("there is no app {} with persistent volumes; create it first", self.app))
@@ -179,7 +255,7 @@ impl Restore<'_> {
             let app = self.fetch_app().await?;
             let new = app.volumes.iter().find(|one| one.persistence_id.ends_with(&suffix));
             let new = new.context(
-                "the agent has no free disk of the right type and size; the data is still in the trash",
+                "the agent has no free disk of the right type and size, or the leader has changed; the data is still in the trash",
             )?;
             let trash = fetch_trash(agent).await?;
             let is_restored = |entry: &&Volume| trash.iter().any(|one| one.id == entry.id && one.is_restored);

@@ -72,6 +72,8 @@ pub struct Status {
     pub state: TaskState,
     /// Whether the task's agent was removed. Its disk may have been wiped, so the task's last state is unknown.
     pub is_agent_gone: bool,
+    /// Whether the task has failed without an exit of its program, as after a reboot.
+    pub is_interrupted: bool,
     /// The result of the agent's health check.
     pub healthy: Option<bool>,
     pub message: String,
@@ -162,6 +164,7 @@ pub fn read_status(status: &v1::TaskStatus) -> Status {
         agent: status.agent_id.as_ref().map(AgentId::from),
         state: TaskState::from(status.state()),
         is_agent_gone: matches!(status.reason(), Reason::AgentRemoved | Reason::AgentDisconnected),
+        is_interrupted: status.reason() == Reason::ExecutorTerminated,
         healthy: status.healthy,
         message: status.message.clone().unwrap_or_default(),
         networks: networks.collect(),

@@ -6,8 +6,11 @@ use model::Timestamp;
 
 use crate::Effect;
 
+/// The minimum interval on average.
 const MIN_REVIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum interval while a scheduler searches the agents one by one.
+/// How far a burst may get ahead of that average, so that apps that start after each other don't wait.
+const MAX_BURST: Duration = Duration::from_secs(100);
+/// The minimum interval in a burst, and while a scheduler searches the agents one by one.
 const MIN_SEARCH_INTERVAL: Duration = Duration::from_millis(40);
 
 /// A scheduler's need for offers during a session with the master.
@@ -18,6 +21,8 @@ pub struct OfferDemand {
     /// Whether the next REVIVE is for the offer of another agent.
     is_searching: bool,
     last_revive: Timestamp,
+    /// When the revives so far would have been sent at the average rate; `None` before the first of a session.
+    paced_until: Option<Timestamp>,
     is_suppressed: bool,
 }
 
@@ -63,12 +68,14 @@ impl OfferDemand {
         if !(self.has_increased || self.is_suppressed) {
             return None;
         }
-        let when =
-            self.last_revive + if self.is_searching { MIN_SEARCH_INTERVAL } else { MIN_REVIVE_INTERVAL };
+        let lead = self.paced_until.map(|until| until.since(now).min(MAX_BURST));
+        let is_fast = self.is_searching || lead.is_some_and(|lead| lead < MAX_BURST);
+        let when = self.last_revive + if is_fast { MIN_SEARCH_INTERVAL } else { MIN_REVIVE_INTERVAL };
         if now < when {
             return Some(when);
         }
-        *self = OfferDemand { last_revive: now, ..OfferDemand::default() };
+        let paced_until = Some(now + lead.unwrap_or_default() + MIN_REVIVE_INTERVAL);
+        *self = OfferDemand { last_revive: now, paced_until, ..OfferDemand::default() };
         out.push(Effect::Revive);
         None
     }

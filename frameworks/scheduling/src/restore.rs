@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::volumes::{Demand, VolumeMap};
 use model::{Resources, TaskId, Timestamp};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,18 @@ impl RestorePoint {
         if epoch == self.epoch + 1 { RETURN_TIME } else { Duration::ZERO }
     }
 
+    /// A volume of a restored workload that another one has taken over since the backup, and that other workload.
+    pub fn takeover(map: &VolumeMap, demand: &Demand) -> Option<(String, String)> {
+        demand.mounts.keys().find_map(|path| {
+            let copies = map.copies(path);
+            let is_bound = copies.iter().any(|copy| demand.has_used(copy));
+            let own = copies.iter().filter(|copy| !is_bound || demand.has_used(copy));
+            let mut taken =
+                own.map(|copy| &copy.taken_over_by).filter(|users| !users.contains(&demand.workload));
+            Some((path.clone(), taken.find_map(|users| users.first())?.clone()))
+        })
+    }
+
     /// Makes the master send [`TaskFacts`] to this framework.
     pub fn request_facts(info: &mut v1::FrameworkInfo) {
         let label = v1::Label { key: link::ADOPTS_TASKS_LABEL.to_owned(), value: Some("true".to_owned()) };
@@ -47,6 +60,7 @@ pub struct TaskFacts {
     pub resources: Resources,
     pub ports: Vec<v1::Port>,
     pub volumes: Vec<String>,
+    pub images: Vec<String>,
     pub since: Option<Timestamp>,
 }
 
@@ -62,6 +76,7 @@ impl TaskFacts {
             resources: Resources::from_wire(&facts.resources).ok()?,
             ports: facts.ports,
             volumes: facts.volumes,
+            images: facts.images,
             since: facts.since.map(Timestamp::from_secs_f64),
         }))
     }

@@ -23,6 +23,12 @@ pub struct ImageConfig {
     pub stop_signal: Option<String>,
     /// Directories in which the program keeps its data.
     pub volumes: Vec<String>,
+    /// HEALTHCHECK as Docker stores it, or null.
+    pub healthcheck: Value,
+    /// Such as `linux/amd64`; empty if the image states none.
+    pub platform: String,
+    /// Whether that isn't a platform of this host.
+    pub is_foreign: bool,
 }
 
 /// Why an image configuration is refused.
@@ -65,6 +71,7 @@ struct RunConfig {
     stop_signal: Option<String>,
     /// An object of which only the keys matter. An image with anything else here is accepted.
     volumes: Value,
+    healthcheck: Value,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -88,17 +95,18 @@ impl ConfigFile {
         self.rootfs.diff_ids.as_deref().unwrap_or_default()
     }
 
-    /// Refuses an image for another operating system. An image for another processor is accepted: it may run by
-    /// emulation, or its platform may be wrong, because builders copy it from the machine on which they run.
-    pub(crate) fn check_platform(&self, host: &Platform) -> Result<(), ConfigError> {
-        if self.os.is_empty() || self.architecture.is_empty() {
-            return Ok(());
-        }
-        let own = Platform {
+    fn platform(&self) -> Option<Platform> {
+        (!self.os.is_empty() && !self.architecture.is_empty()).then(|| Platform {
             os: self.os.clone(),
             architecture: self.architecture.clone(),
             variant: self.variant.clone(),
-        };
+        })
+    }
+
+    /// Refuses an image for another operating system. An image for another processor is accepted: it may run by
+    /// emulation, or its platform may be wrong, because builders copy it from the machine on which they run.
+    pub(crate) fn check_platform(&self, host: &Platform) -> Result<(), ConfigError> {
+        let Some(own) = self.platform() else { return Ok(()) };
         if own.fit(host).is_some() {
             return Ok(());
         }
@@ -125,6 +133,9 @@ impl ConfigFile {
             user: filled(run.user),
             stop_signal: filled(run.stop_signal),
             volumes: volumes(&run.volumes),
+            healthcheck: run.healthcheck,
+            platform: self.platform().map(|own| crate::printable(&own.to_string(), 60)).unwrap_or_default(),
+            is_foreign: self.platform().is_some_and(|own| own.fit(&Platform::host()).is_none()),
         };
         refuse_nul(&config)?;
         Ok(config)

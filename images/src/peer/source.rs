@@ -1,10 +1,11 @@
 //! The source of a pull in a cluster: the registry resolves the name, and parents or the registry send the blobs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, select};
 
 use super::body::PeerBody;
 use super::transfer::Transfer;
@@ -16,6 +17,9 @@ use crate::registry::{RegistryError, RegistrySource};
 use crate::signature::{Signature, SignatureVerifier};
 use crate::source::{BlobSource, FetchOptions, Origin, RawDocument, SourceError, read_whole};
 use crate::store::{ImageRecord, StoreState};
+
+/// How often the tracker is asked while the registry is down.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One image whose digest is known, and that this pull may have.
 #[derive(Clone)]
@@ -71,13 +75,20 @@ impl<'a> Resolver<'a> {
             {
                 return Ok(source);
             }
-            // GET is retried, and its errors have the registry's message.
-            let root = match (registry.root_document().await, &outage) {
-                // A new leader may have got the agents' reports during the retries.
-                (Err(SourceError::Registry(error)), Some(_)) if error.is_outage() => {
-                    return self.look_up(&registry, &error).await.ok_or(SourceError::Registry(error));
+            // An agent with the image may register during the retries, after its reboot or with a new leader.
+            let from_peer = async {
+                let Some(outage) = &outage else { return std::future::pending().await };
+                loop {
+                    tokio::time::sleep(LOOKUP_INTERVAL).await;
+                    if let Some(source) = self.look_up(&registry, outage).await {
+                        return source;
+                    }
                 }
-                (root, _) => root?,
+            };
+            // GET is retried, and its errors have the registry's message.
+            let root = match select(Box::pin(registry.root_document()), Box::pin(from_peer)).await {
+                Either::Left((root, _)) => root?,
+                Either::Right((source, _)) => return Ok(source),
             };
             let digest = expected.clone().unwrap_or_else(|| Digest::of(Algorithm::Sha256, &root.bytes));
             Ok(self.confirmed(registry, digest, Some(root)).await)
@@ -93,7 +104,7 @@ impl<'a> Resolver<'a> {
     ) -> PeerSource {
         let login = registry.used_credentials().await.map(|login| self.fingerprint(&login));
         let resolution = Resolution {
-            tag: tag_of(&registry),
+            tag: registry.resolved_tag().unwrap_or_default(),
             login: login.unwrap_or_default(),
             resolved_at: ImageRecord::now(),
         };
@@ -101,11 +112,15 @@ impl<'a> Resolver<'a> {
     }
 
     /// The image to which another agent has resolved the name.
-    async fn look_up(&self, registry: &RegistrySource, outage: &RegistryError) -> Option<PeerSource> {
+    pub(crate) async fn look_up(
+        &self,
+        registry: &RegistrySource,
+        outage: &RegistryError,
+    ) -> Option<PeerSource> {
         let logins = registry.available_credentials().await;
         let lookup = NameLookup {
             repository: repository_of(registry.name()),
-            tag: tag_of(registry),
+            tag: registry.resolved_tag().unwrap_or_default(),
             digest: registry.expected_digest().cloned(),
             logins: logins.iter().map(|login| self.fingerprint(login)).collect(),
         };
@@ -139,12 +154,6 @@ impl<'a> Resolver<'a> {
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key);
         hex::encode(ring::hmac::sign(&key, login.as_bytes()))
     }
-}
-
-/// The tag that the registry resolves. Beside a digest it is only a comment.
-fn tag_of(registry: &RegistrySource) -> String {
-    let name = registry.name();
-    name.tag.clone().filter(|_| name.digest.is_none()).unwrap_or_default()
 }
 
 /// The media type of a document that doesn't state its own, which only OCI allows. At most one type fits, since the

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::digest::Digest;
 use crate::manifest::{ConfigError, ManifestError};
 use crate::reference::ImageName;
+use crate::registry::RegistryError;
 use crate::signature::Refusal;
 use crate::source::SourceError;
 use crate::store::StoreError;
@@ -107,6 +108,21 @@ impl PullError {
     pub fn is_below_reserve(&self) -> bool {
         let PullFailure::Layer { source, .. } = &*self.source else { return false };
         matches!(**source, LayerError::BelowReserve { .. })
+    }
+
+    /// Whether the registry is down or overloaded.
+    pub fn is_outage(&self) -> bool {
+        self.outage().is_some()
+    }
+
+    /// Whether the registry was too slow for a lookup.
+    pub fn is_timeout(&self) -> bool {
+        matches!(self.outage(), Some(RegistryError::Silent { .. }))
+    }
+
+    pub(super) fn outage(&self) -> Option<&RegistryError> {
+        let PullFailure::Source(SourceError::Registry(error)) = &*self.source else { return None };
+        error.is_outage().then_some(&**error)
     }
 
     /// This error and its causes in one line.

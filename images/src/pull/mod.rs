@@ -12,9 +12,12 @@ mod layer;
 mod pipe;
 mod plan;
 mod reserve;
+mod resolve;
 
 pub use error::PullError;
 pub(crate) use flight::InFlightPulls;
+pub use resolve::Resolved;
+pub(crate) use resolve::resolve;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -28,7 +31,7 @@ use crate::local::{ArchiveSource, DecompressOptions, FileIdentity, LayoutSource,
 use crate::lock;
 use crate::peer::{Offer, PeerSource, signature_blob};
 use crate::progress::{Fanout, LayerEvent, Progress};
-use crate::reference::{ArchiveRef, ImageName};
+use crate::reference::{ArchiveRef, ImageName, RegistryRef};
 use crate::registry::{DockerConfig, RegistrySource};
 use crate::signature::{Refusal, SignatureVerifier, TrustedKeys};
 use crate::source::{BlobSource, RetryListener, SourceError};
@@ -55,6 +58,20 @@ pub struct PullOptions {
     pub fence: Option<Fence>,
     /// Directories that a local image must not be in, even if they are below the allowed ones.
     pub excluded_dirs: Vec<std::path::PathBuf>,
+    /// For an image of the cluster's servers: tells apart the successive owners of its repository's name. It takes the
+    /// place of credentials, so what was stored for one owner is closed to the next.
+    pub owner: i64,
+}
+
+impl PullOptions {
+    fn grant(&self, store: &StoreState, name: &ImageName) -> Option<CredentialFingerprint> {
+        match name {
+            ImageName::Registry(own) if own.registry == crate::CLUSTER_REGISTRY => {
+                Some(CredentialFingerprint::of_owner(self.owner))
+            }
+            _ => self.secret.as_ref().map(|secret| store.fingerprint(secret)),
+        }
+    }
 }
 
 /// Runs blocking or CPU-intensive work on a thread that may block.
@@ -77,7 +94,7 @@ pub(crate) async fn pull(
 ) -> Result<Image, PullError> {
     let trusted =
         required_keys(&store, &name).await.map_err(|refusal| PullError::new(&name, refusal.into()))?;
-    let grant = options.secret.as_ref().map(|secret| store.fingerprint(secret));
+    let grant = options.grant(&store, &name);
     let key = ImageKey {
         name: name.clone(),
         force: options.force,
@@ -112,6 +129,19 @@ struct Pull {
 }
 
 impl Pull {
+    async fn source(&self, reference: &RegistryRef) -> Result<RegistrySource, PullFailure> {
+        let Pull { store, options, .. } = self;
+        let tokens =
+            options.secret.as_ref().map(|secret| store.registries.tokens.with_secret(secret.clone()));
+        let tokens = tokens.map(Arc::new);
+        let fanout = self.fanout.clone();
+        let waiting: RetryListener = Arc::new(move |why, pause| fanout.waiting(why, pause));
+        let source = store.registries.source(reference, tokens, options.fence.as_ref(), waiting);
+        let source = source.map_err(SourceError::from)?.with_owner(options.owner);
+        source.check_fence().await.map_err(SourceError::from)?;
+        Ok(source)
+    }
+
     fn allowed_dirs(&self) -> AllowedDirs {
         AllowedDirs { included: self.store.local_dirs.clone(), excluded: self.options.excluded_dirs.clone() }
     }
@@ -128,14 +158,7 @@ async fn run(pull: &Pull) -> Result<Image, PullFailure> {
     let Pull { store, name, options, .. } = pull;
     match name {
         ImageName::Registry(reference) => {
-            let tokens =
-                options.secret.as_ref().map(|secret| store.registries.tokens.with_secret(secret.clone()));
-            let tokens = tokens.map(Arc::new);
-            let fanout = pull.fanout.clone();
-            let waiting: RetryListener = Arc::new(move |why, pause| fanout.waiting(why, pause));
-            let source = store.registries.source(reference, tokens, options.fence.as_ref(), waiting);
-            let source = source.map_err(SourceError::from)?;
-            source.check_fence().await.map_err(SourceError::from)?;
+            let source = pull.source(reference).await?;
             let stored = if options.force { None } else { cached(pull).await? };
             let Some(image) = stored else { return fetch_remote(pull, source).await };
             let Err(refusal) = check_stored(pull, &image) else { return Ok(image) };
@@ -177,11 +200,18 @@ fn check_stored(pull: &Pull, image: &Image) -> Result<(), Refusal> {
     if is_accepted { Ok(()) } else { Err(verifier.refusal()) }
 }
 
-async fn fetch_remote(pull: &Pull, source: RegistrySource) -> Result<Image, PullFailure> {
-    match PeerSource::resolver(&pull.store) {
+async fn fetch_remote(pull: &Pull, mut source: RegistrySource) -> Result<Image, PullFailure> {
+    Box::pin(source.confirm_tag()).await;
+    let pinned =
+        Some(source.name().clone()).filter(|name| name.digest.is_some() && source.resolved_tag().is_some());
+    let image = match PeerSource::resolver(&pull.store) {
         Some(resolver) => Box::pin(fetch(pull, resolver.resolve(source, pull.options.force).await?)).await,
         None => fetch(pull, source).await,
+    }?;
+    if let Some(pinned) = pinned {
+        pull.store.blocking(move |store| store.add_tag(pinned)).await?;
     }
+    Ok(image)
 }
 
 async fn open_archive(

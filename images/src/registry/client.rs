@@ -1,17 +1,19 @@
 //! Reads manifests and blobs from one repository of a registry and its mirrors.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use reqwest::{Method, StatusCode};
 
 use super::blob::RegistryBody;
 use super::certificates::CertificateFiles;
+use super::cluster::{self, CLUSTER_REGISTRY, ClusterServers};
 use super::endpoint::Endpoint;
 use super::error::RegistryError;
 use super::host::{RegistryHost, TrustedHosts};
 use super::http::Http;
+use super::manifest_cache::ManifestCache;
 use super::mirrors::Mirrors;
 use super::token::{Access, TokenCache};
 use crate::digest::Digest;
@@ -26,8 +28,10 @@ use crate::store::StoreConfig;
 pub(crate) struct Registries {
     http: Arc<Http>,
     pub(crate) tokens: Arc<TokenCache>,
+    manifests: Arc<Mutex<ManifestCache>>,
     trust: TrustedHosts,
     mirrors: Mirrors,
+    cluster: Option<Arc<dyn ClusterServers>>,
     /// The registry of names without one, in its canonical form.
     pub(crate) default: String,
 }
@@ -38,6 +42,10 @@ pub(crate) struct RegistrySource {
     /// Mirrors in their order, then the registry itself.
     pub(super) endpoints: Arc<[Arc<Endpoint>]>,
     digest: Option<Digest>,
+    /// Whether the registry has confirmed that the tag beside that digest refers to it.
+    is_tag_confirmed: bool,
+    /// Only for the cluster's servers; see [`crate::PullOptions::owner`].
+    owner: Option<i64>,
     /// Receives pauses until the layers are known.
     waiting: RetryListener,
 }
@@ -50,11 +58,13 @@ impl Registries {
         Self {
             http: Arc::new(Http::new(config.limits, certificates)),
             tokens: Arc::new(TokenCache::new(config.docker_config, access)),
+            manifests: Arc::default(),
             trust: TrustedHosts {
                 insecure: config.insecure_registries,
                 token_services: config.token_services,
             },
             mirrors: config.mirrors,
+            cluster: config.cluster,
             default: canonical_registry(&config.default_registry),
         }
     }
@@ -70,31 +80,56 @@ impl Registries {
     ) -> Result<RegistrySource, RegistryError> {
         let tokens = tokens.unwrap_or_else(|| self.tokens.clone());
         let endpoint = |reference: RegistryRef, peer: RegistryHost, is_mirror| {
-            let is_configured =
-                peer.listed || peer.registry == self.default || self.mirrors.includes(&peer.registry);
+            let is_configured = peer.listed
+                || peer.cluster_client.is_some()
+                || peer.registry == self.default
+                || self.mirrors.includes(&peer.registry);
             let http = match fence.filter(|_| !is_configured) {
                 Some(fence) => Arc::new(self.http.within(fence.clone())),
                 None => self.http.clone(),
             };
             let down = AtomicBool::new(false);
-            Arc::new(Endpoint { http, tokens: tokens.clone(), peer, reference, is_mirror, down })
+            Arc::new(Endpoint {
+                http,
+                tokens: tokens.clone(),
+                manifests: self.manifests.clone(),
+                peer,
+                reference,
+                is_mirror,
+                down,
+            })
         };
         let mut endpoints = Vec::new();
-        for mirror in self.mirrors.of(&reference.registry) {
-            let mut trust = self.trust.clone();
-            trust.insecure.extend(mirror.uses_http.then(|| mirror.host.clone()));
+        if reference.registry == CLUSTER_REGISTRY {
+            // All servers but the last take the place of mirrors.
+            let mut hosts =
+                cluster::hosts(self.cluster.as_deref(), &self.http.limits)?.into_iter().peekable();
+            while let Some(host) = hosts.next() {
+                endpoints.push(endpoint(reference.clone(), host, hosts.peek().is_some()));
+            }
+        } else {
+            for mirror in self.mirrors.of(&reference.registry) {
+                let mut trust = self.trust.clone();
+                trust.insecure.extend(mirror.uses_http.then(|| mirror.host.clone()));
+                endpoints.push(endpoint(
+                    mirror.reference(reference),
+                    RegistryHost::new(&mirror.host, &trust)?,
+                    true,
+                ));
+            }
             endpoints.push(endpoint(
-                mirror.reference(reference),
-                RegistryHost::new(&mirror.host, &trust)?,
-                true,
+                reference.clone(),
+                RegistryHost::new(&reference.registry, &self.trust)?,
+                false,
             ));
         }
-        endpoints.push(endpoint(
-            reference.clone(),
-            RegistryHost::new(&reference.registry, &self.trust)?,
-            false,
-        ));
-        Ok(RegistrySource { endpoints: endpoints.into(), digest: reference.digest.clone(), waiting })
+        Ok(RegistrySource {
+            endpoints: endpoints.into(),
+            digest: reference.digest.clone(),
+            is_tag_confirmed: false,
+            owner: None,
+            waiting,
+        })
     }
 }
 
@@ -102,6 +137,19 @@ impl RegistrySource {
     /// The registry itself.
     pub(super) fn origin(&self) -> &Arc<Endpoint> {
         self.endpoints.last().expect("the registry is always there")
+    }
+
+    pub(crate) fn with_owner(self, owner: i64) -> Self {
+        Self { owner: self.is_of_cluster().then_some(owner), ..self }
+    }
+
+    /// The same on all hosts, so that they share an owner's images.
+    fn owner_login(&self) -> Option<String> {
+        self.owner.map(|owner| format!("{CLUSTER_REGISTRY} {owner}"))
+    }
+
+    fn is_of_cluster(&self) -> bool {
+        self.origin().peer.cluster_client.is_some()
     }
 
     /// The name of the image.
@@ -112,13 +160,37 @@ impl RegistrySource {
     /// Requests the digest of the image from the mirrors in their order, then from the registry itself, without retries.
     /// None if the server that has the image doesn't state it.
     pub(crate) async fn head(&self) -> Result<Option<Digest>, RegistryError> {
-        let target = self.name().target();
+        if self.is_tag_confirmed {
+            Ok(self.digest.clone())
+        } else {
+            self.head_of(&self.name().target()).await
+        }
+    }
+
+    /// For a name with both, asks whether the tag refers to the digest.
+    pub(crate) async fn confirm_tag(&mut self) {
+        if let (Some(tag), Some(_)) = (&self.name().tag, &self.digest) {
+            self.is_tag_confirmed = self.head_of(tag).await.is_ok_and(|digest| digest == self.digest);
+        }
+    }
+
+    /// The tag that the registry resolves to this image. Beside a digest, an unconfirmed one is only a comment.
+    pub(crate) fn resolved_tag(&self) -> Option<String> {
+        self.name().tag.clone().filter(|_| self.digest.is_none() || self.is_tag_confirmed)
+    }
+
+    async fn head_of(&self, target: &str) -> Result<Option<Digest>, RegistryError> {
         for mirror in self.endpoints.iter().filter(|endpoint| endpoint.is_mirror) {
-            if let Ok(digest) = mirror.digest_of(&target, &self.waiting).await {
-                return Ok(digest);
+            if self.is_of_cluster() && !mirror.is_up() {
+                continue;
+            }
+            match mirror.digest_of(target, &self.waiting).await {
+                Ok(digest) => return Ok(digest),
+                Err(error) if self.is_of_cluster() && error.is_transport() => mirror.record_failure(&error),
+                Err(_) => {}
             }
         }
-        self.origin().digest_of(&target, &self.waiting).await
+        self.origin().digest_of(target, &self.waiting).await
     }
 
     /// The credential that the registry or else a mirror has required, if any. Holds the secret.
@@ -128,12 +200,12 @@ impl RegistrySource {
                 return Some(endpoint.login(&credential));
             }
         }
-        None
+        self.owner_login()
     }
 
     /// The credentials that the registry and its mirrors would get, in the same form.
     pub(crate) async fn available_credentials(&self) -> Vec<String> {
-        let mut logins = Vec::new();
+        let mut logins = Vec::from_iter(self.owner_login());
         for endpoint in self.endpoints.iter().rev() {
             let credential = endpoint.tokens.credential(&endpoint.reference).await.ok().flatten();
             logins.extend(credential.map(|credential| endpoint.login(&credential)));
@@ -168,6 +240,8 @@ impl RegistrySource {
                         actual: Digest::of(digest.algorithm(), &document.bytes).to_string(),
                     },
                 },
+                // A server answers for a majority.
+                Err(error @ RegistryError::UnknownImage { .. }) if self.is_of_cluster() => return Err(error),
                 Err(error) => error,
             };
             mirror.record_failure(&error);
@@ -194,15 +268,17 @@ impl BlobSource for RegistrySource {
 
     fn repository(&self) -> Origin {
         let RegistryRef { registry, repository, .. } = self.origin().reference.clone();
-        Origin { registry: Some(registry), repository }
+        let owner = self.owner.map(|owner| format!("#{owner}")).unwrap_or_default();
+        Origin { registry: Some(registry), repository: repository + &owner }
     }
 
     fn is_private(&self) -> bool {
-        self.origin().tokens.is_secret_used()
+        self.is_of_cluster() || self.origin().tokens.is_secret_used()
     }
 
     async fn has_blob(&self, of: &Descriptor) -> bool {
-        let origin = self.origin();
+        let server = self.endpoints.iter().find(|endpoint| self.is_of_cluster() && endpoint.is_up());
+        let origin = server.unwrap_or(self.origin());
         // The blob is requested next, with retries.
         let mut retries = origin.retries().at_most(0);
         let path = format!("blobs/{}", of.digest);
@@ -249,7 +325,7 @@ impl BlobSource for RegistrySource {
     fn without_senders_of(&self, _: &Digest) -> Option<Arc<Self>> {
         (self.endpoints.len() > 1).then(|| {
             let endpoints: Arc<[Arc<Endpoint>]> = Arc::new([self.origin().clone()]);
-            Arc::new(Self { endpoints, digest: self.digest.clone(), waiting: self.waiting.clone() })
+            Arc::new(Self { endpoints, ..self.clone() })
         })
     }
 }

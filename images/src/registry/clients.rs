@@ -54,6 +54,9 @@ impl Clients {
         url: &Url,
     ) -> Result<Client, RegistryError> {
         let is_own_host = peer.is_own_host(url);
+        if let Some(client) = peer.cluster_client.as_ref().filter(|_| is_own_host) {
+            return Ok(client.clone());
+        }
         let rules = Rules {
             uses_proxy: !peer.loopback,
             allows_loopback: peer.loopback || is_own_host,
@@ -178,6 +181,12 @@ pub(super) fn is_proxy(host: &str) -> bool {
         names.iter().filter_map(|name| proxy_host(&std::env::var(name).ok()?)).collect()
     });
     proxies.contains(&host.to_ascii_lowercase())
+}
+
+/// Host and port of the proxy that the environment sets for a URL, without credentials.
+pub(super) fn proxy_for(url: &Url) -> Option<String> {
+    let proxies = hyper_util::client::proxy::matcher::Matcher::from_env();
+    Some(proxies.intercept(&url.as_str().parse().ok()?)?.uri().authority()?.to_string())
 }
 
 /// The host in a proxy's address; the scheme is optional.

@@ -1,7 +1,7 @@
 //! Requests to one server for a repository: the registry itself or a mirror.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use reqwest::header::CONTENT_TYPE;
@@ -10,12 +10,14 @@ use reqwest::{Method, Response, StatusCode, Url};
 use super::auth;
 use super::docker_config::Credential;
 use super::error::RegistryError;
-use super::error_message::error_message;
+use super::error_message::{error_message, is_generic_denial};
 use super::host::RegistryHost;
 use super::http::{Http, HttpRequest, retry_after};
+use super::manifest_cache::ManifestCache;
 use super::retries::Retries;
 use super::token::{AuthRequest, TokenCache};
 use crate::digest::{Algorithm, Digest};
+use crate::lock;
 use crate::manifest::ACCEPT;
 use crate::reference::RegistryRef;
 use crate::source::{FetchOptions, RawDocument, RetryListener};
@@ -31,6 +33,7 @@ const MIRROR_RETRIES: u32 = 1;
 pub(super) struct Endpoint {
     pub(super) http: Arc<Http>,
     pub(super) tokens: Arc<TokenCache>,
+    pub(super) manifests: Arc<Mutex<ManifestCache>>,
     pub(super) peer: RegistryHost,
     /// The image's name on this server; credentials are looked up by it.
     pub(super) reference: RegistryRef,
@@ -58,7 +61,7 @@ impl Endpoint {
         if self.is_mirror { retries.at_most(MIRROR_RETRIES) } else { retries }
     }
 
-    /// Sends a request for [`API_ROOT`] or a path below `/v2/<repository>/`, with the authorization that the registry
+    /// Sends a request for an absolute path or one below `/v2/<repository>/`, with the authorization that the registry
     /// requires.
     pub(super) async fn request(
         &self,
@@ -68,11 +71,24 @@ impl Endpoint {
         start: &FetchOptions,
         retries: &mut Retries,
     ) -> Result<Response, RegistryError> {
+        let (request, response) = self.first_attempt(method, path, what, start, retries).await?;
+        self.authenticate(request, response, retries).await
+    }
+
+    /// Sends a request with the authorization that is known so far.
+    async fn first_attempt(
+        &self,
+        method: Method,
+        path: &str,
+        what: String,
+        start: &FetchOptions,
+        retries: &mut Retries,
+    ) -> Result<(HttpRequest, Response), RegistryError> {
         let accept = path.starts_with("manifests/").then_some(ACCEPT);
         let has_digest = path.starts_with("blobs/sha");
-        let path = match path {
-            API_ROOT => path.to_owned(),
-            _ => format!("v2/{}/{path}", self.reference.repository),
+        let path = match path.starts_with('/') {
+            true => path.to_owned(),
+            false => format!("v2/{}/{path}", self.reference.repository),
         };
         let authorization = self.tokens.cached_header(&self.reference).await;
         let (from, waiting) = (start.from, start.waiting.clone());
@@ -88,7 +104,7 @@ impl Endpoint {
             let scheme = if request.url.scheme() == "https" { "https" } else { "http" };
             self.http.clients.remember(&self.peer, scheme);
         }
-        self.authenticate(request, response, retries).await
+        Ok((request, response))
     }
 
     async fn url(&self, path: &str) -> Result<Url, RegistryError> {
@@ -132,9 +148,9 @@ impl Endpoint {
         let Some(challenge) = challenge else {
             // Without credentials, 403 is final, and the registry's own message says more.
             let is_last = status == StatusCode::FORBIDDEN && refused.is_none();
-            return if is_last { Ok(first) } else { Err(self.unauthorized(status, refused.as_deref())) };
+            return if is_last { Ok(first) } else { Err(self.denial(first, refused.as_deref()).await) };
         };
-        drop(first);
+        let reason = self.reason(first).await;
         let refusal = AuthRequest {
             http: &self.http,
             peer: &self.peer,
@@ -145,21 +161,43 @@ impl Endpoint {
         };
         request.authorization = self.tokens.authorize(refusal, retries).await?;
         if request.authorization.is_none() {
-            return Err(self.unauthorized(status, refused.as_deref()));
+            return Err(self.unauthorized(status, &reason, refused.as_deref()));
         }
         let response = self.http.send(&self.peer, &request, retries).await?;
         if response.status() == StatusCode::UNAUTHORIZED && is_own_response(&response) {
-            return Err(self.unauthorized(response.status(), request.authorization.as_deref()));
+            return Err(self.denial(response, request.authorization.as_deref()).await);
         }
         Ok(response)
     }
 
-    pub(super) fn unauthorized(&self, status: StatusCode, tried: Option<&str>) -> RegistryError {
+    /// The registry's message in a response; empty or beginning with a colon.
+    async fn reason(&self, response: Response) -> String {
+        error_message(&self.http.read(&self.peer, "an error", response, 64 << 10).await.unwrap_or_default())
+    }
+
+    async fn denial(&self, response: Response, tried: Option<&str>) -> RegistryError {
+        let status = response.status();
+        self.unauthorized(status, &self.reason(response).await, tried)
+    }
+
+    /// A 403 may have other causes than the credentials, such as a full quota, so its reason replaces the advice.
+    pub(super) fn unauthorized(
+        &self,
+        status: StatusCode,
+        reason: &str,
+        tried: Option<&str>,
+    ) -> RegistryError {
+        let advice = self.tokens.hint(&self.reference, tried);
+        let hint = match reason.strip_prefix(": ").filter(|reason| !is_generic_denial(reason)) {
+            None => advice,
+            Some(reason) if status == StatusCode::FORBIDDEN => reason.to_owned(),
+            Some(reason) => format!("{advice} ({reason})"),
+        };
         RegistryError::Unauthorized {
             registry: self.peer.registry.clone(),
             repository: self.reference.repository.clone(),
             status: status.as_u16(),
-            hint: self.tokens.hint(&self.reference, tried),
+            hint,
         }
     }
 
@@ -179,12 +217,36 @@ impl Endpoint {
         if !response.status().is_success() {
             return Err(self.refusal(response, what, Missing::Image(target)).await);
         }
-        Ok(response.headers().get(DIGEST_HEADER).and_then(|digest| digest.to_str().ok()?.parse().ok()))
+        Ok(stated_digest(&response))
     }
 
     /// Identifies a credential for this server. Holds the secret, so never print it.
     pub(super) fn login(&self, credential: &Credential) -> String {
         format!("{}\0{}", self.peer.registry, credential.bytes())
+    }
+
+    /// A manifest that was downloaded before, if the server confirms it for this pull's credentials.
+    pub(super) async fn cached(
+        &self,
+        target: &str,
+        limit: u64,
+        waiting: &RetryListener,
+    ) -> Option<RawDocument> {
+        let document = lock(&self.manifests).get(&self.reference, target)?;
+        let start = FetchOptions { from: 0, waiting: waiting.clone() };
+        let path = format!("manifests/{target}");
+        let mut retries = self.retries().at_most(0);
+        let (request, mut response) =
+            self.first_attempt(Method::HEAD, &path, path.clone(), &start, &mut retries).await.ok()?;
+        // A 403 is left to the download that follows: only its response has the registry's reason.
+        if response.status() == StatusCode::UNAUTHORIZED {
+            response = self.authenticate(request, response, &mut retries).await.ok()?;
+        }
+        if !response.status().is_success() {
+            return None;
+        }
+        let digest = target.parse::<Digest>().ok().or_else(|| stated_digest(&response))?;
+        (digest.matches(&document.bytes) && document.bytes.len() as u64 <= limit).then_some(document)
     }
 
     /// Requests a manifest or index by tag or digest. If the connection breaks in the middle, the request is repeated.
@@ -194,6 +256,9 @@ impl Endpoint {
         limit: u64,
         waiting: &RetryListener,
     ) -> Result<RawDocument, RegistryError> {
+        if let Some(document) = Box::pin(self.cached(target, limit, waiting)).await {
+            return Ok(document);
+        }
         let mut retries = self.retries();
         loop {
             match self.document_once(target, limit, waiting, &mut retries).await {
@@ -224,7 +289,9 @@ impl Endpoint {
         let content_type = header(CONTENT_TYPE.as_str());
         let bytes = self.http.read(&self.peer, &what, response, limit).await?;
         self.check_digest_header(stated, &bytes, what)?;
-        Ok(RawDocument { bytes, content_type })
+        let document = RawDocument { bytes, content_type };
+        lock(&self.manifests).insert(&self.reference, target, &document);
+        Ok(document)
     }
 
     fn check_digest_header(
@@ -263,16 +330,19 @@ impl Endpoint {
             (404, Missing::Blob(digest)) => {
                 RegistryError::MissingBlob { registry, repository, what: digest.to_string() }
             }
-            (401 | 403, _) => self.unauthorized(response.status(), None),
+            (401 | 403, _) => self.denial(response, None).await,
             _ => {
                 let later = retry_after(&response);
-                let body = self.http.read(&self.peer, &what, response, 64 << 10).await.unwrap_or_default();
                 let later = later.map(|time| format!("; it asks to retry in {} s", time.as_secs()));
-                let detail = error_message(&body) + &later.unwrap_or_default();
+                let detail = self.reason(response).await + &later.unwrap_or_default();
                 RegistryError::Status { registry, what, status, detail }
             }
         }
     }
+}
+
+fn stated_digest(response: &Response) -> Option<Digest> {
+    response.headers().get(DIGEST_HEADER)?.to_str().ok()?.parse().ok()
 }
 
 /// The object of a request that got a 404.

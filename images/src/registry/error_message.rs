@@ -20,3 +20,9 @@ pub(super) fn error_message(body: &[u8]) -> String {
     let first = serde_json::from_slice::<Document>(body).ok().and_then(|body| body.errors.into_iter().next());
     first.map(|e| format!(": {} {}", printable(&e.code, 60), printable(&e.message, 200))).unwrap_or_default()
 }
+
+/// Whether a message is only the specification's own text for 401 or 403.
+pub(super) fn is_generic_denial(message: &str) -> bool {
+    ["UNAUTHORIZED authentication required", "DENIED requested access to the resource is denied"]
+        .contains(&message)
+}

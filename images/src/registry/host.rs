@@ -29,10 +29,15 @@ pub(crate) struct RegistryHost {
     pub(super) loopback: bool,
     /// Whether the operator has listed it as insecure.
     pub(super) listed: bool,
+    /// For a server of the cluster: the client with this host's certificate.
+    pub(super) cluster_client: Option<reqwest::Client>,
 }
 
 impl RegistryHost {
     pub(crate) fn new(registry: &str, trust: &TrustedHosts) -> Result<Self, RegistryError> {
+        if registry == super::CLUSTER_REGISTRY {
+            return Err(RegistryError::NoCluster);
+        }
         let refuse = || RegistryError::Url { registry: registry.into(), path: "/v2/".into() };
         let listed = |host: &str| {
             trust
@@ -58,6 +63,7 @@ impl RegistryHost {
             token_services,
             loopback,
             listed,
+            cluster_client: None,
         })
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION, RANGE, RETRY_AFTER};
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, RANGE, RETRY_AFTER};
 use reqwest::{Method, Response, StatusCode, Url};
 use tokio::time::Instant;
 
@@ -135,6 +135,8 @@ impl Http {
             if let Some(form) = &request.form {
                 builder =
                     builder.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form.clone());
+            } else if request.method == Method::POST {
+                builder = builder.header(CONTENT_LENGTH, 0);
             }
             if let Some(accept) = request.accept {
                 builder = builder.header(ACCEPT, accept);
@@ -175,6 +177,10 @@ impl Http {
             Ok(Err(error)) => Err(RegistryError::Unreachable {
                 registry: peer.registry.clone(),
                 what: request.what.clone(),
+                proxy: error
+                    .url()
+                    .filter(|_| !peer.loopback && peer.cluster_client.is_none())
+                    .and_then(super::clients::proxy_for),
                 source: Arc::new(error.without_url()),
             }),
             Err(_) => Err(self.stalled(peer, &request.what, 0, 0)),

@@ -1,12 +1,13 @@
 //! Client for registries with the distribution protocol (`/v2/`), protected against hostile ones.
 //!
-//! Pulls are built on `reqwest`; ARCHITECTURE.md says why. Pushes and tag lists use `oci-client`, in `repository.rs`.
+//! Pulls are built on `reqwest`; ARCHITECTURE.md says why. Pushes use `oci-client`, in `repository.rs`.
 
 mod auth;
 mod blob;
 mod certificates;
 mod client;
 mod clients;
+mod cluster;
 mod config_json;
 mod docker_config;
 mod endpoint;
@@ -17,17 +18,20 @@ mod guard;
 mod helper;
 mod host;
 mod http;
+mod manifest_cache;
 mod mirrors;
 mod repository;
 mod retries;
 mod signatures;
+mod tags;
 mod token;
 mod verifier;
 
+pub use cluster::{CLUSTER_REGISTRY, ClusterServers};
 pub use docker_config::{DockerConfig, DockerConfigError};
 pub use error::RegistryError;
 pub use mirrors::{Mirrors, MirrorsError};
-pub use repository::list_tags;
+pub use tags::list_tags;
 
 pub(crate) use auth::challenges;
 pub(crate) use blob::{RegistryBody, is_rest};

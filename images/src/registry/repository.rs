@@ -1,10 +1,9 @@
-//! Uploads blobs and manifests and lists tags, with `oci-client`.
+//! Uploads blobs and manifests with `oci-client`.
 //!
 //! The first contact goes through the client for pulls. It detects the scheme and gets the authorization, so
 //! credentials, helpers, token services and insecure registries behave as they do for a pull. `oci-client` receives
 //! only the result.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +13,17 @@ use futures_util::{Stream, StreamExt as _};
 use oci_client::client::{Certificate, CertificateEncoding, ClientConfig, ClientProtocol};
 use oci_client::errors::{OciDistributionError as OciError, OciErrorCode};
 use oci_client::secrets::RegistryAuth;
-use oci_client::{Client, Reference};
+use oci_client::token_cache::RegistryTokenType;
+use oci_client::{Client, Reference, RegistryOperation};
 use reqwest::header::HeaderValue;
 use reqwest::{Method, StatusCode};
 
 use super::client::Registries;
-use super::endpoint::{API_ROOT, Endpoint};
+use super::endpoint::{API_ROOT, Endpoint, Missing};
 use super::error::{RegistryError, causes};
 use super::error_message::error_message;
+use super::http::is_temporary;
+use super::retries::{Retries, sleep};
 use super::token::Access;
 use super::verifier;
 use crate::manifest::Descriptor;
@@ -31,18 +33,13 @@ use crate::reference::RegistryRef;
 use crate::source::{FetchOptions, RetryListener};
 use crate::store::StoreConfig;
 
-/// Tags per request; the maximum that common registries accept.
-const PAGE_SIZE: usize = 1000;
-/// Stops a registry whose list never ends.
-const MAX_TAGS: usize = 1_000_000;
+/// Minimum pause after a 429.
+const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
 
-/// Lists the tags of a repository, sorted. Only the registry settings of `config` are used; mirrors are not.
-pub async fn list_tags(
-    config: StoreConfig,
-    repository: &RegistryRef,
-    progress: Arc<dyn Progress>,
-) -> Result<Vec<String>, RegistryError> {
-    Repository::new(config, repository, Access::Pull, progress)?.tags().await
+/// The failed attempts of one upload.
+pub(crate) struct Attempts {
+    retries: Retries,
+    was_denied: bool,
 }
 
 /// A repository of a registry.
@@ -56,7 +53,6 @@ pub(crate) struct Repository {
 #[derive(Clone)]
 struct Session {
     header: Option<String>,
-    auth: RegistryAuth,
     client: Client,
 }
 
@@ -107,40 +103,52 @@ impl Repository {
     ) -> Result<(), RegistryError> {
         let what = format!("the manifest {target}");
         let media_type = HeaderValue::from_str(media_type).map_err(|error| self.failed(&what, error))?;
-        let client = self.session().await?.client;
-        self.call(&what, client.push_manifest_raw(&self.reference(target), bytes, media_type)).await.map(drop)
+        let (reference, mut attempts) = (self.reference(target), self.attempts());
+        loop {
+            let client = self.session().await?.client;
+            match self
+                .call(&what, client.push_manifest_raw(&reference, bytes.clone(), media_type.clone()))
+                .await
+            {
+                Ok(_) => return Ok(()),
+                Err(error) => Box::pin(self.recover(error, &mut attempts)).await?,
+            }
+        }
     }
 
-    /// `oci-client` hides the `Link` header, and a registry may shorten pages or ignore their size. So the list ends
-    /// with the first page that has no new tag.
-    async fn tags(&self) -> Result<Vec<String>, RegistryError> {
-        let RegistryRef { registry, repository, .. } = self.endpoint.reference.clone();
-        let what = format!("the tags of {repository}");
-        let reference = self.reference("");
-        let mut tags = BTreeSet::new();
-        let mut last: Option<String> = None;
-        let mut was_short = false;
-        while tags.len() < MAX_TAGS {
-            let Session { client, auth, .. } = self.session().await?;
-            let request = client.list_tags(&reference, &auth, Some(PAGE_SIZE), last.as_deref());
-            let page = match self.call(&what, request).await {
-                Ok(page) => page.tags,
-                // Some registries accept only their own cursors in `last`.
-                Err(RegistryError::Status { status: 400 | 404 | 405, .. }) if was_short => Vec::new(),
-                Err(RegistryError::Status { status: 404, .. }) => {
-                    return Err(RegistryError::UnknownRepository { registry, repository });
-                }
-                Err(error) => return Err(error),
-            };
-            let known = tags.len();
-            tags.extend(page.iter().map(|tag| printable(tag, 128)));
-            if tags.len() == known {
-                return Ok(tags.into_iter().collect());
+    pub(crate) fn attempts(&self) -> Attempts {
+        Attempts { retries: self.endpoint.retries(), was_denied: false }
+    }
+
+    /// Prepares the next attempt after a failure, or returns the final error.
+    ///
+    /// `oci-client` hides challenges and `Retry-After`. So the client for pulls begins an upload, which meets them too.
+    pub(crate) async fn recover(
+        &self,
+        error: RegistryError,
+        attempts: &mut Attempts,
+    ) -> Result<(), RegistryError> {
+        let Attempts { retries, was_denied } = attempts;
+        match &error {
+            RegistryError::Unauthorized { .. } if !*was_denied => *was_denied = true,
+            RegistryError::Status { status, .. } if StatusCode::from_u16(*status).is_ok_and(is_temporary) => {
+                let Some(pause) = retries.pause(1, None) else { return Err(error) };
+                let least = if *status == 429 { THROTTLED_PAUSE } else { Duration::ZERO };
+                sleep(pause.max(least), &error.summary(), &self.waiting).await;
             }
-            was_short = page.len() < PAGE_SIZE;
-            last = page.last().cloned();
+            // The first contact has had its retries.
+            _ if self.session.lock().await.is_none() => return Err(error),
+            _ if retries.wait_for_retry(&error, &self.waiting).await => {}
+            _ => return Err(error),
         }
-        Err(self.failed(&what, format!("there are more than {MAX_TAGS}")))
+        let start = FetchOptions { from: 0, waiting: self.waiting.clone() };
+        let what = format!("an upload to {}", self.endpoint.reference.repository);
+        let response =
+            self.endpoint.request(Method::POST, "blobs/uploads/", what.clone(), &start, retries).await?;
+        if response.status() == StatusCode::FORBIDDEN || is_temporary(response.status()) {
+            return Err(self.endpoint.refusal(response, what, Missing::Image("")).await);
+        }
+        Ok(())
     }
 
     /// A digest is passed as a tag too: the URL is the same, and `oci-client` panics if a manifest is pushed by digest
@@ -175,7 +183,14 @@ impl Repository {
         if header.is_some() {
             client.store_auth_if_needed(&reference.registry, &auth).await;
         }
-        Ok(current.insert(Session { header, auth, client }).clone())
+        // Otherwise `oci-client` sends a password only if the API's root has a challenge.
+        if let RegistryAuth::Basic(user, password) = auth {
+            let token = RegistryTokenType::Basic(user, password);
+            for operation in [RegistryOperation::Pull, RegistryOperation::Push] {
+                client.tokens.insert(&self.reference("latest"), operation, token.clone()).await;
+            }
+        }
+        Ok(current.insert(Session { header, client }).clone())
     }
 
     async fn client(&self) -> Result<Client, RegistryError> {
@@ -252,7 +267,12 @@ impl Repository {
                 }
                 None => {
                     let source = Arc::new(error.without_url());
-                    return RegistryError::Unreachable { registry, what: what.to_owned(), source };
+                    return RegistryError::Unreachable {
+                        registry,
+                        what: what.to_owned(),
+                        proxy: None,
+                        source,
+                    };
                 }
             },
             other => return self.failed(what, other),
@@ -261,7 +281,7 @@ impl Repository {
             Ok(status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)) => {
                 let header =
                     self.session.try_lock().ok().and_then(|session| session.as_ref()?.header.clone());
-                self.endpoint.unauthorized(status, header.as_deref())
+                self.endpoint.unauthorized(status, &detail, header.as_deref())
             }
             _ => RegistryError::Status { registry, what: what.to_owned(), status, detail },
         }

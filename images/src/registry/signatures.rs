@@ -1,8 +1,9 @@
 //! Searches a repository for cosign's signatures of an image.
 //!
-//! cosign 2 keeps them as the layers of the tag `sha256-HEX.sig`. cosign 3 attaches bundles as referrers, which a
-//! registry without the referrers API lists under the tag `sha256-HEX`. The search stops at the first signature that is
-//! accepted. Digests are not checked on the way, because only the signature's own verification counts.
+//! cosign 2 keeps them as the layers of the tag `sha256-HEX.sig`, or of a referrer. cosign 3 attaches bundles as
+//! referrers, which a registry without the referrers API lists under the tag `sha256-HEX`. The search stops at the
+//! first signature that is accepted. Digests are not checked on the way,
+//! because only the signature's own verification counts.
 
 use bytes::Bytes;
 use reqwest::Method;
@@ -83,8 +84,13 @@ impl Search<'_> {
         for referrer in self.limit(referrers) {
             let document = self.document(&format!("manifests/{}", referrer.digest)).await?;
             let Some(Document::Manifest(manifest)) = document else { continue };
-            let bundle = manifest.layers.into_iter().find(|layer| layer.media_type == BUNDLE_TYPE);
-            let Some(bundle) = bundle else { continue };
+            let bundle = manifest.layers.iter().find(|layer| layer.media_type == BUNDLE_TYPE).cloned();
+            let Some(bundle) = bundle else {
+                match self.find_in_layers(manifest.layers).await? {
+                    None => continue,
+                    found => return Ok(found),
+                }
+            };
             let signature = self.layer(&bundle).await?.and_then(|bytes| Signature::from_bundle(&bytes));
             if let Some(signature) = signature.filter(|signature| self.verifier.accepts(signature)) {
                 return Ok(Some(signature));
@@ -96,7 +102,11 @@ impl Search<'_> {
     async fn find_in_tag(&mut self, digest: &Digest) -> Result<Option<Signature>, RegistryError> {
         let document = self.document(&format!("manifests/{}.sig", tag_of(digest))).await?;
         let Some(Document::Manifest(manifest)) = document else { return Ok(None) };
-        for layer in self.limit(manifest.layers) {
+        self.find_in_layers(manifest.layers).await
+    }
+
+    async fn find_in_layers(&mut self, layers: Vec<Descriptor>) -> Result<Option<Signature>, RegistryError> {
+        for layer in self.limit(layers) {
             let Some(encoded) = layer.annotation(SIGNATURE_ANNOTATION) else { continue };
             let Some(payload) = self.layer(&layer).await? else { continue };
             let signature = Signature::from_simple_signing(&payload, encoded);
@@ -160,6 +170,13 @@ impl Search<'_> {
         retries: &mut Retries,
     ) -> Result<Option<RawDocument>, RegistryError> {
         let endpoint = self.endpoint;
+        let target = path.strip_prefix("manifests/");
+        if let Some(target) = target
+            && let Some(cached) =
+                Box::pin(endpoint.cached(target, MAX_DOCUMENT_SIZE, &self.start.waiting)).await
+        {
+            return Ok(Some(cached));
+        }
         let what = format!("the signatures of {}", endpoint.reference.repository);
         let response = endpoint.request(Method::GET, path, what.clone(), &self.start, retries).await?;
         // Not all registries without the referrers API answer 404.
@@ -172,7 +189,11 @@ impl Search<'_> {
         let content_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let content_type = content_type.map(str::to_owned);
         let bytes = endpoint.http.read(&endpoint.peer, &what, response, MAX_DOCUMENT_SIZE).await?;
-        Ok(Some(RawDocument { bytes, content_type }))
+        let document = RawDocument { bytes, content_type };
+        if let Some(target) = target {
+            crate::lock(&endpoint.manifests).insert(&endpoint.reference, target, &document);
+        }
+        Ok(Some(document))
     }
 }
 

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use super::auth::{self, Challenge};
 use super::docker_config::{Credential, DockerConfig};
 use super::error::RegistryError;
+use super::error_message::error_message;
 use super::host::{RegistryHost, refused};
 use super::http::{Http, HttpRequest};
 use super::retries::Retries;
@@ -283,7 +284,9 @@ impl AuthRequest<'_> {
             why,
         };
         if !status.is_success() {
-            return Err(failed(format!("it returned {} {login}", status.as_u16())));
+            let body = self.http.read(self.peer, &request.what, response, MAX_RESPONSE_BYTES).await;
+            let reason = error_message(&body.unwrap_or_default());
+            return Err(failed(format!("it returned {} {login}{reason}", status.as_u16())));
         }
         let bytes = self.http.read(self.peer, &request.what, response, MAX_RESPONSE_BYTES).await?;
         let (token, seconds) = parse_token(&bytes).map_err(|why| failed(why.into()))?;

@@ -1,10 +1,11 @@
 //! Configuration of an image store.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use crate::limits::Limits;
 use crate::reference::{DEFAULT_REGISTRY, ImageName, NameError};
-use crate::registry::{CERTS_DIR, DockerConfig, Mirrors};
+use crate::registry::{CERTS_DIR, ClusterServers, DockerConfig, Mirrors};
 use crate::signature::ImagePolicy;
 
 /// Configuration of an image store.
@@ -25,6 +26,8 @@ pub struct StoreConfig {
     pub registry_certs_dir: PathBuf,
     /// Mirrors that are tried before the registries themselves.
     pub mirrors: Mirrors,
+    /// The servers behind `tepui.internal`. The caller decides who may pull which of their repositories.
+    pub cluster: Option<Arc<dyn ClusterServers>>,
     /// Registries (`host[:port]`) and the hosts of their token services that may receive their credentials, if these
     /// are not the registries' own hosts: (`registry.example.com`, `gitlab.example.com`).
     pub token_services: Vec<(String, String)>,
@@ -47,6 +50,7 @@ impl StoreConfig {
             registry_ca_file: None,
             registry_certs_dir: CERTS_DIR.into(),
             mirrors: Mirrors::default(),
+            cluster: None,
             token_services: Vec::new(),
             local_dirs: None,
             policy: None,

@@ -25,6 +25,7 @@ mod blobs;
 mod collect;
 mod config;
 mod content;
+mod cpu;
 mod error;
 mod files;
 mod image;
@@ -60,6 +61,7 @@ pub(crate) use staging::StagedLayer;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use layers::SyncLocks;
@@ -70,7 +72,7 @@ use crate::limits::Limits;
 use crate::local::FileIdentity;
 use crate::peer::{self, ImageId, Peers, Served, SharedImage, Tracker, Traffic};
 use crate::progress::Progress;
-use crate::pull::{InFlightPulls, PullError, PullOptions};
+use crate::pull::{InFlightPulls, PullError, PullOptions, Resolved};
 use crate::reference::{ImageName, NameError};
 use crate::registry::{Access, Registries};
 use crate::signature::ImagePolicy;
@@ -101,6 +103,8 @@ pub(crate) struct StoreState {
     inheritances: Mutex<HashMap<Vec<PathBuf>, Arc<Inheritance>>>,
     /// Compressed archives that were read, by image name.
     pub(crate) known_archives: Mutex<HashMap<String, FileIdentity>>,
+    /// Registries that have lately not responded, and since when.
+    pub(crate) silent_registries: Mutex<HashMap<String, Instant>>,
 }
 
 impl StoreState {
@@ -147,6 +151,7 @@ impl ImageStore {
             leases: Mutex::default(),
             sync_locks: Arc::default(),
             inheritances: Mutex::default(),
+            silent_registries: Mutex::default(),
             known_archives: Mutex::default(),
             limits: config.limits.clone(),
             local_dirs: config.local_dirs.clone(),
@@ -178,6 +183,17 @@ impl ImageStore {
         progress: Arc<dyn Progress>,
     ) -> Result<Image, PullError> {
         crate::pull::pull(self.state.clone(), name.clone(), options, progress).await
+    }
+
+    /// Asks the registry which image a name refers to. During an outage the copy of this store or of another agent is
+    /// the answer; after a refusal only that of this store, unless `force` is set. `prefer_stored` looks here first.
+    pub fn resolve(
+        &self,
+        name: ImageName,
+        options: PullOptions,
+        prefer_stored: bool,
+    ) -> BoxFuture<'static, Result<Resolved, PullError>> {
+        Box::pin(crate::pull::resolve(self.state.clone(), name, options, prefer_stored))
     }
 
     /// The image, if it is completely in the store and available to pulls with any credentials; sends no request, and

@@ -11,7 +11,7 @@ use super::error::StoreError;
 use super::files;
 use crate::digest::Digest;
 use crate::peer::Resolution;
-use crate::reference::{DEFAULT_REGISTRY, ImageName};
+use crate::reference::{DEFAULT_REGISTRY, ImageName, RegistryRef};
 use crate::registry::DockerConfig;
 use crate::signature::Signature;
 
@@ -44,6 +44,12 @@ pub(crate) struct ImageRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct CredentialFingerprint(String);
+
+impl CredentialFingerprint {
+    pub(crate) fn of_owner(owner: i64) -> Self {
+        Self(format!("owner {owner}"))
+    }
+}
 
 /// Seconds during which a record is not written again if only its time would change: a local image is read again for
 /// each container.
@@ -155,6 +161,30 @@ impl StoreState {
             _ => false,
         };
         Ok(self.image_records()?.into_iter().find(same))
+    }
+
+    /// Makes an image that was pulled as `name:tag@digest` available by its tag. A stored tag doesn't move, since other
+    /// workloads may run by it.
+    pub(crate) fn add_tag(&self, pinned: RegistryRef) -> Result<(), StoreError> {
+        let _locked = self.root.lock()?;
+        let record = self.read_image_record(&pinned.to_string())?;
+        let name = RegistryRef { digest: None, ..pinned }.to_string();
+        match (record, self.read_image_record(&name)?) {
+            (Some(record), None) => self.write_image_record(&ImageRecord { name, pinned: false, ..record }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The stored image to which the registry has last resolved a tag, as far as pulls have recorded that.
+    pub(crate) fn last_resolved(&self, wanted: &RegistryRef) -> Option<ImageName> {
+        let tag = wanted.tag.as_ref().filter(|_| wanted.digest.is_none())?;
+        let with_time = |record: ImageRecord| {
+            let ImageName::Registry(name) = record.image_name()? else { return None };
+            let resolved = record.resolutions.iter().find(|one| one.tag == *tag).map(|one| one.resolved_at);
+            let time = if name == *wanted { record.pulled_at } else { resolved? };
+            name.same_repository(wanted).then_some((time, ImageName::Registry(name)))
+        };
+        self.image_records().ok()?.into_iter().filter_map(with_time).max().map(|(_, name)| name)
     }
 
     pub(super) fn image_records(&self) -> Result<Vec<ImageRecord>, StoreError> {

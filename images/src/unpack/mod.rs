@@ -15,12 +15,14 @@ mod pax;
 mod resolve;
 mod sparse;
 mod stream;
+mod volume;
 mod whiteout;
 mod write;
 mod zip;
 
 pub use error::UnpackError;
 pub use files::{open_dir_below, unpack_files, unpack_gzip};
+pub use volume::{VolumeArchiveError, VolumeRules, unpack_volume};
 
 pub(crate) use error::check_limit;
 pub(crate) use inherit::Inherited;

@@ -10,7 +10,7 @@ use super::pax::digits;
 use super::stream::{BLOCK_SIZE, TarStream, number};
 
 /// Maximum number of parts of one file.
-const MAX_PARTS: usize = 65_536;
+pub(super) const MAX_PARTS: usize = 65_536;
 
 /// Offset and length of each part with data.
 pub(super) type Parts = Vec<(u64, u64)>;
@@ -51,7 +51,7 @@ impl PaxSparse {
             b"numblocks" => {}
             _ => return Err(invalid_map("is not in order")),
         }
-        if self.numbers.len() > 2 * MAX_PARTS { Err(too_many()) } else { Ok(()) }
+        if self.numbers.len() > 2 * MAX_PARTS { Err(too_many(MAX_PARTS)) } else { Ok(()) }
     }
 }
 
@@ -102,8 +102,8 @@ impl<R: BufRead> TarStream<R> {
                 match wanted {
                     Some(_) => numbers.push(number),
                     None => {
-                        let parts = usize::try_from(number).ok().filter(|parts| *parts <= MAX_PARTS);
-                        wanted = Some(2 * parts.ok_or_else(too_many)?);
+                        let parts = usize::try_from(number).ok().filter(|parts| *parts <= self.max_parts);
+                        wanted = Some(2 * parts.ok_or_else(|| too_many(self.max_parts))?);
                     }
                 }
             }
@@ -115,11 +115,12 @@ impl<R: BufRead> TarStream<R> {
     pub(super) fn gnu_sparse(&mut self, header: &Header, stored: u64) -> Result<(Parts, u64), UnpackError> {
         let gnu = header.as_gnu().ok_or_else(|| invalid_map("is not in GNU format"))?;
         let mut parts = Vec::new();
+        let max_parts = self.max_parts;
         let mut add = |blocks: &[tar::GnuSparseHeader]| -> Result<(), UnpackError> {
             for block in blocks.iter().filter(|block| !block.is_empty()) {
                 parts.push((number(&block.offset)?, number(&block.numbytes)?));
             }
-            if parts.len() > MAX_PARTS { Err(too_many()) } else { Ok(()) }
+            if parts.len() > max_parts { Err(too_many(max_parts)) } else { Ok(()) }
         };
         add(&gnu.sparse)?;
         let mut more = gnu.is_extended();
@@ -151,6 +152,6 @@ fn invalid_map(why: &str) -> UnpackError {
     UnpackError::malformed(format!("a sparse file's map {why}"))
 }
 
-fn too_many() -> UnpackError {
-    invalid_map("has more than 65536 parts")
+fn too_many(limit: usize) -> UnpackError {
+    invalid_map(&format!("has more than {limit} parts"))
 }

@@ -6,6 +6,7 @@ use tar::Header;
 
 use super::error::UnpackError;
 use super::pax::Pax;
+use super::sparse::MAX_PARTS;
 
 pub(super) const BLOCK_SIZE: u64 = 512;
 /// Maximum size of an extended header; several attributes of the largest size fit.
@@ -65,16 +66,18 @@ pub(crate) struct TarStream<R> {
     /// Unread bytes of the current member, without padding.
     left: u64,
     padding: u64,
+    /// Maximum number of parts of a sparse file.
+    pub(super) max_parts: usize,
 }
 
 impl<R: BufRead> TarStream<R> {
     pub(crate) fn new(reader: R) -> Self {
-        Self { reader, left: 0, padding: 0 }
+        Self { reader, left: 0, padding: 0, max_parts: MAX_PARTS }
     }
 
     /// Wraps the content of a member of another archive format; `reader` provides only that content.
     pub(super) fn of_content(reader: R, size: u64) -> Self {
-        Self { reader, left: size, padding: 0 }
+        Self { reader, left: size, padding: 0, max_parts: MAX_PARTS }
     }
 
     /// The next member; `None` at the end of the archive.

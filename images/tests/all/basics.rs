@@ -66,7 +66,8 @@ async fn images_are_pulled_with_every_compression_format() {
         working_dir: Some(text("/srv")),
         user: Some(text("7:8")),
         stop_signal: Some(text("SIGINT")),
-        volumes: Vec::new(),
+        platform: image.config.platform.clone(),
+        ..ImageConfig::default()
     };
     assert_eq!(image.config, expected);
     assert_eq!(events.count(LayerEvent::Done), 3);

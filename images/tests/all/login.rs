@@ -369,6 +369,6 @@ async fn expired_credentials_are_looked_up_again() {
     let before = server.requests().len();
     store.remove(&store.name(&name).unwrap()).await.unwrap();
     let error = pull_error(&store, &name).await;
-    assert!(error.contains("refuses access to app (403)") && error.contains("are wrong"), "{error}");
+    assert!(error.contains("refuses access to app (403): DENIED expired"), "{error}");
     assert!(server.requests().len() - before <= 3);
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use images::{DockerConfig, ImageName, NoProgress, Pushed, RegistryRef, StoreConfig};
 
@@ -137,4 +138,37 @@ async fn a_push_uses_a_token_with_the_push_scope() {
     push(&format!("oci:{}", layout.path().display()), &registry.image("app")).await.unwrap();
     assert_eq!(service.requests().len(), 1);
     assert_eq!(service.count("scope=repository%3Aapp%3Apull%2Cpush"), 1);
+}
+
+#[tokio::test]
+async fn tag_listing_follows_links_and_refuses_a_cycle() {
+    let server = Server::start(|request| match request.path.as_str() {
+        "/v2/app/tags/list?cursor=1" => Response::new(200, r#"{"tags":["b"]}"#),
+        _ => Response::new(200, r#"{"tags":["a"]}"#).header("Link", r#"<?cursor=1>; rel="next""#),
+    });
+    assert_eq!(tags(&server.image("app")).await.unwrap(), ["a", "b"]);
+    assert!(tags(&server.image("cycle")).await.unwrap_err().contains("doesn't end"));
+}
+
+#[tokio::test]
+async fn a_push_answers_a_late_challenge_retries_and_gives_the_registrys_reason() {
+    let is_overloaded = AtomicBool::new(true);
+    let registry = Server::start(move |request| match &request.path {
+        path if path == "/v2/" || path.contains("/blobs/sha") => Response::new(200, ""),
+        _ if request.authorization.is_none() => {
+            Response::new(401, "").header("WWW-Authenticate", "Basic realm=r")
+        }
+        path if path.ends_with("/uploads/") => Response::new(202, ""),
+        path if path.contains("/full/") => {
+            Response::new(403, r#"{"errors":[{"code":"DENIED","message":"no quota"}]}"#)
+        }
+        _ => Response::new(if is_overloaded.swap(false, Ordering::Relaxed) { 503 } else { 201 }, ""),
+    });
+    let layout = tempfile::tempdir().unwrap();
+    let image = tiny_image("x");
+    Blobs::of(&image).write(layout.path(), "t", OCI_MANIFEST, &image.manifest);
+    let source = format!("oci:{}", layout.path().display());
+    push(&source, &registry.image("app")).await.unwrap();
+    let error = push(&source, &registry.image("full")).await.unwrap_err();
+    assert!(error.ends_with("(403): DENIED no quota"), "{error}");
 }

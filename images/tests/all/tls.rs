@@ -207,6 +207,8 @@ async fn through_proxy(place: &Path) {
     let store = open(&place.join("proxied")).await;
     assert_eq!(pull(&store, &registry.image("app")).await.unwrap().layers.len(), 1);
     assert_eq!((storage.count("/blobs/"), passed.load(Ordering::Relaxed) >= 3), (2, true));
+    let error = pull_error(&store, &format!("{HOST}:1/app")).await;
+    assert!(error.contains(&format!("check the proxy localhost:{PROXY}")), "{error}");
     println!("PROXIED DONE");
 }
 

@@ -40,7 +40,7 @@ class Idle(Scheduler):
         note('error ' + message, 1)
 
 
-info = mesos_pb2.FrameworkInfo(user='root', name='one of many')
+info = mesos_pb2.FrameworkInfo(user='root', name='one of many', hostname='localhost')
 drivers = [MesosSchedulerDriver(Idle(), info, master) for _ in range(count)]
 for driver in drivers:
     driver.start()

@@ -36,7 +36,7 @@ pub use matching::matches;
 pub use page::{Block, Page, Step};
 
 use crate::OrFail;
-use crate::eventually::{default_timeout, pause};
+use crate::eventually::{default_timeout, pause_after};
 use hosts::Hosts;
 use shell::Shell;
 use tokens::Tokens;
@@ -89,11 +89,13 @@ fn run_step(block: &Block, step: &Step, shell: &mut Shell, page_hosts: &Hosts) -
     let waits = block.retries() || step.background();
     let start = Instant::now();
     shell.run(&command, testkit::timeout(COMMAND_TIMEOUT))?;
+    let mut polled = start;
     while waits && start.elapsed() < default_timeout() {
         if matches(&step.expected_lines(), &page_hosts.to_page_output(&shell.output())) {
             break;
         }
-        pause(start);
+        pause_after(start, polled.elapsed());
+        polled = Instant::now();
         if !step.background() {
             shell.run(&command, testkit::timeout(COMMAND_TIMEOUT))?;
         }

@@ -177,12 +177,6 @@ fn image_job_works_through_all_api_versions() {
     assert_eq!(left["schedule"], "R/2099-01-01T00:00:00.000Z/P1D", "it takes the place of its parent");
 }
 
-/// The leading process, as far as this one knows.
-fn leader(chronos: &Chronos) -> Option<String> {
-    let reply = Request::new("GET", "/v1/scheduler/leader").send(chronos.address()).ok()?;
-    Some(reply.json()["leader"].as_str()?.to_owned())
-}
-
 #[test]
 #[ignore = "needs root"]
 fn standby_process_takes_over_the_jobs() {
@@ -191,15 +185,15 @@ fn standby_process_takes_over_the_jobs() {
     let flags = [format!("--zk={}", ensemble.url("/chronos")), session_timeout_flag()];
     let [one, other] = [(); 2].map(|()| Chronos::start(&cluster, &flags));
     let known = eventually("both know the same leader", || {
-        let known = leader(&one)?;
-        (leader(&other)? == known).then_some(known)
+        let known = one.leader()?;
+        (other.leader()? == known).then_some(known)
     });
     let (mut first, second) = if known == one.address().to_string() { (one, other) } else { (other, one) };
     // The standby forwards requests to the leader.
     second.put(&frequent_job());
     first.wait_for_runs("clock", 2, "succeeded");
     first.process().signal(Signal::KILL);
-    eventually("the other one leads", || (leader(&second)? == second.address().to_string()).then_some(()));
+    second.wait_until_it_leads();
     let before = second.runs("clock").iter().filter(|run| run["outcome"] == "succeeded").count();
     second.wait_for_runs("clock", before + 2, "succeeded");
     assert_complete(&second.runs("clock"));

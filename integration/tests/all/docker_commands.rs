@@ -6,7 +6,7 @@ use integration::client::Request;
 use integration::cluster::binary;
 use integration::images::{Image, Layer, busybox};
 use integration::process::pdeathsig_command;
-use integration::{Cluster, Network, OrFail, Proxy, Registry, TestCommand, eventually, needs};
+use integration::{Cluster, Network, Options, OrFail, Proxy, Registry, TestCommand, eventually, needs};
 use serde_json::{Value, json};
 
 /// A cluster with an image that it can pull.
@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 fn with_image(image: &Image) -> (Cluster, Registry, String) {
     let registry = Registry::start();
     let name = registry.push("tools", image).name;
-    (Cluster::start(), registry, name)
+    let options = Options::default().agent(&format!("--docker_registry={}", registry.address()));
+    (Cluster::start_with(options), registry, name)
 }
 
 #[test]
@@ -38,7 +39,9 @@ fn an_image_runs_as_with_docker_run() {
     assert_eq!(run(&["--", "echo", "of the host"]), "of the host\n");
     let nowhere = format!("{}/echo", registry.address());
     let result = cluster.run(&[&nowhere, "hello"]).expect(1);
-    assert!(result.stderr.contains(&format!("tepui run -- {nowhere} hello")), "{}", result.stderr);
+    assert!(!result.stderr.contains("tepui run -- "), "{}", result.stderr);
+    let result = cluster.run(&["echo", "hello"]).expect(1);
+    assert!(result.stderr.contains("tepui run -- echo hello"), "{}", result.stderr);
 }
 
 #[test]

@@ -57,10 +57,12 @@ pages! {
     stacks: "docs/workloads/stacks.md",
     ci: "docs/workloads/ci.md",
     compose: "docs/workloads/compose.md",
+    builds: "docs/workloads/builds.md",
     apps: "docs/workloads/apps.md",
     jobs: "docs/workloads/jobs.md",
     tasks: "docs/workloads/tasks.md",
     volumes: "docs/workloads/volumes.md",
+    volume_backups: "docs/operations/volume-backups.md",
     secrets: "docs/workloads/secrets.md",
     images: "docs/workloads/images.md",
     gpus: "docs/workloads/gpus.md",
@@ -138,6 +140,18 @@ pub(crate) const COMMANDS: &[&str] = &[
     "apply",
     "diff",
     "delete",
+    "compose up",
+    "compose down",
+    "compose ps",
+    "compose logs",
+    "compose exec",
+    "compose run",
+    "compose restart",
+    "compose stop",
+    "compose start",
+    "compose pull",
+    "compose build",
+    "compose list",
     "compose config",
     "secret set",
     "secret list",
@@ -157,6 +171,13 @@ pub(crate) const COMMANDS: &[&str] = &[
     "volume delete",
     "volume restore",
     "volume purge",
+    "volume export",
+    "volume import",
+    "volume move",
+    "volume backup",
+    "volume backups",
+    "volume schedule",
+    "volume target",
     "app list",
     "app create",
     "app show",
@@ -224,6 +245,7 @@ pub(crate) const COMMANDS: &[&str] = &[
     "image pin",
     "image unpin",
     "image prune",
+    "image quota",
     "image verify",
     "registry export",
     "registry import",
@@ -396,7 +418,16 @@ fn flags_in_the_documents_exist() {
         let variables = page.text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let variables = variables.filter_map(|word| word.strip_prefix("TEPUI_")).map(str::to_lowercase);
         // Labels of apps, tasks and frameworks have the same prefix.
-        let labels = ["deployment_", "moves_tasks", "port_variables", "pull_first", "service_ports"];
+        let labels = [
+            "deployment_",
+            "moves_tasks",
+            "pin_images",
+            "port_variables",
+            "pull_first",
+            "restart_window",
+            "service_ports",
+            "update_",
+        ];
         let variables = variables.filter(|name| !labels.iter().any(|label| name.starts_with(label)));
         // A CI token has no flag, which other users of the host could see.
         let variables = variables.filter(|name| name != "token");

@@ -51,11 +51,13 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/api/v1/scheduler", "the [scheduler API](../mesos/schedulers.md)"),
     ("/api/volumes", "creates and deletes [named volumes](../workloads/volumes.md#named-volumes)"),
     ("/audit", "the [audit log](../security/audit.md)"),
+    ("/stacks", "[records of stacks](../workloads/stacks.md#the-stacks-record)"),
     ("/claims", "[ownership of names](../security/teams.md#name-ownership)"),
     ("/cluster/audit", "like `/audit`, for tokens, hosts and backups on all servers"),
     ("/cluster/backups", "records that a backup was taken"),
     ("/cluster/ca.pem", "the CA certificate; needs no authentication"),
     ("/cluster/hosts", "the hosts that have joined"),
+    ("/cluster/images", "the [pushed images](../workloads/builds.md), whose content is below `/v2/`"),
     ("/cluster/keys", "[key rotation](../security/keys.md)"),
     ("/cluster/local_problems", "the [problems](../operations/problems.md) of the server that answers"),
     ("/cluster/login", "exchanges a user's join token for a JWT"),
@@ -93,6 +95,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/network", "a container's network with connectivity checks, for `tepui network explain`"),
     ("/networks", "[overlay networks](../networking/networks.md)"),
     ("/overview", "summaries for the [console](../operations/console.md) and commands"),
+    ("/ports", "whether the `ports`, such as `80/tcp,53/udp`, are in use or closed by the firewall"),
     ("/quota", "[quota](../mesos/roles.md) of roles"),
     ("/redirect", "redirects to the leading master"),
     ("/registrar(1)/registry", "the agents in the registry, in Mesos' format"),
@@ -130,7 +133,7 @@ const REQUESTS: &[(&str, &str)] = &[
     ),
     (
         "/access/teams",
-        "GET: the bytes that each team stores. POST: `{create: SETTINGS}`, `{update: SETTINGS}` or `{delete: {name}}`, with `force`. SETTINGS has `name`, \
+        "GET: the bytes that each team stores. POST: `{create: SETTINGS}`, `{update: SETTINGS}` or `{delete: {name}}`, with `force`. Deleting a team or reusing its name needs `checked=true`, which confirms that it has no apps or jobs. SETTINGS has `name`, \
          `members`, `add`, `remove`, `admins`, `quota`, `clear_quota`, `allow`, `deny`, `subnet`, `adopt_secrets`",
     ),
     (
@@ -145,6 +148,10 @@ const REQUESTS: &[(&str, &str)] = &[
     ),
     ("/cluster/hosts", "GET. DELETE `/ADDRESS?kind=agent` or `server`"),
     (
+        "/cluster/images",
+        "GET. GET `/missing`. POST `/quota` with `path` and `bytes`. POST `/prune` with `path`, `all` and `dry_run`",
+    ),
+    (
         "/cluster/keys",
         "GET. POST: `{rotate: {key, overlap_seconds}}` or `{finish: {key}}`. POST `/login` renews a JWT",
     ),
@@ -152,7 +159,8 @@ const REQUESTS: &[(&str, &str)] = &[
     (
         "/images/pull",
         "POST: `{image, force, secret, path, agents}`; returns up to 1000 `holders` and each agent's `state`: \
-         `pulling` (repeat the request), `present` or `failed` (reported once), `unreachable`, `unsupported`",
+         `pulling` (repeat the request), `present` or `failed` (reported once), `unreachable`, `unsupported`. With \
+         `resolve_only`: `image` (digest and configuration), `message`, `is_outage`",
     ),
     (
         "/monitor/history",
@@ -172,7 +180,10 @@ const REQUESTS: &[(&str, &str)] = &[
         "GET. PUT `/PATH` with the value (`allow_empty=true`). DELETE `/PATH`. \
          POST: `{directory, hashes}` (SHA-256); returns keyed `digests`",
     ),
-    ("/volumes", "At the master, GET: `path`. POST: `{forget: {path, id, agent_id}}`"),
+    (
+        "/volumes",
+        "At the master, GET: `path`. POST: `{forget: {path, id, agent_id}}`, or a step of `tepui volume`",
+    ),
 ];
 
 /// The files that dispatch the operator calls of each server. Both also use `lib/serving/src/process_api.rs`.

@@ -166,7 +166,8 @@ fn config_or_manifest_digest_mismatch_fails_the_task() {
         &["TASK_FAILED", "digest", &image.config],
     );
     fs::write(&config, &good).unwrap();
-    // With a digest in the name, the manifest must match it.
+    // With a digest in the name, the manifest must match it. The agent has cached that of the first image.
+    let image = registry.push("tampered", &busybox().config("Cmd", json!(["true"])));
     let digest = image.by_digest.split_once('@').unwrap().1;
     let manifest = registry.blob(digest);
     let text = fs::read_to_string(&manifest).unwrap();

@@ -34,6 +34,7 @@ mod flags_page;
 mod gateway;
 mod hostile_http;
 mod hostile_link;
+mod image_digests;
 mod image_signatures;
 mod image_volumes;
 mod invalid_bodies;

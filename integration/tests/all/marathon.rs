@@ -195,27 +195,15 @@ fn waiting_apps_and_invalid_requests_are_explained() {
     assert_eq!(get(at, "/v2/nothing").expect(404).json(), json!({"message": "URI not found"}));
 }
 
-/// The leading process, as far as this one knows.
-fn leader(marathon: &Marathon) -> Option<String> {
-    let reply = Request::new("GET", "/v2/leader").send(marathon.address()).ok()?;
-    Some(reply.json()["leader"].as_str()?.to_owned())
-}
-
 /// Starts two processes that keep their apps in ZooKeeper, and returns the leader first.
 fn leader_and_standby(cluster: &Cluster, ensemble: &Ensemble) -> [Marathon; 2] {
     let flags = [format!("--zk={}", ensemble.url("/marathon")), session_timeout_flag()];
     let [one, other] = [(); 2].map(|()| Marathon::start(cluster, &flags));
     let known = eventually("both know the same leader", || {
-        let known = leader(&one)?;
-        (leader(&other)? == known).then_some(known)
+        let known = one.leader()?;
+        (other.leader()? == known).then_some(known)
     });
     if known == one.address().to_string() { [one, other] } else { [other, one] }
-}
-
-#[track_caller]
-fn wait_until_it_leads(marathon: &Marathon) {
-    let own = marathon.address().to_string();
-    eventually(format!("{own} leads"), || (leader(marathon)? == own).then_some(()));
 }
 
 #[test]
@@ -245,20 +233,22 @@ fn a_standby_process_forwards_requests_to_the_leader() {
     assert_eq!(refused["message"], json!("Detected proxying loop."));
     let events = get(standby, "/v2/events?event_type=x").expect(302);
     assert_eq!(events.header("location"), Some(format!("{leads}/v2/events?event_type=x").as_str()));
+    let proxied = Request::new("GET", "/v2/events").header("X-Forwarded-For", "192.0.2.1");
+    drop(proxied.events(standby).or_fail("the leader's events"));
 
     // The leader gives up its leadership, is stopped, is killed: each time the other process continues with the same
     // task.
     let task = ids(&second.wait_running("web", 1).into());
     second.send("DELETE", "/v2/leader", &Value::Null).expect(200);
-    wait_until_it_leads(&second);
+    second.wait_until_it_leads();
     assert_eq!(ids(&first.wait_running("web", 1).into()), task);
     second.process().signal(Signal::TERM);
     assert!(second.process().wait().success(), "{}", second.log());
-    wait_until_it_leads(&first);
+    first.wait_until_it_leads();
     assert_eq!(ids(&first.wait_running("web", 1).into()), task);
     second.resume();
     first.kill();
-    wait_until_it_leads(&second);
+    second.wait_until_it_leads();
     assert_eq!(ids(&second.wait_running("web", 1).into()), task);
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::OrFail;
-use integration::cluster::binary;
+use integration::cluster::packaged_binary;
 use integration::docs::repository;
 use integration::process::{check_output, pdeathsig_command};
 
@@ -38,13 +38,14 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
     testkit::require_programs(&["dpkg-deb"]);
     let dir = tempfile::tempdir().or_fail("a directory");
     let script = repository().join("tools/scripts/packages.sh");
-    let made = check_output(Command::new(script).arg(binary()).arg(dir.path()).env("COMPRESSION", "none"));
+    let made =
+        check_output(Command::new(script).arg(packaged_binary()).arg(dir.path()).env("COMPRESSION", "none"));
     let made: Vec<PathBuf> = made.lines().map(PathBuf::from).collect();
     let [package, archive] = made.as_slice() else { panic!("a package and an archive: {made:?}") };
 
     let field = |name: &str| check_output(Command::new("dpkg-deb").arg("--field").arg(package).arg(name));
     // The commit may follow the version.
-    assert!(version(&binary()).starts_with(&format!("tepui {}", field("Version").trim())));
+    assert!(version(&packaged_binary()).starts_with(&format!("tepui {}", field("Version").trim())));
     // The binary runs here, so the libraries that it needs are installed.
     let needs = field("Depends");
     for needed in needs.trim().split(", ") {
@@ -58,7 +59,7 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
 
     let unpacked = dir.path().join("unpacked");
     check_output(Command::new("dpkg-deb").arg("--extract").arg(package).arg(&unpacked));
-    assert_eq!(version(&unpacked.join("usr/bin/tepui")), version(&binary()));
+    assert_eq!(version(&unpacked.join("usr/bin/tepui")), version(&packaged_binary()));
     assert_units(&unpacked.join("usr"), "/usr/bin");
     for file in [
         "etc/tepui/agent/master",
@@ -79,7 +80,7 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
     check_output(
         Command::new("tar").arg("-xzf").arg(archive).arg("--strip-components=1").arg("-C").arg(&local),
     );
-    assert_eq!(version(&local.join("bin/tepui")), version(&binary()));
+    assert_eq!(version(&local.join("bin/tepui")), version(&packaged_binary()));
     assert_units(&local, "/usr/local/bin");
 }
 
@@ -93,7 +94,7 @@ mod system {
         let dir = tempfile::tempdir().or_fail("a directory");
         let script = repository().join("tools/scripts/packages.sh");
         let mut make = Command::new(script);
-        make.arg(binary()).arg(dir.path()).arg("0.2.0-rc.1").envs([
+        make.arg(packaged_binary()).arg(dir.path()).arg("0.2.0-rc.1").envs([
             ("COMPRESSION", "gzip"),
             ("DPKG_DEB_COMPRESSOR_LEVEL", "1"),
             ("ONLY_PACKAGE", "1"),

@@ -152,6 +152,11 @@ fn check_definitions(cluster: &Cluster, stored: &Value, flags: &[String], record
     let records = |name: &str| records.map(|directory| directory.join(name));
     let marathon = Marathon::start_with(cluster, flags.get(..1).unwrap_or_default(), records("marathon"));
     let chronos = Chronos::start_with(cluster, flags.get(1..).unwrap_or_default(), records("chronos"));
+    if !flags.is_empty() {
+        // ZooKeeper revives the sessions of the archived leaders, which get all requests until they expire.
+        marathon.wait_until_it_leads();
+        chronos.wait_until_it_leads();
+    }
     let now = definitions(&marathon, &chronos);
     for kind in ["apps", "jobs"] {
         let [then, now] = [defined, &now].map(|all| all[kind].as_array().cloned().unwrap_or_default());

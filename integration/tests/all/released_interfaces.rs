@@ -89,7 +89,19 @@ fn busy_scheduler(cluster: &Cluster) -> Scheduler {
     let image = format!("oci:{}", layout.display());
     let mut scheduler = cluster.scheduler();
     let offer = scheduler.offer();
-    let tasks = cluster.ports().zip([("short", "true"), ("late", LONG_COMMAND), ("long", LONG_COMMAND)]);
+    // Marathon's app has taken one of the agent's ports at random.
+    let offered = offer["resources"]
+        .as_array()
+        .or_fail("the offered ports")
+        .iter()
+        .find(|one| one["name"] == "ports")
+        .or_fail("the offered ports");
+    let ranges = offered["ranges"]["range"].as_array().or_fail("the offered ports").iter();
+    let free = ranges.flat_map(|range| {
+        range["begin"].as_u64().or_fail("the offered ports")
+            ..=range["end"].as_u64().or_fail("the offered ports")
+    });
+    let tasks = free.zip([("short", "true"), ("late", LONG_COMMAND), ("long", LONG_COMMAND)]);
     let tasks = tasks.map(|(port, (name, command))| {
         let range = json!({"begin": port, "end": port});
         let ports = json!({"name": "ports", "type": "RANGES", "ranges": {"range": [range]}});

@@ -80,6 +80,13 @@ fn a_server_opens_the_work_directory_of_each_release() {
         let site = Site::new();
         let mut server = unpack(&site, &archive);
         assert_complete(&site, &mut server);
+        let tasks =
+            || site.user.run("tepui app show notes/db --json | grep -o 'notes_db[.][0-9a-f-]*' | sort -u");
+        let before = tasks();
+        assert_eq!(site.user.run("tepui apply -f notes"), "notes: up to date");
+        assert_eq!(tasks(), before);
+        site.user.run("sed -i 's/^  db:/&\\n    restart: on-failure:3/' notes/compose.yaml");
+        assert!(site.user.try_run("tepui diff -f notes").expect(1).stdout.contains("on-failure:3"));
         let mut agent = site.host(2);
         set_clock(&site, &agent);
         agent.start(&format!("tepui agent --join={}", site.user.run("cat agent.token")));

@@ -15,6 +15,7 @@ mod ids;
 mod job_name;
 pub mod labels;
 pub mod networks;
+pub mod published;
 pub mod reasons;
 pub mod registry_login;
 pub mod responses;

@@ -52,6 +52,11 @@ impl Layout {
         self.0.join("ensemble")
     }
 
+    /// The pushed images. They outlast a restore, and must not pass to another cluster that this host joins.
+    pub fn image_registry(&self, cluster_id: &str) -> PathBuf {
+        self.root().join("pushed-images").join(cluster_id)
+    }
+
     pub fn gateway(&self) -> PathBuf {
         self.0.join("gateway")
     }

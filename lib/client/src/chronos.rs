@@ -55,12 +55,13 @@ impl Chronos {
     /// Polls the history of a job until `find` returns a value. Fails if requests keep failing, as for a deleted job.
     pub async fn follow<T>(&self, job: &JobName, mut find: impl FnMut(&History) -> Option<T>) -> Result<T> {
         let mut outage = Outage::default();
+        let began = tokio::time::Instant::now();
         loop {
             let history = outage.tolerate(self.history(job).await)?;
             if let Some(found) = history.and_then(|history| find(&history)) {
                 return Ok(found);
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL.min(began.elapsed() / 10)).await;
             let _turn = POLL_TURN.lock().await;
             tokio::time::sleep(POLL_SPACING).await;
         }

@@ -17,6 +17,7 @@ mod pulls;
 mod sandbox;
 mod scheduler;
 pub mod sso;
+pub mod stack_apps;
 pub mod status;
 pub mod text;
 

@@ -1,5 +1,7 @@
 //! Client for Marathon's HTTP API.
 
+use std::collections::BTreeMap;
+
 use api::PathId;
 use api::explanation::Explanation;
 use api::responses::{Accepted, AddressList, App, Diff, SingleApp, StackDiff, Versions, Volumes};
@@ -29,6 +31,7 @@ api::responses! {
         ended: Vec<EndedInstance>,
         expected_ports: Option<ExpectedPorts>,
         pull: Option<PullSummary>,
+        digests: BTreeMap<String, BTreeMap<String, String>>,
     }
 }
 

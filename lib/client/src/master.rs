@@ -5,6 +5,7 @@ use http::{Method, StatusCode};
 use http_client::operator::OperatorClient;
 use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use model::overview::OverlayNetwork;
+use model::stacks::{StackList, StackRecord};
 use serde_json::Value;
 use wire::v1::master::call::Type;
 use wire::v1::master::response::GetState;
@@ -89,6 +90,7 @@ impl Master {
             StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::CONFLICT => {
                 Err(Error::refused(&reply, message))
             }
+            StatusCode::FORBIDDEN if !message.is_empty() => Err(Error::refused(&reply, message)),
             status => Err(Error::refused(&reply, format!("{} at {from}: {status} {message}", request.path))),
         }
     }
@@ -96,6 +98,25 @@ impl Master {
     /// The paths at which the caller's plain names resolve: usually that of their team, or `/`.
     pub async fn default_paths(&self) -> Result<Vec<security::access::Path>> {
         Ok(self.get::<crate::Permissions>("/access/may").await?.default_paths.unwrap_or_default())
+    }
+
+    /// The records of the stacks that the caller may see, without deleted ones.
+    pub async fn stacks(&self) -> Result<Vec<StackRecord>> {
+        let all = self.find_stacks("").await?.into_iter().flatten();
+        Ok(all.filter(|record| record.last_result.is_some()).collect())
+    }
+
+    /// The record with this name, or all for an empty one. `None` from a master that keeps no records.
+    pub async fn find_stacks(&self, name: &str) -> Result<Option<Vec<StackRecord>>> {
+        let reply =
+            match self.send(&HttpRequest::get(format!("/stacks?name={}", escape(name))), "stacks").await {
+                Err(Error::OldMaster { .. } | Error::Refused { status: StatusCode::NOT_FOUND, .. }) => {
+                    return Ok(None);
+                }
+                reply => reply?,
+            };
+        let list: StackList = parse(&reply.body).map_err(|why| Error::unexpected("/stacks", why))?;
+        Ok(Some(list.stacks))
     }
 
     pub async fn networks<T: Response>(&self) -> Result<T> {

@@ -76,7 +76,12 @@ api::responses! {
         resources: ResourceSummary,
         container: Container,
         statuses: Vec<TaskStatus>,
+        discovery: Discovery,
     }
+    struct Discovery { ports: DiscoveryPorts }
+    struct DiscoveryPorts { ports: Vec<DiscoveryPort> }
+    struct DiscoveryPort { number: u64, labels: PortLabels }
+    struct PortLabels { labels: Vec<Label> }
     struct TaskStatus { timestamp: Option<f64>, healthy: Option<bool>, container_status: ContainerStatus }
     struct ContainerStatus { container_id: ContainerId, network_infos: Vec<NetworkAddresses> }
     struct NetworkAddresses { name: String, ip_addresses: Vec<NetworkAddress> }
@@ -133,6 +138,7 @@ api::responses! {
         docker_store_dir: Option<PathBuf>,
         work_dir: Option<PathBuf>,
         host_path_volume_dirs: String,
+        host_access: String,
         dns: String,
         default_container_dns: String,
     }
@@ -168,6 +174,7 @@ api::responses! {
     struct Trash { volumes: Vec<TrashEntry> }
     struct TrashEntry {
         id: String,
+        is_kept: bool,
         volume: String,
         role: String,
         size: f64,

@@ -135,6 +135,16 @@ impl Connection<'_> {
         Ok(SchedulerClient::new(name, self.http()?, locator, self.local_default_warning(flag), warn))
     }
 
+    /// A client and an address for `/cluster/` and `/v2/`; none unless the cluster is one of `tepui server`.
+    pub fn cluster_service(self) -> Result<Option<(HttpClient, HostPort)>, CommandError> {
+        let address = match (&self.flags.context, &self.flags.local_server) {
+            (Some(context), _) => context.gateway(),
+            (None, Some(server)) => HostPort { host: server.master.host.clone(), port: server.ports.cluster },
+            (None, None) => return Ok(None),
+        };
+        Ok(Some((self.http()?.with_prefix(""), address)))
+    }
+
     pub fn master_locator(self) -> Result<MasterLocator, CommandError> {
         if let Some(context) = &self.flags.context {
             return Ok(MasterLocator::At(context.gateway()));

@@ -23,12 +23,12 @@ impl Member {
     }
 }
 
-/// The list of members, one for each of the named modules.
+/// The list of members, one for each of the named modules. `module as "word"` names a command differently.
 #[macro_export]
 macro_rules! members {
-    ($($name:ident),*) => {
+    ($($name:ident $(as $word:literal)?),*) => {
         &[$($crate::group::Member {
-            name: stringify!($name),
+            name: ($($word,)? stringify!($name),).0,
             flags: $name::FLAGS,
             describe: $name::describe,
             run: $name::run,

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
@@ -28,12 +29,25 @@ fn mark_closed(error: io::Error) -> io::Error {
     }
 }
 
+static IS_DIVERTED: AtomicBool = AtomicBool::new(false);
+
+/// Runs a preparatory step, whose results go to standard error.
+pub fn as_notes<T>(step: impl FnOnce() -> T) -> T {
+    IS_DIVERTED.store(true, Ordering::Relaxed);
+    let result = step();
+    IS_DIVERTED.store(false, Ordering::Relaxed);
+    result
+}
+
 /// Writes to standard output. [`is_closed_pipe`] recognises its errors.
 #[derive(Debug)]
 pub struct Stdout;
 
 impl Write for Stdout {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        if IS_DIVERTED.load(Ordering::Relaxed) {
+            return io::stderr().write(data);
+        }
         io::stdout().write(data).map_err(mark_closed)
     }
 

@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod build;
 mod check;
 mod dotenv;
 mod extends;
@@ -39,4 +40,5 @@ pub use load::{Options, load, project_name};
 pub use node::{Map, Node, Value};
 pub use problem::{Location, Problem, Problems};
 pub use project::Project;
+pub use short::split_command;
 pub use yaml::parse;

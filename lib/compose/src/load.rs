@@ -41,7 +41,7 @@ pub struct Options {
 /// # Errors
 /// All errors of its files, sorted by file and line.
 pub fn load(options: &Options) -> Result<Project, Problems> {
-    let source = Source { options, report: Report::default() };
+    let source = Source { options, report: Report::default(), variable_files: Vec::new() };
     let mut loader = Loader { source, chain: Vec::new(), includes: 0, inherited: Variables::new() };
     let mut project = loader.project().unwrap_or_default();
     project.warnings = loader.source.report.finish()?;
@@ -110,6 +110,7 @@ impl Loader<'_> {
         }
         let mut project = Project { name, directory: directory.to_owned(), ..Project::default() };
         normalize::fill(&mut project, model, &profiles, &variables, &mut self.source);
+        project.secret_files.extend(self.source.variable_files.drain(..));
         project.environment = std::mem::take(&mut self.inherited);
         project.environment.extend(variables);
         if !self.source.report.is_incomplete {

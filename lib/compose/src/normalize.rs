@@ -2,7 +2,7 @@
 //! explicit, and drops unused resources.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::dotenv::EnvFiles;
 use crate::interpolate::Variables;
@@ -19,6 +19,10 @@ pub(crate) fn fill(
     variables: &Variables,
     source: &mut Source<'_>,
 ) {
+    let secrets = model.map("secrets").filter_map(|(_, secret)| secret.text("file"));
+    let env_files = model.map("services").flat_map(|(_, service)| service.list("env_file"));
+    project.secret_files =
+        secrets.chain(env_files.filter_map(|file| file.text("path"))).map(PathBuf::from).collect();
     for (name, service) in model.take_map("services") {
         let own = service.list("profiles");
         let is_selected =

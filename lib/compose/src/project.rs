@@ -33,6 +33,8 @@ pub struct Project {
     pub disabled: BTreeSet<String>,
     /// The variables of the shell and of `.env`, from which secrets and configs can take their content.
     pub environment: BTreeMap<String, String>,
+    /// The files of all secrets, and all env files.
+    pub secret_files: BTreeSet<PathBuf>,
     /// What is valid but probably not meant.
     pub warnings: Vec<Problem>,
 }
@@ -79,5 +81,8 @@ pub(crate) fn references<'a>(service: &'a Node, section: &str) -> Vec<(&'a str, 
         .list(section)
         .iter()
         .filter(|mount| section != "volumes" || mount.text("type") == Some("volume"));
-    service.map(section).chain(mounts.filter_map(|mount| Some((mount.text("source")?, mount)))).collect()
+    let of_build = service.find(&["build", section]).into_iter().flat_map(Node::items);
+    let of_build = of_build.filter_map(|item| Some((item.as_str().or(item.text("source"))?, item)));
+    let mounts = mounts.filter_map(|mount| Some((mount.text("source")?, mount)));
+    service.map(section).chain(mounts).chain(of_build).collect()
 }

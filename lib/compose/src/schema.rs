@@ -119,14 +119,13 @@ const DEVICE: Shape = Record(&[("source", Required(&Text)), ("target permissions
 const FILE_MOUNT: Shape = Record(&[("source", Required(&Text)), ("target uid gid", Text), ("mode", Mode)]);
 
 const BUILD: Shape = Record(&[
-    ("context", Path),
+    ("context", After(&Text, short::build_context)),
     ("dockerfile dockerfile_inline isolation network target", Text),
-    ("args labels", LABELS),
-    (
-        "additional_contexts cache_from cache_to entitlements extra_hosts no_cache no_cache_filter platforms",
-        Any,
-    ),
-    ("privileged provenance pull sbom secrets shm_size ssh tags ulimits", Any),
+    ("args", Before(short::environment, &Any)),
+    ("labels", LABELS),
+    ("no_cache pull", Flag),
+    ("additional_contexts cache_from cache_to entitlements extra_hosts no_cache_filter platforms", Any),
+    ("privileged provenance sbom secrets shm_size ssh tags ulimits", Any),
 ]);
 
 const DEPENDENCY: Shape = Record(&[
@@ -210,7 +209,12 @@ const NETWORK: Shape = Record(&[
 ]);
 
 const POOL: Shape = Record(&[("subnet ip_range gateway", Text), ("aux_addresses", LABELS)]);
-const VOLUME: Shape = Record(&[("name driver", Text), ("external", Flag), ("labels driver_opts", LABELS)]);
+const VOLUME: Shape = Record(&[
+    ("name driver", Text),
+    ("external", Flag),
+    ("labels driver_opts", LABELS),
+    ("x-tepui-backup", Record(&[("every max_pause", Text), ("keep keep_daily", Integer)])),
+]);
 
 const SECRET: Shape = Record(&[
     ("name environment driver template_driver", Text),

@@ -36,6 +36,14 @@ pub(crate) fn build(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem>
     Ok(())
 }
 
+/// Makes a directory absolute. The builder fetches a URL itself.
+pub(crate) fn build_context(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
+    if let Some(path) = node.as_str().filter(|path| !path.contains("://") && !path.starts_with("git@")) {
+        node.value = Value::Text(checker.resolve(path));
+    }
+    Ok(())
+}
+
 pub(crate) fn refuse_url(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     match node.as_str().filter(|path| path.contains("://") || path.starts_with("git@")) {
         Some(_) => {
@@ -197,9 +205,24 @@ pub(crate) fn health_test(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Pr
     }
 }
 
-/// Splits a command into words. Compose: no shell runs it, and it ends at the first operator of a shell.
 pub(crate) fn command(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     let Some(text) = node.scalar() else { return Ok(()) };
+    let words = split_command(&text, &node.at, |warning| checker.warn(&node.at, warning))?;
+    if checker.report.spend(&node.at, words.len() * NODE_SIZE) {
+        set_texts(node, words);
+    }
+    Ok(())
+}
+
+/// Splits a command into words. Compose: no shell runs it, and it ends at the first operator of a shell.
+///
+/// # Errors
+/// A quotation or an escape is incomplete.
+pub fn split_command(
+    text: &str,
+    at: &crate::Location,
+    mut warn: impl FnMut(&str),
+) -> Result<Vec<String>, Problem> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     // The character that closes the current quotation or command substitution.
@@ -208,8 +231,7 @@ pub(crate) fn command(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), 
     while let Some(c) = chars.next() {
         match (c, closing) {
             ('\\', _) if closing != Some('\'') => {
-                let escaped =
-                    chars.next().ok_or_else(|| node.at.problem("the command ends with a backslash"))?;
+                let escaped = chars.next().ok_or_else(|| at.problem("the command ends with a backslash"))?;
                 word.get_or_insert_default().push(match escaped {
                     'n' => '\n',
                     't' => '\t',
@@ -225,7 +247,7 @@ pub(crate) fn command(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), 
             (';' | '&' | '|' | '<' | '>', None) => {
                 word.take_if(|word| c == '>' && word.starts_with(|first: char| first.is_ascii_digit()));
                 let advice = "because no shell runs the command; use sh -c '…'";
-                checker.warn(&node.at, &format!("everything from the unquoted {c} on is ignored, {advice}"));
+                warn(&format!("everything from the unquoted {c} on is ignored, {advice}"));
                 break;
             }
             _ => {
@@ -240,13 +262,10 @@ pub(crate) fn command(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), 
         }
     }
     if let Some(end) = closing {
-        return Err(node.at.problem(format!("the closing {end} is missing")));
+        return Err(at.problem(format!("the closing {end} is missing")));
     }
     words.extend(word);
-    if checker.report.spend(&node.at, words.len() * NODE_SIZE) {
-        set_texts(node, words);
-    }
-    Ok(())
+    Ok(words)
 }
 
 /// mesos-compose: a number is megabytes. Compose accepts only strings here.

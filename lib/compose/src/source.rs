@@ -12,6 +12,8 @@ use crate::{Location, Node, Options, files, legacy, yaml};
 pub(crate) struct Source<'a> {
     pub options: &'a Options,
     pub report: Report,
+    /// The files from which variables for interpolation were read.
+    pub variable_files: Vec<PathBuf>,
 }
 
 impl Source<'_> {
@@ -57,6 +59,7 @@ impl Source<'_> {
     pub fn with_env_files(&mut self, outer: &Variables, paths: &[PathBuf], entry: &Node) -> Variables {
         let mut read = EnvFiles::default();
         for path in paths {
+            self.variable_files.push(files::clean(path));
             self.env_file(path, entry, &[outer], &mut read);
         }
         self.report.spend(&entry.at, outer.iter().map(|(name, value)| name.len() + value.len()).sum());

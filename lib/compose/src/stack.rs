@@ -1,13 +1,18 @@
 //! The desired state of a stack, which `tepui apply` gets from native definitions or from a Compose project.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use model::project_files::{COPIED_LABEL, CopiedDirectories};
 use serde_json::{Value, json};
 
+use crate::build::{Build, LargeDirectory};
 use crate::{Location, Problem};
 
 /// The label whose value names the stack that owns an object.
 pub const LABEL: &str = "tepui.stack";
+/// Tells Marathon which dependencies of a service need only run, not be healthy.
+pub const STARTED_LABEL: &str = "tepui.stack.after-start";
 /// Number of characters of a digest in the name of a secret entry.
 const DIGEST_LENGTH: usize = 16;
 
@@ -20,10 +25,16 @@ pub struct Stack {
     pub objects: Vec<Object>,
     /// The workloads that must be [pinned](Stack::pin) to an agent.
     pub placement_sets: Vec<PlacementSet>,
+    /// All named volumes by path, including those with a copy on each agent, which are in no set.
+    pub volumes: BTreeMap<String, Volume>,
     /// The files that travel through the secret store. Each must be [named](Stack::name_secret).
     pub secrets: Vec<SecretEntry>,
     /// The secrets that must exist already.
     pub external_secrets: Vec<Reference>,
+    /// The images to build.
+    pub builds: Vec<Build>,
+    /// The directories that travel as images.
+    pub large_directories: Vec<LargeDirectory>,
     /// The fixed host ports.
     pub published_ports: Vec<PublishedPort>,
     /// Whether services find each other by name, for which agents need `--dns`.
@@ -127,8 +138,15 @@ pub struct Volume {
     pub path: String,
     /// Whether it must exist already. The stack neither creates nor deletes it.
     pub external: bool,
+    /// Its `x-tepui-backup`.
+    pub backup: Option<model::volumes::backups::Schedule>,
     /// Where it is first mounted.
     pub location: Location,
+}
+
+/// Whether the volume with this path stands for a writable directory of the project.
+pub fn is_project_directory(volume: &str) -> bool {
+    volume.rsplit('/').next().and_then(|name| name.split('.').next()) == Some("bind")
 }
 
 /// The content of a mounted file.
@@ -146,7 +164,7 @@ pub struct SecretEntry {
 
 impl SecretEntry {
     /// The path by which definitions refer to the entry with this index until it is named.
-    pub(crate) fn placeholder(&self, index: usize) -> String {
+    pub fn placeholder(&self, index: usize) -> String {
         format!("{}-{index}", self.prefix)
     }
 }
@@ -217,4 +235,35 @@ impl Stack {
 pub fn pinned_host(definition: &Value) -> Option<&str> {
     let is_pin = |one: &&Value| one[0] == "hostname" && (one[1] == "IS" || one[1] == "EQUALS");
     definition["constraints"].as_array()?.iter().rfind(is_pin)?[2].as_str()
+}
+
+/// A file from the secret store.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SecretFile {
+    /// Its path there.
+    pub source: String,
+    /// Octal digits.
+    pub mode: String,
+}
+
+/// The secret files in the definition of an app or a job, each with its path in the container.
+pub fn secret_files(definition: &Value) -> Vec<(String, SecretFile)> {
+    let file = |path: &Value, secret: &Value, mode: &Value| {
+        let file =
+            SecretFile { source: secret["source"].as_str()?.to_owned(), mode: mode.as_str()?.to_owned() };
+        Some((path.as_str()?.to_owned(), file))
+    };
+    let secrets = &definition["secrets"];
+    let of_job =
+        secrets.as_array().into_iter().flatten().filter_map(|one| file(&one["file"], one, &one["fileMode"]));
+    let volumes = definition["container"]["volumes"].as_array().into_iter().flatten();
+    let of_app = volumes
+        .filter_map(|one| file(&one["containerPath"], &secrets[one["secret"].as_str()?], &one["fileMode"]));
+    of_job.chain(of_app).collect()
+}
+
+/// The project directories whose files an app or a job has copied into volumes.
+pub fn copied_directories(definition: &Value) -> CopiedDirectories {
+    let label = definition["labels"][COPIED_LABEL].as_str();
+    label.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
 }

@@ -21,6 +21,8 @@ pub const PORT_VARIABLES_LABEL: &str = "TEPUI_PORT_VARIABLES";
 pub const INTERNAL_PORTS_LABEL: &str = "tepui.internal_ports";
 /// The same for ports that also accept the clients that the host's firewall accepts.
 pub const UNPUBLISHED_PORTS_LABEL: &str = "tepui.unpublished_ports";
+/// The same for ports that accept no other host.
+pub const LOCAL_PORTS_LABEL: &str = "tepui.local_ports";
 /// The PTR records of this name list the zones that agents forward to the DNS servers of `tepui server`.
 pub const DNS_ZONES_NAME: &str = "_zones.mesos.";
 
@@ -68,6 +70,21 @@ pub enum EndpointStatus {
     Draining,
     /// Not running.
     Down,
+}
+
+impl EndpointStatus {
+    const BY_RANK: [EndpointStatus; 5] =
+        [Self::Ready, Self::Silent, Self::Unreachable, Self::NotReady, Self::Draining];
+
+    /// Its number in messages to agents.
+    pub fn rank(self) -> u32 {
+        (0..).zip(Self::BY_RANK).find(|(_, status)| *status == self).map_or(u32::MAX, |(rank, _)| rank)
+    }
+
+    /// The inverse of [`EndpointStatus::rank`].
+    pub fn from_rank(rank: u32) -> EndpointStatus {
+        Self::BY_RANK.get(rank as usize).copied().unwrap_or(Self::Down)
+    }
 }
 
 /// A task's place in load balancing and service discovery.

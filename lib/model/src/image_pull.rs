@@ -1,5 +1,6 @@
 //! Request and response of the master's `POST /images/pull`, which pulls an image on agents ahead of their tasks.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,10 @@ use crate::overview::or_default;
 pub const ROUTE: &str = "/images/pull";
 /// The entry of `agents` that selects all registered agents.
 pub const ALL_AGENTS: &str = "all";
+/// The label with which an app or a service turns digests off.
+pub const PIN_LABEL: &str = "TEPUI_PIN_IMAGES";
+/// The field of an app or pod with its [`ResolvedImages`]. Responses have it only on request.
+pub const RESOLVED_FIELD: &str = "resolvedImages";
 /// Maximum number of unfinished pulls of one top-level path, in the master and on each agent.
 pub const MAX_PULLS: usize = 1000;
 
@@ -44,6 +49,24 @@ crate::answers! {
         path: String,
         /// Ids or host names, or [`ALL_AGENTS`]. Without any, the response has only the holders.
         agents: Vec<String>,
+        /// Whether the name is only resolved, by one of `agents` if possible. The response is a [`Resolution`].
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        resolve_only: bool,
+        /// Whether that agent reports its own copy of the tag, and asks the registry only if it has none.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        prefer_stored: bool,
+    }
+
+    /// The response to a request with `resolve_only`.
+    struct Resolution {
+        image: Option<ImageInfo>,
+        /// Why there is no image, or why it is an agent's copy instead of the registry's. Empty if no agent can
+        /// resolve names.
+        message: String,
+        /// Whether the registry gave no answer, as opposed to a refusal.
+        is_outage: bool,
+        /// Whether the time for the lookup ran out. A pull waits longer.
+        is_timeout: bool,
     }
 
     /// The state of the pull at the time of the request.
@@ -79,6 +102,107 @@ crate::answers! {
         /// Mean progress of the waiting agents.
         percent: u64,
     }
+}
+
+/// The image that a name refers to, and what its configuration declares.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ImageInfo {
+    /// Of its index, or else of its manifest. Empty for an image that isn't pinned.
+    pub digest: String,
+    /// Such as `linux/amd64`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub platform: String,
+    /// VOLUME.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
+    /// HEALTHCHECK.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub healthcheck: Option<ImageHealthcheck>,
+    /// STOPSIGNAL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<String>,
+}
+
+/// An image's HEALTHCHECK as Docker stores it: times are nanoseconds, and 0 means the default.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[allow(missing_docs)]
+pub struct ImageHealthcheck {
+    /// `NONE`, or `CMD` or `CMD-SHELL` with the command.
+    pub test: Vec<String>,
+    pub interval: u64,
+    pub timeout: u64,
+    pub start_period: u64,
+    pub start_interval: u64,
+    pub retries: u32,
+}
+
+impl ImageInfo {
+    /// Maximum size of its JSON.
+    pub const MAX_BYTES: usize = 32 * 1024;
+
+    /// The name by which agents get exactly this image.
+    pub fn pin(&self, name: &str) -> String {
+        if self.digest.is_empty() || !is_tag(name) {
+            return name.to_owned();
+        }
+        let has_tag = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+        format!("{name}{}@{}", if has_tag { "" } else { ":latest" }, self.digest)
+    }
+}
+
+/// The images of a definition, by their names in it.
+pub type ResolvedImages = BTreeMap<String, ImageInfo>;
+
+/// The image that a workload gets after a [`Resolution`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ImageChoice {
+    /// None if nothing is known.
+    pub image: Option<ImageInfo>,
+    /// Whether it differs from a current image.
+    pub is_moved: bool,
+    /// Whether the registry or the agent has refused the name.
+    pub is_refused: bool,
+    /// A sentence for the user.
+    pub warning: Option<String>,
+}
+
+impl Resolution {
+    /// Chooses between this and the workload's current image of that name, which only the registry's answer replaces.
+    pub fn choose(self, name: &str, current: Option<ImageInfo>) -> ImageChoice {
+        let Resolution { image, message, is_outage, .. } = self;
+        let is_refused = image.is_none() && !message.is_empty() && !is_outage;
+        let differs = image.as_ref().zip(current.as_ref()).is_some_and(|(new, old)| new.digest != old.digest);
+        let is_moved = differs && message.is_empty();
+        let image = if is_moved { image } else { current.or(image) };
+        let warning = (!message.is_empty()).then(|| match image.as_ref().filter(|_| !is_refused) {
+            Some(image) => format!("using {}, which may be outdated: {message}", image.pin(name)),
+            None => format!("can't look up the image {name}: {message}"),
+        });
+        ImageChoice { image, is_moved, is_refused, warning }
+    }
+}
+
+/// Whether a name refers to a tag in a registry, which can move.
+pub fn is_tag(name: &str) -> bool {
+    !is_local(name) && !name.contains('@')
+}
+
+/// Whether a name is that of a file on the agent.
+pub fn is_local(name: &str) -> bool {
+    ["oci:", "oci-archive:", "docker-archive:"].iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// A name without its digest.
+pub fn unpinned(name: &str) -> &str {
+    name.split_once('@').filter(|_| !is_local(name)).map_or(name, |(name, _)| name)
+}
+
+/// The digest in `pinned`, if that is the result of [`ImageInfo::pin`] for the tag `name`.
+pub fn digest_for<'a>(name: &str, pinned: &'a str) -> Option<&'a str> {
+    let (tag, digest) = pinned.split_once('@').filter(|_| is_tag(name))?;
+    (tag == name || tag.strip_suffix(":latest") == Some(name)).then_some(digest)
 }
 
 impl AgentPull {

@@ -8,6 +8,7 @@
 
 pub mod attributes;
 mod client_name;
+pub mod cluster_images;
 pub mod cow_map;
 pub mod docker;
 pub mod domain;
@@ -21,13 +22,17 @@ pub mod named_volumes;
 pub mod networks;
 pub mod overview;
 pub mod problems;
+pub mod project_files;
 pub mod random;
+pub mod replicas;
 pub mod resources;
 pub mod role;
 pub mod sandbox;
 pub mod secrets;
+pub mod services;
 pub mod shared_flags;
 pub mod size;
+pub mod stacks;
 pub mod task_input;
 pub mod task_state;
 pub mod text;

@@ -1,7 +1,7 @@
 //! The address and host name of a server: reads their flags, and finds those at which other hosts reach this one.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
@@ -111,6 +111,21 @@ fn networks() -> Vec<Ipv4Addr> {
     others.into_iter().chain(bridges).filter_map(first).collect()
 }
 
+/// The name servers in a `resolv.conf` of this host. A link-local one names its interface: `fe80::1%eth0`.
+pub fn name_servers(resolv_conf: &str) -> Vec<SocketAddr> {
+    const DNS_PORT: u16 = 53;
+    let server = |line: &str| {
+        let mut words = line.split_whitespace();
+        let text = words.next().filter(|word| *word == "nameserver").and(words.next())?;
+        match text.split('%').next()?.parse::<IpAddr>() {
+            // libc finds the interface.
+            Ok(_) => (text, DNS_PORT).to_socket_addrs().ok()?.next(),
+            Err(_) => text.parse().ok(),
+        }
+    };
+    resolv_conf.lines().filter_map(server).collect()
+}
+
 /// A host name that resolves to this address: this host's own, or `localhost`.
 pub async fn name_of(ip: IpAddr) -> Option<String> {
     let name = if ip.is_loopback() {
@@ -142,5 +157,13 @@ mod tests {
         );
         // A documentation address, which no host has.
         assert!(!is_own(Ipv4Addr::new(192, 0, 2, 1).into()));
+    }
+
+    #[test]
+    fn name_servers_are_parsed_with_their_interfaces() {
+        let text = "# nameserver 10.0.0.9\nsearch a.example\n nameserver\t10.0.0.1 \r\nnameserver fd00::1\nnameserver\n\
+                    nameserver fe80::1%lo\nnameserver localhost";
+        let servers: Vec<String> = name_servers(text).iter().map(ToString::to_string).collect();
+        assert_eq!(servers, ["10.0.0.1:53", "[fd00::1]:53", "[fe80::1%1]:53"]);
     }
 }

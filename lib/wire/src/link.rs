@@ -101,6 +101,9 @@ pub const GRANTS: &str = "tepui-grants";
 /// Metadata key of links from agents that support [`PullImage`].
 pub const IMAGE_PULLS: &str = "tepui-image-pulls";
 
+/// Metadata key of links from agents that support [`PullImage::resolve_only`].
+pub const IMAGE_DIGESTS: &str = "tepui-image-digests";
+
 /// Metadata key of links from agents that support [`FromTracker`].
 pub const IMAGE_SHARING: &str = "tepui-image-sharing";
 
@@ -162,6 +165,7 @@ bodies!(from_master: TeamDiskQuotas);
 bodies!(from_master: UpdateFramework, ShutdownFramework, ReconcileTasks, Shutdown, TellHistory, OpenTunnel);
 bodies!(from_master: FromTracker, PullImage, WatchImages);
 bodies!(from_master: ApplyOperation, AcknowledgeOperation, Drain, Isolation, Grants);
+bodies!(from_master: Services);
 
 impl<B: Into<from_agent::Body>> From<B> for FromAgent {
     fn from(body: B) -> Self {

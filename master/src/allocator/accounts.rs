@@ -191,6 +191,15 @@ impl Allocator {
         }
     }
 
+    /// Stops counting any agent as missing.
+    pub fn clear_missing_agents(&mut self) {
+        if !std::mem::take(&mut self.agents.missing).is_empty() {
+            self.roles.missing = Quantities::default();
+            self.roles.is_order_outdated = true;
+            self.roles.has_eased = true;
+        }
+    }
+
     /// Scalars of all registered agents.
     pub fn capacity(&self) -> &Quantities {
         &self.agents.total

@@ -143,6 +143,7 @@ fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
     let rights = policy.rights(caller.subject());
     let mut grants = (*policy.grants).clone();
     grants.tokens = Default::default();
+    grants.review = None;
     if !rights.may(Action::ViewGrants, &Object::cluster()) {
         let Grants { rows, teams, .. } = &mut grants.grants;
         rows.retain(|row| rights.may(Action::ViewGrants, &Object::at(row.path.clone())));

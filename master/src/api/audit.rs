@@ -22,8 +22,15 @@ pub fn describe_route(route: Option<Route>, uri: &Uri) {
             Route::Legacy(_) | Route::Overview(_) | Route::Process(_) | Route::Prometheus | Route::Audit,
         )
         | Some(Route::Health | Route::Home | Route::Redirect) => audit::set_is_change(false),
+        // The transfer has one entry, not one for each chunk of its stream.
+        Some(Route::Agent { .. }) if is_chunk(uri) => audit::set_is_change(false),
         Some(_) => {}
     }
+}
+
+fn is_chunk(uri: &Uri) -> bool {
+    super::agent_proxy::target(uri.path()).is_some_and(|(_, path)| path == "/api/volumes")
+        && matches!(super::query_of(uri).get("action"), Some("read" | "write"))
 }
 
 pub fn machine_names<'a>(

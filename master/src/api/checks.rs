@@ -59,7 +59,9 @@ impl Route {
             Route::Networks => {
                 by_method(Check::Gate(&[Action::ViewCluster]), Check::Gate(&[Action::ChangeNetworks]))
             }
-            Route::Claims => by_method(Check::Filter(&[Action::ViewApp]), Check::Objects(&[Action::EditApp])),
+            Route::Claims | Route::Stacks => {
+                by_method(Check::Filter(&[Action::ViewApp]), Check::Objects(&[Action::EditApp]))
+            }
             Route::PullImage => Check::Objects(&[Action::RunTask]),
             Route::Secrets => {
                 by_method(Check::Filter(&[Action::ListSecrets]), Check::Objects(&[Action::ChangeSecret]))

@@ -1,10 +1,12 @@
-//! `POST /images/pull`: pulls an image on agents ahead of their tasks, and names the agents that have it.
+//! `POST /images/pull`: pulls an image on agents ahead of their tasks, and names the agents that have it. With
+//! `resolve_only`, one agent reports its digest and configuration instead.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use http::{Method, StatusCode};
 use model::AgentId;
-use model::image_pull::{ALL_AGENTS, PullRequest, PullResponse};
+use model::image_pull::{ALL_AGENTS, PullRequest, PullResponse, Resolution, unpinned};
 use security::Caller;
 use security::access::{AccessPolicy, Action, Denied, Object, Path};
 use serving::responses::{ErrorResponse, bad_request};
@@ -12,7 +14,7 @@ use serving::{audit, refusals};
 
 use super::{Api, HttpRequest, HttpResult, json_response, not_allowed, routes, stopped};
 use crate::config::READWRITE;
-use crate::logic::{ImageHash, PullError, PullKey};
+use crate::logic::{ImageHash, PullError, PullKey, ResolveRequest};
 use crate::view::View;
 
 /// Maximum length of the name of an image, a secret or an agent.
@@ -23,6 +25,8 @@ const MAX_HOLDERS: usize = 1000;
 const MAX_UNKNOWN_AGENTS: usize = 1000;
 /// Number of agents that the event loop handles in one step.
 const BATCH_SIZE: usize = 128;
+/// Longer than an agent waits for a registry, and shorter than clients wait for the master.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(9);
 
 pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
@@ -38,9 +42,12 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         .map_err(|denied| refusals::refusal(&api.guard, &denied, READWRITE))?;
     // Clients poll, so only the requests that start a pull are recorded.
     audit::set_is_change(false);
-    let image = ImageHash::of(&key.image);
+    // Until an agent has the digest, one that has pulled the tag ahead probably has the same image.
+    let [exact, tag] = [key.image.as_str(), unpinned(&key.image)].map(ImageHash::of);
+    let (resolve_only, prefer_stored) = (request.resolve_only, request.prefer_stored);
     let select = move |_: &_, view: &View| {
         let agents = select_agents(view, &request.agents)?;
+        let image = if view.agents.iter().any(|(_, row)| row.images.contains(exact)) { exact } else { tag };
         let others =
             view.agents.iter().filter(|(id, row)| row.images.contains(image) && !agents.contains(*id));
         let holders: Vec<String> = others.take(MAX_HOLDERS).map(|(id, _)| id.to_string()).collect();
@@ -50,6 +57,12 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let (agents, holders) = selected.ok_or_else(|| {
         bad_request(format!("The request names more than {MAX_UNKNOWN_AGENTS} unknown agents"))
     })?;
+    if resolve_only {
+        let holders = holders.into_iter().map(AgentId::new).filter(|_| !prefer_stored);
+        let agents = agents.into_iter().chain(holders).take(BATCH_SIZE).collect();
+        let resolution = resolve(api, ResolveRequest { key, agents, prefer_stored }).await?;
+        return Ok(json_response(&serde_json::json!(resolution)));
+    }
     let mut response = PullResponse { agents: Vec::new(), holders };
     for batch in agents.chunks(BATCH_SIZE) {
         let outcome = api.handle.pull_image(key.clone(), batch.to_vec()).await.map_err(stopped)?;
@@ -68,8 +81,27 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     Ok(json_response(&serde_json::json!(response)))
 }
 
+async fn resolve(api: &Api, request: ResolveRequest) -> Result<Resolution, ErrorResponse> {
+    let failed = |message| Resolution { message, ..Resolution::default() };
+    let Ok(outcome) = tokio::time::timeout(RESOLVE_TIMEOUT, api.handle.resolve_image(request)).await else {
+        return Ok(Resolution {
+            is_outage: true,
+            is_timeout: true,
+            ..failed("the agent did not respond in time".to_owned())
+        });
+    };
+    Ok(match outcome.map_err(stopped)? {
+        Err(error) => failed(error.to_string()),
+        Ok(None) => Resolution::default(),
+        Ok(Some(status)) => {
+            let reported = status.resolution.as_deref().and_then(|text| serde_json::from_str(text).ok());
+            reported.unwrap_or_else(|| failed(status.failure.clone().unwrap_or_default()))
+        }
+    })
+}
+
 fn key_of(request: &PullRequest) -> Result<PullKey, ErrorResponse> {
-    let PullRequest { image, force, secret, path, agents } = request;
+    let PullRequest { image, force, secret, path, agents, .. } = request;
     if image.is_empty() {
         return Err(bad_request("The request has no 'image'"));
     }

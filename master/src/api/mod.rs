@@ -29,10 +29,12 @@ mod reservations;
 mod routes;
 mod scheduler;
 mod secrets;
+mod stacks;
 mod state_writer;
 mod stream;
 mod teams;
 mod tokens;
+mod transfers;
 mod vips;
 mod volumes;
 
@@ -208,6 +210,12 @@ impl Api {
         caller: Caller,
         connection: ConnectionHandle,
     ) -> HttpResult {
+        if let Some(registry) = &self.about.config.image_registry
+            && routes::is_of_image_registry(request.uri().path())
+        {
+            request.extensions_mut().insert(caller);
+            return Ok(Box::pin(serving::answer_by(registry, &self.guard, request, &connection)).await);
+        }
         let route = found.map_err(|none| match none {
             // Mesos: same message.
             NoRoute::Unknown => ErrorResponse::new(StatusCode::NOT_FOUND, "404 Not Found."),
@@ -237,6 +245,7 @@ impl Api {
             Route::Offers => overview::explain(self, request.uri(), caller).await,
             Route::AcmeChallenges => Box::pin(acme::handle(self, request, &connection)).await,
             Route::Ingress => Box::pin(ingress::handle(self, request, &caller, &connection)).await,
+            Route::Stacks => stacks::handle(self, request, caller).await,
             Route::Claims => claims::handle(self, request, caller).await,
             Route::PullImage => Box::pin(images::handle(self, request, caller)).await,
             Route::Secrets => secrets::handle(self, request, caller).await,
@@ -279,11 +288,14 @@ impl Api {
             {
                 None
             }
-            Some(Route::Secrets | Route::Claims | Route::Volumes | Route::Networks | Route::Access(_))
-                if !is_read(request.method()) =>
-            {
-                Some(READWRITE)
-            }
+            Some(
+                Route::Secrets
+                | Route::Claims
+                | Route::Stacks
+                | Route::Volumes
+                | Route::Networks
+                | Route::Access(_),
+            ) if !is_read(request.method()) => Some(READWRITE),
             found => found.and_then(Route::realm),
         };
         let same = |listed: &str| found.is_some() && routes::find(listed).ok() == found;

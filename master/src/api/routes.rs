@@ -36,6 +36,7 @@ pub enum Route {
     Networks,
     Secrets,
     Claims,
+    Stacks,
     PullImage,
     AcmeChallenges,
     Ingress,
@@ -103,6 +104,7 @@ impl Route {
             | Route::Networks
             | Route::Secrets
             | Route::Claims
+            | Route::Stacks
             | Route::Access(_)
             | Route::Vips
             | Route::Volumes
@@ -159,6 +161,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("roles", Route::Legacy(LegacyEndpoint::Roles)),
     ("secrets", Route::Secrets),
     ("slaves", Route::Legacy(LegacyEndpoint::Slaves)),
+    ("stacks", Route::Stacks),
     ("state", Route::Legacy(LegacyEndpoint::State)),
     ("state-summary", Route::Legacy(LegacyEndpoint::StateSummary)),
     ("system/stats.json", Route::Process(ProcessPage::System)),
@@ -179,6 +182,10 @@ pub fn subpath(path: &str) -> Result<Vec<String>, NoRoute> {
 /// Requires that nothing follows the route in a path.
 pub fn need_exact_path(path: &str) -> Result<(), NoRoute> {
     if subpath(path)?.is_empty() { Ok(()) } else { Err(NoRoute::Unknown) }
+}
+
+pub fn is_of_image_registry(path: &str) -> bool {
+    model::cluster_images::is_distribution_path(path) || path.starts_with(model::cluster_images::LIST_PATH)
 }
 
 /// Finds the route of a request's path, with or without `/master` in front.

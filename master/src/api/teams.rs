@@ -11,6 +11,7 @@ const EXAMPLE: &str = r#"{"create": {"name": "shop", "add": ["anna"], "quota": {
 
 pub(super) async fn change(api: &Api, request: HttpRequest, caller: &Caller) -> Result<(), ErrorResponse> {
     let force = query_of(request.uri()).get("force") == Some("true");
+    let is_checked = query_of(request.uri()).get("checked") == Some("true");
     let change: TeamChange = api.read_json(request, EXAMPLE).await?;
     serving::audit::set_target([match &change {
         TeamChange::Create(settings) => format!("create team {}", describe(settings)),
@@ -23,6 +24,7 @@ pub(super) async fn change(api: &Api, request: HttpRequest, caller: &Caller) -> 
         followers: api.followers.names(),
         has_anonymous_followers: api.followers.has_anonymous(),
         force,
+        is_checked,
     };
     operator::operate(api, OperatorAction::Team(request.into()), caller.clone()).await.map(drop)
 }

@@ -1,20 +1,35 @@
-//! `/volumes`: lists the named volumes of all agents, and forgets one whose data is out of reach.
+//! `/volumes`: lists the named volumes of all agents, forgets one whose data is out of reach, and copies their data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use http::{Method, StatusCode};
+use model::Timestamp;
+use model::volumes::backups::{Schedule, Target};
+use model::volumes::transfers::{Replacement, Transfer, VolumeRef};
 use model::volumes::{ListedVolume, VolumeList, VolumeRecord};
 use security::Caller;
 use security::access::{Action, Object, PATH_LABEL};
 use serde::Deserialize;
 
-use super::{Api, HttpRequest, HttpResult, is_read, not_allowed, operator, query_of, routes, with_type};
+use super::{
+    Api, HttpRequest, HttpResult, is_read, not_allowed, operator, query_of, routes, transfers, with_type,
+};
 use crate::logic::{ForgottenVolume, OperatorAction, demand_of};
 use crate::view::ClientView;
 
+/// Time after an election within which running agents register and report their volumes.
+const REPORT_TIME: Duration = Duration::from_secs(15);
+
 #[derive(Deserialize)]
-struct Change {
-    forget: ForgottenVolume,
+#[serde(rename_all = "snake_case")]
+enum Change {
+    Forget(ForgottenVolume),
+    Transfer(Box<Transfer>),
+    Replace(Vec<Replacement>),
+    Seal(VolumeRef),
+    Target(Option<Target>),
+    Schedule { path: String, schedule: Option<Schedule> },
 }
 
 pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
@@ -22,9 +37,11 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     routes::need_exact_path(request.uri().path())?;
     if is_read(request.method()) {
         let path = query_of(request.uri()).get("path").map(str::to_owned);
+        let now = api.handle.clock().now();
         return api
             .encode(&api.encoders, caller, move |_, view| {
-                let json = serde_json::to_string(&list(view, path.as_deref())).expect("all keys are strings");
+                let json =
+                    serde_json::to_string(&list(view, path.as_deref(), now)).expect("all keys are strings");
                 with_type(StatusCode::OK, wire::media::JSON, json.into())
             })
             .await;
@@ -33,13 +50,21 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         return Err(not_allowed(request.method(), "GET, POST"));
     }
     let example = r#"{"forget": {"path": "/shop/data", "id": "0123456789ab", "agent_id": "ID"}}"#;
-    let Change { forget } = api.read_json(request, example).await?;
-    serving::audit::set_target([format!("forget {}", forget.path)]);
-    operator::operate(api, OperatorAction::ForgetVolume(forget.into()), caller).await
+    match api.read_json::<Change>(request, example).await? {
+        Change::Forget(forget) => {
+            serving::audit::set_target([format!("forget {}", forget.path)]);
+            operator::operate(api, OperatorAction::ForgetVolume(forget.into()), caller).await
+        }
+        Change::Transfer(transfer) => Box::pin(transfers::transfer(api, *transfer, caller)).await,
+        Change::Replace(all) => Box::pin(transfers::replace(api, all, caller)).await,
+        Change::Seal(volume) => Box::pin(transfers::seal(api, volume, caller)).await,
+        Change::Target(target) => Box::pin(transfers::set_target(api, target, caller)).await,
+        Change::Schedule { path, schedule } => transfers::set_schedule(api, &path, schedule, caller).await,
+    }
 }
 
 /// All volumes that the client may see, or the copies of one.
-fn list(view: &ClientView<'_>, path: Option<&str>) -> VolumeList {
+fn list(view: &ClientView<'_>, path: Option<&str>, now: Timestamp) -> VolumeList {
     let table = &view.whole.volumes;
     let users = users(view);
     let is_shown = |record: &&VolumeRecord| {
@@ -62,6 +87,8 @@ fn list(view: &ClientView<'_>, path: Option<&str>) -> VolumeList {
             .map(|(id, host)| (id.to_string(), String::clone(host)))
             .chain(new)
             .collect(),
+        backups: Some(transfers::overview(view)),
+        expects_reports: now < view.elected + REPORT_TIME,
         down: down.map(ToString::to_string).collect(),
         with_trash: table
             .inventories

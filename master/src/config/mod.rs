@@ -120,6 +120,10 @@ pub struct Config {
     pub(crate) server_limits: ServerLimits,
     /// The web console, which handles all paths below `/ui/`.
     pub console: Option<Pages>,
+    /// The image registry of `tepui dev`, whose commands know no other address than the master's.
+    pub image_registry: Option<Pages>,
+    /// Gets the backup target while this master leads.
+    pub backup_target: tokio::sync::watch::Sender<Option<model::volumes::backups::Target>>,
     /// All flags with a value, as `/flags` and `/state` show them.
     pub flags: Vec<(String, String)>,
 }
@@ -147,6 +151,8 @@ impl Config {
         Ok(Config {
             raise_loop_priority: None,
             console: None,
+            image_registry: None,
+            backup_target: tokio::sync::watch::Sender::default(),
             ip,
             port: flags.port.get()?,
             advertise_ip,

@@ -94,6 +94,7 @@ impl State {
     ) {
         self.claim_names(&task);
         self.watch_virtual_ports(&task);
+        self.networks.services.watch(&task);
         self.touch_endpoint(&task.key());
         if !task.latest_state.is_terminal() {
             uncounted.0.entry(task.framework.clone()).or_default().add(&task.resources);

@@ -375,6 +375,7 @@ fn facts(registration: &AgentRegistration, agent: &AgentId) -> AgentFacts {
         capabilities: registration.capabilities.clone(),
         runs_executors: registration.runs_executors,
         enforces_policies: registration.enforces_policies,
+        pulls_from_servers: registration.pulls_from_servers,
     }
 }
 

@@ -67,6 +67,7 @@ impl State {
     /// Schedules a task's endpoint for re-evaluation at the end of this step.
     pub(super) fn touch_endpoint(&mut self, key: &TaskKey) {
         self.update_virtual_ports(key);
+        self.networks.services.touch(key);
         self.networks.isolation.touch(|| Source::Task(key.clone()));
         if !self.subscribers.streams.is_empty() {
             self.subscribers.touched_endpoints.insert(key.clone());
@@ -104,7 +105,10 @@ pub(super) fn on_readiness_report(state: &mut State, framework: &FrameworkId, da
     };
     let key = TaskKey::new(framework, report.task_id);
     let task = state.tasks.get(&key);
-    if task.is_some_and(|task| task.is_withheld == report.ready && has_readiness_gate(&task.info)) {
+    let is_service = state.networks.services.contains(&key);
+    if task.is_some_and(|task| {
+        task.is_withheld == report.ready && (is_service || has_readiness_gate(&task.info))
+    }) {
         state.tasks.update(&key, |task| task.is_withheld = !report.ready);
         state.touch_endpoint(&key);
     }

@@ -276,10 +276,14 @@ pub enum OperatorAction {
     /// Create or remove an overlay network.
     Network(NetworkAction),
     ForgetVolume(Box<super::ForgottenVolume>),
+    ReplaceVolumes(Vec<model::volumes::transfers::Replacement>),
+    Backups(Box<super::BackupChange>),
     /// Set or delete a secret.
     Secret(SecretChange),
     /// Check, declare, share or release claims.
     Claims(Box<super::ClaimAction>),
+    /// Change the record of a stack.
+    Stack(Box<model::stacks::StackRequest>),
     Grants(Box<GrantsRequest>),
     Team(Box<super::teams::TeamRequest>),
 }

@@ -49,6 +49,7 @@ pub fn registration(number: u64) -> AgentRegistration {
         capabilities: Vec::new(),
         runs_executors: true,
         enforces_policies: true,
+        pulls_from_servers: true,
         incarnation: "i".to_owned(),
         proof: Default::default(),
         problem: None,

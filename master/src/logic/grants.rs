@@ -97,6 +97,12 @@ pub(super) fn enforce(state: &mut State, grants: Arc<AccessRecord>) {
     let before =
         AccessPolicy { acls: None, grants: std::mem::replace(&mut state.policy.grants, grants.clone()) };
     let after = AccessPolicy { acls: None, grants };
+    // An attached task ends with its command, which can't stop it any more. Its login may have been revoked earlier.
+    let attached = state.frameworks.values().filter(|row| is_user_command(row, &before) && !is_detached(row));
+    let abandoned = attached.filter(|row| loses_control(state, row, &before, &after));
+    for framework in abandoned.map(|row| row.id.clone()).collect::<Vec<_>>() {
+        super::frameworks::remove(state, &framework, "its user has lost access");
+    }
     let losers = state.frameworks.values().filter(|row| loses_rights(state, row, &before, &after));
     for framework in losers.map(|row| row.id.clone()).collect::<Vec<_>>() {
         super::frameworks::revoke_subscription(state, &framework);
@@ -114,12 +120,26 @@ pub(super) fn enforce(state: &mut State, grants: Arc<AccessRecord>) {
     state.publish(|_| Some(super::watch::OperatorEvent::Heartbeat));
 }
 
+/// Whether a framework is the `tepui run` of a user with a grant. Turning on RBAC is not meant to remove anybody.
+fn is_user_command(framework: &Framework, before: &AccessPolicy) -> bool {
+    framework.info.name.starts_with("tepui run: ") && !before.grants.is_open()
+}
+
+/// Whether a `tepui run` has left its task running on purpose. Like an app, that task belongs to the team.
+fn is_detached(framework: &Framework) -> bool {
+    framework.info.labels.iter().flat_map(|labels| &labels.labels).any(|label| label.key == "tepui.run")
+}
+
 /// Whether a subscribed framework loses its rights by a change.
 fn loses_rights(state: &State, framework: &Framework, before: &AccessPolicy, after: &AccessPolicy) -> bool {
+    framework.stream.is_some() && loses_control(state, framework, before, after)
+}
+
+fn loses_control(state: &State, framework: &Framework, before: &AccessPolicy, after: &AccessPolicy) -> bool {
     let subject = state.subject_of(framework);
     let has_rights =
         |policy: &AccessPolicy| require_control(state, &policy.rights(subject.clone()), framework).is_ok();
-    framework.stream.is_some() && !has_rights(after) && has_rights(before)
+    !has_rights(after) && has_rights(before)
 }
 
 /// The grants with the changes that are being written, on which the next change builds.
@@ -144,6 +164,9 @@ fn changed(
     let mut draft = AccessRecord::clone(&before.grants);
     let networks = match &request.change.grant() {
         Some(grant) if draft.needs_policy(grant) => {
+            if !request.force {
+                super::teams::restrict::refuse_deleted_team(&draft, &grant.path)?;
+            }
             super::teams::restrict::restrict(state, &mut draft, grant)?
         }
         _ => Vec::new(),
@@ -177,7 +200,9 @@ pub(super) fn check_frameworks(
 ) -> Result<(), CallError> {
     let after = &AccessPolicy { acls: None, grants: after.clone().into() };
     let mut losers = BTreeSet::new();
-    for row in state.frameworks.values().filter(|row| loses_rights(state, row, before, after)) {
+    // A user's open command must not prevent their removal.
+    let schedulers = state.frameworks.values().filter(|row| !is_user_command(row, before));
+    for row in schedulers.filter(|row| loses_rights(state, row, before, after)) {
         losers.insert(state.subject_of(row).name.map_or_else(
             || "schedulers without credentials (see --authenticate_http_frameworks)".to_owned(),
             |name| name.escape_debug().to_string(),
@@ -188,7 +213,7 @@ pub(super) fn check_frameworks(
     }
     let names = losers.into_iter().take(MAX_NAMED).collect::<Vec<_>>().join(", ");
     Err(CallError::Conflict(format!(
-        "After this change the frameworks of {names} could not launch their tasks. First grant them a role \
-         (tepui access grant NAME edit), or give --force"
+        "After this change the frameworks of {names} could not launch their tasks. Give --force to disconnect \
+         them, or first grant them another role (tepui access grant NAME edit PATH)"
     )))
 }

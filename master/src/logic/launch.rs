@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::docker::resolve_network;
-use model::{AgentId, FrameworkId, Resources, TaskState};
+use model::{AgentId, FrameworkId, Resources, TaskState, cluster_images};
 use security::access::Path;
 use wire::link;
 use wire::link::from_master::Body;
@@ -156,7 +156,26 @@ fn admit_group(
 fn authorize(workload: &Workload<'_>) -> Result<(), String> {
     workload.tasks.iter().try_for_each(|task| check_launch(workload.context, task))?;
     policies::check_launch(workload)?;
-    workload.tasks.iter().try_for_each(|task| claims::check_launch(workload.context, task))
+    check_images(workload)?;
+    workload.tasks.iter().try_for_each(|task| claims::check_launch(workload.context, task))?;
+    workload.tasks.iter().try_for_each(|task| super::services::check_launch(workload.context, task))
+}
+
+/// The images of the servers are for their own paths.
+fn check_images(workload: &Workload<'_>) -> Result<(), String> {
+    let of_executor = workload.executor.and_then(|executor| executor.container.as_ref());
+    for task in workload.tasks {
+        for image in task.container.iter().chain(of_executor).flat_map(cluster_images::used_by) {
+            cluster_images::check_use(image, workload.context.path_of(task).as_str())?;
+            if !workload.context.agent.pulls_from_servers {
+                let host = &workload.context.agent.info.hostname;
+                return Err(format!(
+                    "agent {host} is older than its master and can't pull from the servers; upgrade it"
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn resolve_secrets(context: LaunchContext<'_>, tasks: &mut [v1::TaskInfo]) -> Result<(), StatusUpdate> {

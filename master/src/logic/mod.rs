@@ -50,6 +50,8 @@ mod reregistration;
 mod restore;
 mod roles;
 mod secrets;
+mod services;
+mod stacks;
 mod state;
 mod status;
 mod subscription;
@@ -80,7 +82,7 @@ pub use identity::{Identity, PeerAuthentication};
 pub use ids::{CallId, LaunchId, LinkId, StreamId, WriteId};
 pub use images::tracker::ImageSharing;
 pub(crate) use images::tracker::check_tracker_message;
-pub use images::{PullError, PullKey, PullOutcome};
+pub use images::{PullError, PullKey, PullOutcome, ResolveRequest};
 pub use invariants::CheckedTables;
 pub use maintenance::{
     InverseOffer, InverseOfferState, MOVES_TASKS_LABEL, Machine, MaintenanceAction, MaintenanceChange,
@@ -102,6 +104,7 @@ pub use roles::{
 pub(crate) use roles::{RoleUsage, check_stored, role_usage};
 pub use secrets::{MasterKeys, SecretChange, SecretTable, Secrets, StoredSecret};
 pub use security::Caller;
+pub use stacks::StackTable;
 pub use state::{Settings, State};
 pub(crate) use status::time_info;
 pub use tables::{
@@ -113,6 +116,7 @@ pub(crate) use tables::{executor_ids, operations_on, tasks_of};
 pub use teams::TeamRequest;
 pub(crate) use vips::address_in;
 pub use vips::{PortInstances, StoredVip, VipChange, VipOwner, VipTable};
+pub use volumes::backups::{BackupChange, BackupEntry, BackupSource, StoredTarget, unix_secs};
 pub(crate) use volumes::demand_of;
 pub use volumes::{ForgottenVolume, Inventory, StoredVolumes, VolumeChanges, VolumeTable};
 pub use watch::OperatorEvent;
@@ -226,6 +230,7 @@ impl State {
                 Timer::Ping(agent, generation) => pings::on_ping_timeout(self, &agent, generation),
                 Timer::Reregister(agent, lost) => pings::on_reregister_timeout(self, &agent, lost),
                 Timer::DisconnectGrace(agent, lost) => endpoints::on_grace_over(self, &agent, lost),
+                Timer::ReleaseQuota => self.allocator.clear_missing_agents(),
                 Timer::RecoveryOver => recovery::on_recovery_timeout(self),
                 Timer::Missing(after) => recovery::mark_missing(self, Some(after)),
                 Timer::OfferExpires(offer) => offers::rescind(self, &offer),
@@ -242,6 +247,8 @@ impl State {
                 Timer::Isolation => networks::isolation::on_timer(self),
                 Timer::Networks => networks::on_timer(self),
                 Timer::Volumes => volumes::on_timer(self),
+                Timer::Services => services::on_timer(self),
+                Timer::Recall(call) => networks::on_recall_timeout(self, call),
                 Timer::Vips => vips::on_timer(self),
                 Timer::OperatorHeartbeat(stream) => watch::heartbeat(self, stream),
             }
@@ -259,6 +266,7 @@ impl State {
         claims::finish_step(self);
         volumes::finish_step(self);
         vips::finish_step(self);
+        services::finish_step(self);
         networks::isolation::finish_step(self);
         endpoints::finish_step(self);
         self.update_accounts();

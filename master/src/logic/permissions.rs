@@ -171,8 +171,22 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         }),
         // `operations/permissions.rs` checks its resources when they are parsed.
         OperatorAction::Operation { .. } => in_cluster(Action::ViewCluster),
+        OperatorAction::Stack(request) => {
+            rights.require(Action::EditApp, &Object::at(security::access::Path::of(&request.name)))
+        }
         // `claims/calls.rs` checks each path.
         OperatorAction::Claims(_) => in_cluster(Action::ViewCluster),
+        OperatorAction::ReplaceVolumes(all) => all.iter().try_for_each(|one| {
+            let directory = one.path.rsplit_once('/').unwrap_or_default().0;
+            rights.require(Action::DestroyVolume, &Object::at(Path::of(directory)))
+        }),
+        OperatorAction::Backups(change) => match &**change {
+            // Retention deletes data.
+            super::BackupChange::Schedule(path, _) => {
+                rights.require(Action::DestroyVolume, &Object::at(path.clone()))
+            }
+            _ => in_cluster(Action::ManageServers),
+        },
         OperatorAction::ForgetVolume(volume) => {
             let directory = volume.path.rsplit_once('/').unwrap_or_default().0;
             rights.require(Action::DestroyVolume, &Object::at(Path::of(directory)))

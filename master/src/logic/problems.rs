@@ -102,6 +102,7 @@ mod tests {
                 capabilities: Vec::new(),
                 runs_executors: true,
                 enforces_policies: true,
+                pulls_from_servers: true,
                 incarnation: "i".to_owned(),
                 proof: Default::default(),
                 problem: problem.map(str::to_owned),

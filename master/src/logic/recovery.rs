@@ -35,6 +35,7 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     state.networks.table = contents.networks.into();
     state.vips.addresses = contents.virtual_addresses.into();
     super::volumes::on_elected(state, contents.volumes);
+    super::stacks::on_elected(state, contents.stacks);
     super::claims::on_elected(state, contents.claims);
     maintenance::on_elected(state, contents.maintenance);
     state.liveness.recovered_at_election = state.agents.recovered().len();
@@ -42,6 +43,9 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     timers.set(state.now + state.settings.registry_gc_interval, Timer::Prune);
     if !state.agents.recovered().is_empty() {
         timers.set(state.now + state.settings.agent_reregister_timeout, Timer::RecoveryOver);
+        // Without the failover, an agent that is silent for this long would be unreachable, and use no quota.
+        let silence = state.settings.agent_ping_timeout * state.settings.max_agent_ping_timeouts;
+        timers.set(state.now + silence, Timer::ReleaseQuota);
     }
 }
 
@@ -99,6 +103,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
         PendingWrite::Maintenance { change, call } => maintenance::on_written(state, change, call),
         PendingWrite::Roles(write) => super::roles::on_written(state, write),
         PendingWrite::Secret { change, call } => super::secrets::on_written(state, &change, call),
+        PendingWrite::Stack(call) => call.into_iter().for_each(|call| state.answer(call, Ok(()))),
         PendingWrite::Claims(answer) => state.effects.extend(answer),
         PendingWrite::Volumes(call) => super::volumes::on_written(state, call),
         PendingWrite::Networks(round) => networks::on_written(state, *round),
@@ -217,6 +222,27 @@ mod tests {
         }
         assert_eq!(marked, agents);
         assert!(state.agents.recovered().is_empty() && state.agents.unreachable().len() == agents.len());
+    }
+
+    #[test]
+    fn a_dead_agent_blocks_quota_only_until_its_pings_would_have_timed_out() {
+        let mut settings = fixture::settings();
+        settings.agent_reregister_timeout = 600 * SECOND;
+        let mut state = State::new(settings, 1, Timestamp::ZERO);
+        let cpus = wire::v1::Resource {
+            name: "cpus".to_owned(),
+            scalar: Some(wire::v1::value::Scalar { value: 4.0 }),
+            ..Default::default()
+        };
+        let info = wire::v1::AgentInfo { resources: vec![cpus], ..Default::default() };
+        let admitted = [(AgentId::new("dead"), info.into())].into_iter().collect();
+        let contents = RegistryState { admitted, ..RegistryState::default() };
+        state.step(Timestamp::ZERO, Event::Elected(Box::new(contents)), &mut Vec::new());
+        state.step(Timestamp::ZERO + 4 * SECOND, Event::Tick, &mut Vec::new());
+        assert!(!state.allocator.missing().is_zero());
+        state.step(Timestamp::ZERO + 5 * SECOND, Event::Tick, &mut Vec::new());
+        assert!(state.allocator.missing().is_zero());
+        assert_eq!(state.agents.recovered().len(), 1);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::stacks::StackRecord;
 use model::{AgentId, Timestamp};
 use security::access::AccessRecord;
 use wire::v1;
@@ -43,6 +44,7 @@ pub struct RegistryState {
     pub secrets: SecretTable,
     /// The names that belong to top-level paths.
     pub claims: ClaimRecords,
+    pub stacks: BTreeMap<String, StackRecord>,
 }
 
 /// One change of the registry, small enough for a transaction.
@@ -69,6 +71,8 @@ pub enum RegistryOperation {
     ChangeSecret(SecretChange),
     /// Adds and removes claims.
     ChangeClaims(ClaimChanges),
+    /// Sets or removes the record of a stack.
+    SetStack(String, Option<Box<StackRecord>>),
     ChangeVolumes(VolumeChanges),
     ChangeNetworks(Vec<NetworkChange>),
     ChangeVips(Vec<VipChange>),
@@ -120,6 +124,10 @@ impl RegistryState {
             RegistryOperation::ChangeMaintenance(change) => self.maintenance.apply(change, is_known),
             RegistryOperation::ChangeRoles(changes) => apply_role_changes(&mut self.roles, changes),
             RegistryOperation::ChangeSecret(change) => change.apply(&mut self.secrets),
+            RegistryOperation::SetStack(name, Some(record)) => {
+                drop(self.stacks.insert(name.clone(), (**record).clone()));
+            }
+            RegistryOperation::SetStack(name, None) => drop(self.stacks.remove(name)),
             RegistryOperation::ChangeVolumes(changes) => self.volumes.apply(changes),
             RegistryOperation::ChangeClaims(changes) => {
                 for (number, row) in changes {

@@ -28,6 +28,8 @@ pub struct AgentRegistration {
     /// Whether the agent's version supports executors of frameworks, and launch ids.
     pub runs_executors: bool,
     pub enforces_policies: bool,
+    /// Whether it can pull images from the servers.
+    pub pulls_from_servers: bool,
     /// Id of the agent process. It stays the same when the process repeats its registration.
     pub incarnation: String,
     /// Verified principal and certificate of the agent.

@@ -27,10 +27,9 @@ impl RegistryState {
         windows.retain(|window| window.unavailability.start.nanoseconds / 1000 > now.micros());
         self.maintenance.schedule = Schedule::new(windows, &[]).unwrap_or_default().into();
         self.volumes.unlisted = None;
+        self.volumes.records.values_mut().for_each(|record| record.taken_over_by.clear());
         let seconds = now.micros().unsigned_abs() / 1_000_000;
-        let grants = Arc::make_mut(&mut self.grants);
-        grants.restored_at = Some(seconds);
-        grants.tokens.mark_restored(seconds);
+        Arc::make_mut(&mut self.grants).mark_restored(seconds);
     }
 }
 
@@ -82,10 +81,17 @@ pub(super) fn add_facts(state: &State, framework: &Framework, task: &Task, statu
         facts.resources.extend(member.resources.to_wire());
         let ports = member.info.discovery.iter().flat_map(|discovery| &discovery.ports);
         facts.ports.extend(ports.flat_map(|all| all.ports.iter().cloned()));
+        facts.images.extend(image_of(&member.info));
         let demand = demand_of(&state.volumes.map, member, framework);
         facts.volumes.extend(demand.into_iter().flat_map(|demand| demand.mounts.into_keys()));
     }
     status.data = Some(facts.encode_to_vec().into());
+}
+
+fn image_of(task: &v1::Task) -> Option<String> {
+    let container = task.container.as_ref()?;
+    let mesos = || Some(container.mesos.as_ref()?.image.as_ref()?.docker.as_ref()?.name.clone());
+    container.docker.as_ref().map(|docker| docker.image.clone()).or_else(mesos)
 }
 
 #[cfg(test)]

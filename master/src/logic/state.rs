@@ -103,6 +103,7 @@ pub struct State {
     pub networks: NetworkState,
     pub vips: VipState,
     pub claims: ClaimState,
+    pub stacks: super::StackTable,
     pub volumes: VolumeTable,
     pub secrets: Secrets,
     /// The ACL file, which the service sets, and the grants as the registry has them.
@@ -172,6 +173,7 @@ impl State {
             networks: Default::default(),
             vips: Default::default(),
             claims: Default::default(),
+            stacks: Default::default(),
             volumes: Default::default(),
             volume_work: Default::default(),
             secrets: Default::default(),

@@ -24,6 +24,8 @@ pub enum Timer {
     Reregister(AgentId, Timestamp),
     /// The tasks of an agent that lost its link at this time leave the rotation.
     DisconnectGrace(AgentId, Timestamp),
+    /// Agents that aren't back after an election stop counting against quota limits.
+    ReleaseQuota,
     /// The re-registration timeout after an election has expired.
     RecoveryOver,
     /// An offer was not used for `offer_timeout`, or until its deadline.
@@ -45,6 +47,10 @@ pub enum Timer {
     Networks,
     /// Send the next changes of VIPs.
     Vips,
+    /// Send the next changes of services.
+    Services,
+    /// The removal of a network has waited long enough for its addresses.
+    Recall(super::ids::CallId),
     /// Review the named volumes that launches are about to create.
     Volumes,
     /// Send the next changes of network isolation.

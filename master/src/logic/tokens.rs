@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use model::problems::{Problem, Subject};
-use security::access::AccessRecord;
+use security::access::{AccessRecord, IssuedToken, Origin, TokenChange};
 
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
@@ -16,19 +16,35 @@ use super::state::State;
 const MAX_NAMED: usize = 10;
 
 pub(super) fn adopt_revocations(state: &mut State, copy: &AccessRecord) {
-    let own = super::grants::latest(state).grants;
-    if !own.tokens.needs_review() {
-        return;
-    }
-    let mut next = AccessRecord::clone(&own);
-    if !next.tokens.adopt_revocations(&copy.tokens) {
-        return;
-    }
-    tracing::info!("adopted revocations of tokens that are newer than the backup from an agent");
-    next.version += 1;
+    let before = super::grants::latest(state).grants;
+    let Some(mut next) = before.with_removals_of(copy) else { return };
+    revoke_derived(&before, &mut next, state.now.micros().unsigned_abs() / 1_000_000);
+    tracing::info!("adopted an agent's removals of tokens, grants or members that are newer than the backup");
     let grants = Arc::new(next);
     state.access.unwritten = Some(grants.clone());
     state.persist(RegistryOperation::SetGrants(grants.clone()), PendingWrite::Grants { grants, call: None });
+}
+
+/// Revokes the logins and tokens that were created, directly or not, with access that only the restore had revived.
+fn revoke_derived(before: &AccessRecord, next: &mut AccessRecord, now: u64) {
+    let is_backed = |record: &AccessRecord, token: &IssuedToken| {
+        let origin = Origin { maker: token.maker.clone(), ..Origin::default() };
+        record.check_maker(&origin, &token.path(), now).is_ok()
+    };
+    let mut new: Vec<_> =
+        before.tokens.current(now).filter(|(_, token)| !before.tokens.is_restored(token)).collect();
+    // A maker's login is older than what it has created.
+    new.sort_by_key(|(_, token)| token.serial);
+    for (id, token) in new {
+        if is_backed(before, token) && !is_backed(next, token) {
+            tracing::warn!(
+                id,
+                name = token.name,
+                "revoking a token whose maker had lost access before the restore"
+            );
+            next.apply(&TokenChange::Revoke { id: id.clone() }.at(now)).expect("a revocation can't fail");
+        }
+    }
 }
 
 /// A pipeline stops when the maker of its token leaves a team, which is easy to overlook.
@@ -36,9 +52,13 @@ pub(super) fn suspended(state: &State) -> Vec<Problem> {
     let record = &state.policy.grants;
     let now = state.now.micros().unsigned_abs() / 1_000_000;
     let problems = record.tokens.current(now).filter_map(|(id, token)| {
-        record.limits_of(token, now).filter(Vec::is_empty)?;
-        let cause =
-            format!("it is suspended, because its maker {} has lost access", token.maker.as_ref()?.name);
+        let (limit, maker) = (token.limit.as_ref()?, &token.maker.as_ref()?.name);
+        let left = record.limits_of(token, now).filter(|left| !left.contains(limit))?;
+        let cause = if left.is_empty() {
+            format!("it is suspended, because its maker {maker} has lost access")
+        } else {
+            format!("it has lost the role {} at {}, as has its maker {maker}", limit.0, limit.1)
+        };
         let remedy = format!("run `tepui token adopt {id}` or `tepui token revoke {id}`");
         Some(
             Problem::warning("token_suspended", Subject::new("token", &token.name), cause, remedy)
@@ -62,11 +82,47 @@ pub(super) fn restored(state: &State) -> Vec<Problem> {
         names.push(format!("{others} more"));
     }
     names.push("any from SSO or older versions".to_owned());
+    let demoted = state.policy.grants.review.iter().flat_map(|review| &review.demoted);
+    let demoted: Vec<String> = demoted.map(ToString::to_string).collect();
+    let adopted = if demoted.is_empty() {
+        String::new()
+    } else {
+        format!(
+            ". Roles that were removed after the backup stay removed for {}",
+            super::teams::named(&demoted)
+        )
+    };
     let cause = format!(
-        "the backup's grants, logins and tokens are valid, although some may have been revoked since: {}",
+        "the backup's grants, logins and tokens are valid, although some may have been revoked since: {}{adopted}",
         names.join(", ")
     );
     let remedy = "review `tepui token list` and `tepui user list`, then run `tepui token revoke --restored` to revoke \
                   all but your own login, or `tepui token keep`";
     vec![Problem::warning("restored_tokens", Subject::cluster(), cause, remedy)]
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn logins_that_a_revived_login_has_created_are_revoked_with_it() {
+        let login = |serial: u64, via: &str| {
+            let maker = json!({"name": "dora", "via": via, "version": 1});
+            json!({"kind": "login", "name": "dora", "serial": serial, "until": 99, "maker": maker})
+        };
+        let issued = json!({
+            "revived": login(1, ""), "older": login(2, "revived"),
+            "second": login(11, "revived"), "indirect": login(12, "second"), "other": login(13, "older"),
+        });
+        let grants = json!([{"who": "dora", "role": "admin", "path": "/"}]);
+        let record = json!({"version": 2, "grants": grants, "tokens": {"issued": issued, "restored": 10}});
+        let before: AccessRecord = serde_json::from_value(record).unwrap();
+        let mut next = before.clone();
+        next.apply(&TokenChange::Revoke { id: "revived".into() }.at(0)).unwrap();
+        revoke_derived(&before, &mut next, 0);
+        assert_eq!(next.tokens.current(0).map(|(id, _)| id.as_str()).collect::<Vec<_>>(), ["older", "other"]);
+    }
 }

@@ -181,7 +181,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
     };
     let lost = |(agent, lost): (&AgentId, &Arc<LostAgent>)| json!({"id": agent.as_str(), "micros": lost.since.micros(), "hostname": lost.hostname, "address": lost.address});
     let owner = |(agent, owner): (&AgentId, &Arc<Identity>)| json!({"id": agent.as_str(), "principal": owner.principal, "names": owner.names});
-    let all = json!({
+    let mut all = json!({
         "format": FORMAT,
         "epoch": contents.epoch,
         "admitted": contents.admitted.values().map(info).collect::<Vec<_>>(),
@@ -193,10 +193,14 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "roles": roles::to_json(&contents.roles),
         "networks": networks::to_json(&contents.networks),
         "claims": contents.claims.values().collect::<Vec<_>>(),
+        "stacks": contents.stacks,
         "volumes": contents.volumes.records.values().collect::<Vec<_>>(),
         "secrets": secrets::to_json(&contents.secrets),
         "virtual_addresses": vips::to_json(&contents.virtual_addresses),
     });
+    if !contents.volumes.backups.is_empty() {
+        all["volume_backups"] = json!(contents.volumes.backups);
+    }
     format!("{all:#}\n")
 }
 
@@ -266,9 +270,17 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         let rows = Vec::deserialize(claims).map_err(|why| format!("its claims: {why}"))?;
         contents.claims = (1..).zip(rows).collect();
     }
+    if let Some(stacks) = all.get("stacks") {
+        contents.stacks =
+            serde_json::from_value(stacks.clone()).map_err(|why| format!("its stacks: {why}"))?;
+    }
     if let Some(volumes) = all.get("volumes") {
         let records = Vec::deserialize(volumes).map_err(|why| format!("its volumes: {why}"))?;
         contents.volumes.records = (1..).zip(records).collect();
+    }
+    if let Some(backups) = all.get("volume_backups") {
+        contents.volumes.backups = serde_json::from_value(backups.clone())
+            .map_err(|why| format!("its backups of volumes: {why}"))?;
     }
     contents.maintenance = maintenance::from_json(&all["maintenance"])?;
     contents.roles = roles::from_json(&all["roles"])?;
@@ -354,6 +366,7 @@ mod tests {
             volumes: Default::default(),
             secrets: Default::default(),
             claims: Default::default(),
+            stacks: Default::default(),
         }
     }
 

@@ -23,9 +23,11 @@ use super::handle::{AgentConnection, EventSources, Handle, Input, LostStream, Pe
 use super::launch_log;
 use super::operator_stream::{EncodedEvent, OperatorStreamItem};
 use super::registrar::{Registrar, RegistrarContext, Written};
+use super::resolutions::Resolutions;
 use super::service_metrics::LoopIteration;
 use super::tunnels::TunnelError;
 use super::view_reclaimer::{SharedView, ViewReclaimer};
+use super::wakeups::Wakeups;
 use crate::MasterError;
 use crate::logic::{
     CallError, CallId, CounterName, Effect, Event, LinkId, OperatorEvent, RegistryOperation, RegistryState,
@@ -59,6 +61,7 @@ pub struct EventLoop {
     streams: BTreeMap<StreamId, PeerConnection<SchedulerEvent>>,
     operators: BTreeMap<StreamId, PeerConnection<OperatorStreamItem>>,
     calls: BTreeMap<CallId, oneshot::Sender<Result<(), CallError>>>,
+    resolutions: Resolutions,
     /// Events about peers that were disconnected during a step. The state handles them after the step.
     disconnected: VecDeque<Event>,
     /// Registry writes that the current iteration has requested.
@@ -71,6 +74,7 @@ pub struct EventLoop {
     is_view_old: bool,
     audit: AuditLog,
     reclaimer: ViewReclaimer,
+    wakeups: Wakeups,
     term: LeaderTerm,
     term_end: Option<TermEnd>,
 }
@@ -120,6 +124,7 @@ impl EventLoop {
             streams: BTreeMap::new(),
             operators: BTreeMap::new(),
             calls: BTreeMap::new(),
+            resolutions: Resolutions::default(),
             disconnected: VecDeque::new(),
             writes: Vec::new(),
             grants: None,
@@ -127,6 +132,7 @@ impl EventLoop {
             is_view_old: false,
             audit,
             reclaimer: ViewReclaimer::new(),
+            wakeups: Wakeups::start(),
             term,
             term_end: None,
         }
@@ -291,6 +297,15 @@ impl EventLoop {
                     self.step(Event::LinkLost { link });
                 }
             }
+            Input::Event(Event::ImageStatus { link, status }) if self.resolutions.awaits(link, &status) => {
+                self.resolutions.finish(status);
+            }
+            Input::ResolveImage(request, answer) => {
+                let begun = self.resolutions.begin(&mut self.state, &self.links, *request, answer);
+                if let Some((link, message)) = begun {
+                    self.send_to_agent(link, message.into());
+                }
+            }
             Input::Event(event) => self.step(event),
             Input::Link(link, agent, event) => {
                 self.links.insert(link, agent);
@@ -444,6 +459,11 @@ impl EventLoop {
             Effect::ToAgent { link, message } => {
                 // An agent that counts as registered has the current grants.
                 if matches!(*message, from_master::Body::Registered(_)) {
+                    if let Some(waker) =
+                        self.links.get(&link).and_then(|it| it.peer.outbox.as_ref()?.take_waker())
+                    {
+                        self.wakeups.defer(waker);
+                    }
                     self.send_grants(link);
                     self.start_image_sharing(link);
                     if self.links.get(&link).is_some_and(|agent| agent.features.pulls_images) {
@@ -564,6 +584,7 @@ impl EventLoop {
     }
 
     fn flush(&mut self) {
+        self.wakeups.flush();
         if !self.writes.is_empty() {
             self.registrar.write(std::mem::take(&mut self.writes));
         }

@@ -19,13 +19,14 @@ use wire::link::{FromMaster, OpenTunnel};
 
 use super::operator_stream::OperatorStreamItem;
 use super::outbox::{Budget, Full, Growth, Limits, MemorySize, Outbox, OutboxReceiver, outbox};
+use super::resolutions::Resolved;
 use super::service_metrics::ServiceMetrics;
 use super::tunnels::TunnelError;
 use super::view_reclaimer::SharedView;
 use crate::config::Config;
 use crate::logic::{
     CallError, CallId, Event, ExplainRequest, ExplainedPart, LinkId, PullError, PullKey, PullOutcome,
-    SchedulerEvent, StreamId,
+    ResolveRequest, SchedulerEvent, StreamId,
 };
 
 /// Capacity of the event loop's queue. When it is full, senders wait.
@@ -66,6 +67,8 @@ pub enum Input {
     Explain(Box<ExplainRequest>, oneshot::Sender<ExplainedPart>),
     /// A request for the list of problems.
     Problems(oneshot::Sender<Vec<Problem>>),
+    /// A request to have an agent resolve an image name.
+    ResolveImage(Box<ResolveRequest>, oneshot::Sender<Resolved>),
     /// A request to pull an image on agents.
     PullImage(Box<PullKey>, Vec<AgentId>, oneshot::Sender<Result<PullOutcome, PullError>>),
     /// A request for a connection to an agent's HTTP API.
@@ -99,6 +102,8 @@ pub struct LinkFeatures {
     pub shares_images: bool,
     /// Whether the agent pulls images ahead of tasks, and lists those that it has.
     pub pulls_images: bool,
+    /// Whether the agent resolves image names without pulling.
+    pub resolves_images: bool,
 }
 
 impl<T> PeerConnection<T> {
@@ -284,6 +289,11 @@ impl Handle {
 
     pub async fn problems(&self) -> Result<Vec<Problem>, Stopped> {
         self.request(Input::Problems).await
+    }
+
+    /// Waits until an agent has resolved an image name. The caller needs a timeout.
+    pub async fn resolve_image(&self, request: ResolveRequest) -> Result<Resolved, Stopped> {
+        self.request(|answer| Input::ResolveImage(request.into(), answer)).await
     }
 
     /// Starts the pull of an image on agents, or returns its state.

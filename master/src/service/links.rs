@@ -214,6 +214,7 @@ impl AgentLink for AgentLinkService {
         let throttle = request.extensions().get::<RegistrationThrottle>().cloned();
         let features = LinkFeatures {
             has_tunnels: request.metadata().contains_key(link::TUNNELS),
+            resolves_images: request.metadata().contains_key(link::IMAGE_DIGESTS),
             pulls_images: request.metadata().contains_key(link::IMAGE_PULLS),
             has_grants: request.metadata().contains_key(link::GRANTS),
             shares_images: request.metadata().contains_key(link::IMAGE_SHARING),

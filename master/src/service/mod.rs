@@ -1,6 +1,7 @@
 //! Service of the master: starts its parts, runs the leader election and the event loop, and stops the parts in order.
 
 mod agent_messages;
+mod backup_timer;
 mod cluster_servers;
 mod event_loop;
 mod handle;
@@ -21,17 +22,21 @@ mod registry_maintenance;
 mod registry_networks;
 mod registry_roles;
 mod registry_secrets;
+mod registry_stacks;
 pub mod registry_store;
 mod registry_vips;
 mod registry_volumes;
+mod resolutions;
 mod server;
 mod service_metrics;
 mod shared_descriptions;
 mod standby_grants;
 mod standby_secrets;
 mod throttle;
+mod transfers;
 mod tunnels;
 mod view_reclaimer;
+mod wakeups;
 
 use std::sync::Arc;
 
@@ -51,6 +56,7 @@ pub use outbox::Limits;
 pub use server::limits as server_limits;
 pub use service_metrics::ServiceMetrics;
 pub use standby_grants::StandbyGrants;
+pub use transfers::{TransferError, Transfers};
 pub use tunnels::{ClientRights, TunnelError, Tunnels};
 pub use view_reclaimer::SharedView;
 
@@ -107,6 +113,8 @@ pub async fn start(
         Arc::new(Api::new(about.clone(), handle.clone(), leader, is_leading.clone(), metrics_rate, guard)?);
     let drivers = Arc::new(Drivers::load(api.clone())?);
     files.spawn(drivers.watch_files());
+    let transfers = Transfers { handle: handle.clone(), tunnels: api.tunnels.clone() };
+    files.spawn(backup_timer::run(transfers, config.backup_target.clone()));
     files.spawn(older_volumes::run(handle.clone(), api.tunnels.clone()));
     let (stop, stopped) = oneshot::channel();
     let service_metrics = handle.service_metrics().clone();

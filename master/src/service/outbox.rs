@@ -196,6 +196,11 @@ impl<T: MemorySize> Outbox<T> {
 }
 
 impl<T> Outbox<T> {
+    /// Takes over the duty to wake a waiting receiver, so that it gets the next items together.
+    pub fn take_waker(&self) -> Option<Waker> {
+        lock(&self.0.queue).waker.take()
+    }
+
     /// Whether the peer is gone.
     pub fn is_closed(&self) -> bool {
         lock(&self.0.queue).closed

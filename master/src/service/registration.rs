@@ -114,6 +114,7 @@ fn reregister(message: Reregister) -> Result<RegistrationMessage, RegistrationEr
         problem: message.problem,
         runs_executors: message.runs_executors,
         enforces_policies: message.enforces_policies,
+        pulls_from_servers: message.pulls_from_servers,
     })?;
     let launches = launch_ids(message.launch_ids);
     let tasks = message.tasks.into_iter().zip(launches).map(|(task, launch)| reported(task, launch, &id));
@@ -213,6 +214,7 @@ fn new_registration(message: Register) -> Result<AgentRegistration, Registration
         capabilities,
         runs_executors: message.runs_executors,
         enforces_policies: message.enforces_policies,
+        pulls_from_servers: message.pulls_from_servers,
         incarnation,
         proof: PeerAuthentication::default(),
         problem: message.problem.map(shorten),

@@ -121,6 +121,7 @@ mod tests {
             virtual_addresses: Default::default(),
             secrets: Default::default(),
             claims: Default::default(),
+            stacks: Default::default(),
             volumes: Default::default(),
         };
         let directory = tempfile::tempdir().unwrap();

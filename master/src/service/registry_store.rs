@@ -18,6 +18,7 @@ use super::registry_maintenance::{self, DeactivationRecord, ScheduleRecord};
 use super::registry_networks::{self, NetworkRecord};
 use super::registry_roles::{self, RolesRecord};
 use super::registry_secrets::{self, SecretRecord};
+use super::registry_stacks;
 use super::registry_vips::{self, VipRecord};
 use super::registry_volumes;
 use crate::logic::{Identity, LostAgent, MaintenanceChange, NetworkTable, RegistryOperation, RegistryState};
@@ -140,6 +141,7 @@ impl RegistryStore {
         changes.extend(registry_vips::changes(operations, &state.virtual_addresses));
         changes.extend(registry_secrets::changes(operations));
         changes.extend(registry_volumes::changes(operations));
+        changes.extend(registry_stacks::changes(operations));
         changes.extend(registry_claims::changes(operations, &state.claims));
         let has_grants =
             operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
@@ -162,6 +164,7 @@ impl RegistryStore {
         changes.extend(registry_networks::changes(&NetworkTable::new(), &state.networks));
         changes.push(registry_maintenance::change_of(&state.maintenance.schedule));
         changes.push(registry_roles::change_of(&state.roles));
+        changes.extend(registry_stacks::all(&state.stacks));
         changes.extend(registry_claims::all(&state.claims));
         changes.extend(registry_volumes::all(&state.volumes));
         changes.extend(registry_secrets::all(&state.secrets));
@@ -194,6 +197,7 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         | RegistryOperation::SetGrants(_)
         | RegistryOperation::ChangeSecret(_)
         | RegistryOperation::ChangeClaims(_)
+        | RegistryOperation::SetStack(..)
         | RegistryOperation::ChangeVolumes(_)
         | RegistryOperation::ChangeNetworks(_)
         | RegistryOperation::ChangeVips(_) => Vec::new(),
@@ -230,6 +234,10 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
         }
         if key.starts_with(registry_volumes::PREFIX) {
             registry_volumes::read(&mut state.volumes, &key, &value);
+            continue;
+        }
+        if key.starts_with(registry_stacks::PREFIX) {
+            registry_stacks::read(&mut state.stacks, &key, &value);
             continue;
         }
         if let Some(number) = registry_claims::number_in(&key) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures_util::Stream;
 use futures_util::stream::unfold;
-use http::StatusCode;
+use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -137,27 +137,42 @@ impl Tunnels {
         agent: AgentId,
         paths: &[&'static str],
     ) -> Result<Vec<Option<Vec<u8>>>, TunnelError> {
-        let name = security::access::SERVER_PRINCIPAL.to_owned();
-        let caller = Caller { principal: Some(name.clone()), name, ..Caller::default() };
-        let rights = ClientRights { authenticated: true, may_write: false, caller };
-        let stream = TokioIo::new(self.open_stream(handle, agent, rights).await?);
-        let (mut sender, exchange) =
-            http1::handshake::<_, String>(stream).await.map_err(|_| TunnelError::Broken)?;
-        tokio::spawn(exchange);
+        let mut sender = self.open_own(handle, agent, false).await?;
         let mut pages = Vec::new();
         for path in paths {
-            let request = http::Request::get(*path).header(http::header::HOST, "agent").body(String::new());
-            sender.ready().await.map_err(|_| TunnelError::Broken)?;
-            let response = sender.send_request(request.map_err(|_| TunnelError::Broken)?).await;
-            let (head, body) = response.map_err(|_| TunnelError::Broken)?.into_parts();
-            let body = Limited::new(body, MAX_PAGE).collect().await.map_err(|_| TunnelError::Broken)?;
-            pages.push(match head.status {
-                StatusCode::OK => Some(body.to_bytes().to_vec()),
-                StatusCode::NOT_FOUND => None,
+            pages.push(match request_page(&mut sender, Method::GET, path, String::new()).await? {
+                (StatusCode::OK, body) => Some(body),
+                (StatusCode::NOT_FOUND, _) => None,
                 _ => return Err(TunnelError::Broken),
             });
         }
         Ok(pages)
+    }
+
+    /// Posts to an agent on this master's own behalf.
+    pub(super) async fn post(
+        &self,
+        handle: &Handle,
+        agent: AgentId,
+        path: &str,
+        body: String,
+    ) -> Result<(StatusCode, Vec<u8>), TunnelError> {
+        let mut sender = self.open_own(handle, agent, true).await?;
+        request_page(&mut sender, Method::POST, path, body).await
+    }
+
+    async fn open_own(
+        &self,
+        handle: &Handle,
+        agent: AgentId,
+        may_write: bool,
+    ) -> Result<http1::SendRequest<String>, TunnelError> {
+        let rights = ClientRights { authenticated: true, may_write, caller: own_caller() };
+        let stream = TokioIo::new(self.open_stream(handle, agent, rights).await?);
+        let (sender, exchange) =
+            http1::handshake::<_, String>(stream).await.map_err(|_| TunnelError::Broken)?;
+        tokio::spawn(exchange);
+        Ok(sender)
     }
 
     /// Opens a tunnel to an agent's HTTP API.
@@ -202,6 +217,27 @@ impl Tunnels {
         };
         Ok(stream)
     }
+}
+
+/// The master itself, as a client.
+pub(super) fn own_caller() -> Caller {
+    let name = security::access::SERVER_PRINCIPAL.to_owned();
+    Caller { principal: Some(name.clone()), name, ..Caller::default() }
+}
+
+async fn request_page(
+    sender: &mut http1::SendRequest<String>,
+    method: Method,
+    path: &str,
+    body: String,
+) -> Result<(StatusCode, Vec<u8>), TunnelError> {
+    let request =
+        http::Request::builder().method(method).uri(path).header(http::header::HOST, "agent").body(body);
+    sender.ready().await.map_err(|_| TunnelError::Broken)?;
+    let response = sender.send_request(request.map_err(|_| TunnelError::Broken)?).await;
+    let (head, body) = response.map_err(|_| TunnelError::Broken)?.into_parts();
+    let body = Limited::new(body, MAX_PAGE).collect().await.map_err(|_| TunnelError::Broken)?;
+    Ok((head.status, body.to_bytes().to_vec()))
 }
 
 #[tonic::async_trait]

@@ -46,6 +46,7 @@ pub fn register(hostname: &str) -> link::Register {
         problem: None,
         runs_executors: true,
         enforces_policies: true,
+        pulls_from_servers: true,
     }
 }
 
@@ -61,6 +62,7 @@ pub fn reregister(hostname: &str, id: &str) -> link::Reregister {
         incarnation,
         runs_executors: true,
         enforces_policies: true,
+        pulls_from_servers: true,
         ..Default::default()
     }
 }

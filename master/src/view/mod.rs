@@ -52,6 +52,7 @@ pub struct View {
     pub virtual_addresses: Arc<VipTable>,
     pub secrets: Secrets,
     pub claims: ClaimTable,
+    pub stacks: crate::logic::StackTable,
     pub volumes: crate::logic::VolumeTable,
     pub virtual_ports: CowMap<VirtualPort, PortInstances>,
     pub counters: MasterCounters,
@@ -89,6 +90,7 @@ impl View {
             virtual_addresses: state.vips.addresses.clone(),
             secrets: state.secrets.clone(),
             claims: state.claims.table.clone(),
+            stacks: state.stacks.clone(),
             volumes: state.volumes.clone(),
             virtual_ports: state.vips.ports.clone(),
             counters: state.counters.clone(),
@@ -126,6 +128,7 @@ impl View {
             virtual_addresses,
             secrets,
             claims,
+            stacks,
             volumes,
             virtual_ports,
             counters: _,
@@ -154,6 +157,7 @@ impl View {
             && network_needs.is_same(&state.networks.needs)
             && Arc::ptr_eq(virtual_addresses, &state.vips.addresses)
             && Arc::ptr_eq(&secrets.table, &state.secrets.table)
+            && stacks.is_same(&state.stacks)
             && claims.is_same(&state.claims.table)
             && volumes.is_same(&state.volumes)
             && virtual_ports.is_same(&state.vips.ports)

@@ -50,11 +50,12 @@ pub struct Target {
 }
 
 impl NetworkManager {
-    /// Tests the network of a running container, which takes seconds. `resolv_conf` yields the container's
-    /// `/etc/resolv.conf`, or why it can't be read; it is awaited only for [`Target::server`].
+    /// Tests the network of a running container, which takes seconds. `hosts` and `resolv_conf` yield the container's
+    /// files, or why they can't be read; they are awaited only for [`Target::server`].
     pub async fn diagnose(
         &self,
         target: Target,
+        hosts: impl Future<Output = Result<String, String>>,
         resolv_conf: impl Future<Output = Result<String, String>>,
     ) -> Result<ContainerNetwork, Error> {
         let Target { owner, pid, agent, master, server } = target;
@@ -80,9 +81,29 @@ impl NetworkManager {
         }
         if let Some(server) = server {
             let resolv_conf = resolv_conf.await;
+            let listed = server.addresses_in(&hosts.await.unwrap_or_default());
+            let gateway = *self.gateway().borrow();
+            let socket = listed
+                .first()
+                .copied()
+                .zip(server.port)
+                .filter(|_| isolation.is_none())
+                .map(SocketAddr::from);
+            let closed = self.blocking(move |_| socket.filter(|at| is_closed(*at, gateway))).await?;
             let ranges = self.0.config.settings.ranges.clone();
             probes.push(Probe::new("name", server.to_string(), move || {
-                server.test(resolv_conf, &ranges, isolation.as_ref())
+                let range =
+                    ranges.iter().find(|range| gateway.is_some_and(|gateway| range.contains(gateway)));
+                match (server.test(listed, resolv_conf, &ranges, isolation.as_ref()), closed.zip(range)) {
+                    (Outcome::Failed { .. } | Outcome::Lost(_), Some((at, range))) => Outcome::failed(
+                        "the host's firewall closes this port to containers",
+                        format!(
+                            "Open it, as with `ufw allow from {range} to any port {} proto tcp`",
+                            at.port()
+                        ),
+                    ),
+                    (outcome, _) => outcome,
+                }
             }));
         }
         let tested = self.blocking(move |networks| {

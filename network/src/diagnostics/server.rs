@@ -21,7 +21,7 @@ const MAX_ADDRESSES: usize = 4;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
     name: String,
-    port: Option<u16>,
+    pub(super) port: Option<u16>,
 }
 
 impl fmt::Display for Server {
@@ -36,7 +36,7 @@ impl Server {
     pub fn parse(text: &str) -> Result<Server, Error> {
         let refused = || {
             Error::Invalid(format!(
-                "'{text}' is not a valid server name; expected one such as web.marathon.mesos:80"
+                "'{text}' is not a valid server name; expected one such as web.marathon.mesos:80, not an IP address"
             ))
         };
         let (name, port) = match text.split_once(':') {
@@ -53,15 +53,27 @@ impl Server {
         Ok(Server { name: name.to_owned(), port })
     }
 
-    /// Resolves the name, and connects to the port if there is one. `resolv_conf` is the container's, or the reason why
-    /// it can't be read. `bridge` has the address ranges of the bridge network.
+    /// Its addresses in the text of an `/etc/hosts`.
+    pub(super) fn addresses_in(&self, hosts: &str) -> Vec<IpAddr> {
+        let address = |line: &str| {
+            let mut words = line.split('#').next()?.split_whitespace();
+            let address = words.next()?.parse::<IpAddr>().ok()?;
+            words.any(|name| name.eq_ignore_ascii_case(&self.name)).then_some(address)
+        };
+        hosts.lines().filter_map(address).collect()
+    }
+
+    /// Resolves the name unless it has `listed` addresses, and connects to the port if there is one. `resolv_conf` is the
+    /// container's, or why it can't be read. `bridge` has the address ranges of the bridge network.
     pub(super) fn test(
         &self,
+        listed: Vec<IpAddr>,
         resolv_conf: Result<String, String>,
         bridge: &[Subnet],
         isolation: Option<&(Path, EgressFilter)>,
     ) -> Outcome {
         let resolved = match resolv_conf {
+            _ if !listed.is_empty() => Ok(listed),
             Ok(text) => ResolvConf::parse(&text).resolve(&self.name),
             Err(why) => {
                 return Outcome::failed(
@@ -214,8 +226,9 @@ mod tests {
 
     #[test]
     fn resolving_names_requires_a_name_server() {
-        let test =
-            |resolv_conf| failure(Server::parse("web").unwrap().test(resolv_conf, &[], None))[0].clone();
+        let test = |resolv_conf| {
+            failure(Server::parse("web").unwrap().test(Vec::new(), resolv_conf, &[], None))[0].clone()
+        };
         assert!(test(Err("it has ended".to_owned())).ends_with("can't be read: it has ended"));
         assert!(test(Ok("search example\n".to_owned())).ends_with("lists no name server"));
     }
@@ -225,5 +238,12 @@ mod tests {
         let found = |text: &str| is_link_local(text.parse().unwrap());
         assert!(found("169.254.0.1") && found("fe80::1") && found("::ffff:169.254.0.1"));
         assert!(!found("10.0.0.1") && !found("127.0.0.1") && !found("fd00::1"));
+    }
+
+    #[test]
+    fn names_in_the_hosts_file_need_no_name_server() {
+        let server = Server::parse("printer").unwrap();
+        let listed = server.addresses_in("192.0.2.1 other # printer\n192.0.2.2\tlp Printer\r\n");
+        assert_eq!(server.test(listed, Ok(String::new()), &[], None), Outcome::Works("192.0.2.2".to_owned()));
     }
 }

@@ -112,7 +112,7 @@ impl DnsForwarder {
 }
 
 /// Opens a UDP socket and a TCP listener.
-fn open_sockets(address: SocketAddr) -> io::Result<(OwnedFd, OwnedFd)> {
+pub(crate) fn open_sockets(address: SocketAddr) -> io::Result<(OwnedFd, OwnedFd)> {
     let open = |kind| -> io::Result<OwnedFd> {
         let socket = socket_with(AddressFamily::INET, kind, SocketFlags::CLOEXEC, None)?;
         set_ip_freebind(&socket, true)?;
@@ -152,7 +152,7 @@ pub(crate) fn run(settings: Value) -> io::Result<()> {
 }
 
 /// Whether an interface of the host has this address, or that is unknown.
-fn may_exist(address: Ipv4Addr) -> bool {
+pub(crate) fn may_exist(address: Ipv4Addr) -> bool {
     Netlink::route().and_then(|socket| links::interface_of(&socket, address)) != Ok(None)
 }
 

@@ -26,11 +26,7 @@ pub(crate) fn of_host() -> (String, bool) {
 
 /// The name servers of programs on the host.
 fn host_resolvers() -> Vec<SocketAddr> {
-    let server = |line: &str| {
-        let address = line.trim().strip_prefix("nameserver")?.split_whitespace().next()?;
-        Some(SocketAddr::new(address.parse().ok()?, DNS_PORT))
-    };
-    fs::read_to_string(HOST_FILE).unwrap_or_default().lines().filter_map(server).collect()
+    serving::address::name_servers(&fs::read_to_string(HOST_FILE).unwrap_or_default())
 }
 
 /// The first text with name servers that a container can reach, which excludes those on the host's loopback interface.

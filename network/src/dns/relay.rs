@@ -101,8 +101,7 @@ impl Relay {
         let servers = lock(upstreams).choose(&message);
         let mut rejection = None;
         for response in servers.into_iter().filter_map(|server| ask(server, query).ok()) {
-            // After SERVFAIL or REFUSED, another server may know the name.
-            if response.get(3).is_some_and(|flags| !matches!(flags & 0x0f, 2 | 5)) {
+            if is_usable(&response) {
                 if is_internal {
                     lock(&self.last_answers).insert(&message, &response);
                 }
@@ -193,6 +192,11 @@ impl Relay {
     }
 }
 
+/// Whether a response is final. After SERVFAIL or REFUSED, another server may know the name.
+pub(crate) fn is_usable(response: &[u8]) -> bool {
+    response.get(3).is_some_and(|flags| !matches!(flags & 0x0f, 2 | 5))
+}
+
 /// Copies until the sender closes its side, fails or times out.
 fn copy(mut from: &TcpStream, mut to: &TcpStream, then: Shutdown) {
     let _ = io::copy(&mut from, &mut to);
@@ -208,7 +212,7 @@ pub(crate) fn connect_udp(server: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-fn read_message(mut stream: &TcpStream) -> io::Result<Vec<u8>> {
+pub(crate) fn read_message(mut stream: &TcpStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 2];
     stream.read_exact(&mut length)?;
     let mut message = vec![0; usize::from(u16::from_be_bytes(length))];
@@ -216,12 +220,12 @@ fn read_message(mut stream: &TcpStream) -> io::Result<Vec<u8>> {
     Ok(message)
 }
 
-fn write_message(mut stream: &TcpStream, message: &[u8]) -> io::Result<()> {
+pub(crate) fn write_message(mut stream: &TcpStream, message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes()[..], message].concat())
 }
 
-fn query_by_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+pub(crate) fn query_by_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let stream = TcpStream::connect_timeout(&server, SERVER_TIMEOUT)?;
     stream.set_read_timeout(Some(SERVER_TIMEOUT))?;
     stream.set_write_timeout(Some(SERVER_TIMEOUT))?;
@@ -230,8 +234,12 @@ fn query_by_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 pub(crate) fn query_server(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    query_within(server, query, SERVER_TIMEOUT)
+}
+
+pub(crate) fn query_within(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
     let socket = connect_udp(server)?;
-    socket.set_read_timeout(Some(SERVER_TIMEOUT))?;
+    socket.set_read_timeout(Some(timeout))?;
     socket.send(query)?;
     let mut answer = vec![0; MAX_MESSAGE];
     let length = socket.recv(&mut answer)?;

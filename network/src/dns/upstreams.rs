@@ -76,7 +76,7 @@ pub(crate) fn zones_query() -> Vec<u8> {
 }
 
 /// SERVFAIL, after which a client tries its next search domain without waiting.
-pub(super) fn failure(query: Message) -> Option<Vec<u8>> {
+pub(crate) fn failure(query: Message) -> Option<Vec<u8>> {
     let mut response = Message::response(query.metadata.id, query.metadata.op_code);
     response.metadata.response_code = ResponseCode::ServFail;
     response.queries = query.queries;

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use rustix::net::netdevice::index_to_name;
 
-use super::chain::{Chain, Outcome, Program};
+use super::chain::{Chain, Outcome, Packet, Program};
 use crate::kernel::links::{self, DEVICES};
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{Field, Hook, IPV4, IPV6};
@@ -19,6 +19,8 @@ const MAX_COMMANDS: usize = 5;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Obstacle {
     pub cause: String,
+    /// The first of each range of ports that it blocks, such as `80/tcp`.
+    pub ports: Vec<(String, Outcome)>,
     command: String,
     program: Program,
 }
@@ -119,7 +121,28 @@ fn describe(chain: &Chain) -> String {
 
 /// The firewalls that block these ports at an address of this host. Each has one obstacle for all clients.
 pub(crate) fn blocked_ports(address: Option<Ipv4Addr>, needed: &[NeededPorts]) -> Vec<Obstacle> {
-    let Some(first) = needed.first() else { return Vec::new() };
+    obstacles(address, needed, &[Outcome::Denied, Outcome::DeniedByDefault], Chain::best_outcome)
+}
+
+/// Like [`blocked_ports`] for public ports, which a rule for some clients doesn't open.
+pub(crate) fn closed_ports(address: Option<Ipv4Addr>, needed: &[NeededPorts]) -> Vec<Obstacle> {
+    obstacles(address, needed, &[Outcome::Denied, Outcome::DeniedByDefault], Chain::likely_outcome)
+}
+
+/// Like [`blocked_ports`] for mapped ports, which only an explicit denial closes to the cluster's hosts.
+pub(crate) fn denied_ports(address: Ipv4Addr, needed: &[NeededPorts]) -> Vec<Obstacle> {
+    obstacles(Some(address), needed, &[Outcome::Denied], Chain::best_outcome)
+}
+
+fn obstacles(
+    address: Option<Ipv4Addr>,
+    needed: &[NeededPorts],
+    blocking: &[Outcome],
+    predict: fn(&Chain, Packet<'_>) -> Outcome,
+) -> Vec<Obstacle> {
+    if needed.is_empty() {
+        return Vec::new();
+    }
     let device = address.filter(|address| !address.is_loopback()).and_then(|address| {
         let socket = Netlink::route().ok()?;
         index_to_name(&socket, links::interface_of(&socket, address).ok()??).ok()
@@ -136,9 +159,26 @@ pub(crate) fn blocked_ports(address: Option<Ipv4Addr>, needed: &[NeededPorts]) -
         packet
     };
     let obstacle = |chain: &Chain| {
-        let blocked = needed.iter().filter(|ports| chain.best_outcome(&packet(ports)) != Outcome::Accepted);
-        let commands: Vec<String> =
-            blocked.take(MAX_COMMANDS).map(|ports| ports.command(chain.program(), &chain.place())).collect();
+        let outcomes = needed.iter().map(|ports| (*ports, predict(chain, &packet(ports))));
+        let blocked: Vec<_> = outcomes.filter(|(_, outcome)| blocking.contains(outcome)).collect();
+        let (first, _) = blocked.first()?;
+        let command = |&(ports, outcome): &(NeededPorts, Outcome)| match (
+            chain.program(),
+            outcome,
+            ports.client,
+            address,
+        ) {
+            // `ufw allow` appends behind the denial, and `prepend` skips a rule that differs only in its action.
+            (Program::Ufw, Outcome::Denied, None, Some(own)) => {
+                format!(
+                    "ufw prepend allow to {own} port {} proto {}",
+                    ports.range(':'),
+                    ports.protocol.as_str()
+                )
+            }
+            (program, ..) => ports.command(program, &chain.place()),
+        };
+        let commands: Vec<String> = blocked.iter().take(MAX_COMMANDS).map(command).collect();
         let cause = format!(
             "{} drops packets of the cluster's hosts to port {}/{}, so {}",
             describe(chain),
@@ -146,11 +186,11 @@ pub(crate) fn blocked_ports(address: Option<Ipv4Addr>, needed: &[NeededPorts]) -
             first.protocol.as_str(),
             first.effect
         );
-        (!commands.is_empty()).then(|| Obstacle {
-            cause,
-            command: commands.join("; "),
-            program: chain.program(),
-        })
+        let ports = blocked
+            .iter()
+            .map(|(one, outcome)| (format!("{}/{}", one.first, one.protocol.as_str()), *outcome))
+            .collect();
+        Some(Obstacle { cause, ports, command: commands.join("; "), program: chain.program() })
     };
     read_chains(Hook::Input).iter().filter_map(obstacle).collect()
 }
@@ -177,7 +217,7 @@ pub(crate) fn blocked_forwarding() -> Vec<Obstacle> {
             ),
         };
         let cause = format!("{} drops the packets of containers", describe(chain));
-        Obstacle { cause, command, program: chain.program() }
+        Obstacle { cause, ports: Vec::new(), command, program: chain.program() }
     };
     chains.iter().map(obstacle).collect()
 }

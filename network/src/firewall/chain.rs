@@ -7,10 +7,12 @@ use rustix::io::Errno;
 use super::rule::{Action, Condition, Rule};
 use crate::kernel::links::DEVICES;
 use crate::kernel::netlink::{Netlink, find, text};
-use crate::kernel::nftables::{self, Field, GET_CHAIN, GET_RULE, Hook, INET, IPV4, IPV6};
+use crate::kernel::nftables::{Field, GET_CHAIN, GET_RULE, Hook, INET, IPV4, IPV6, RawElement};
 
 /// The kernel's limit of nested jumps.
 const MAX_DEPTH: usize = 16;
+/// With such chains ufw applies its policy early to some noisy ports, to keep them out of its log.
+const UFW_POLICY: &str = "-skip-to-policy-";
 
 /// A base chain of another program.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +20,8 @@ pub(super) struct Chain {
     pub family: u8,
     pub table: String,
     pub name: String,
-    drops_by_default: bool,
+    pub priority: i32,
+    pub drops_by_default: bool,
     /// Its rules and those of the chains that it jumps to, by chain.
     rules: BTreeMap<String, Vec<Rule>>,
 }
@@ -64,6 +67,7 @@ impl Chain {
                 family: message[0],
                 table: text(find(attributes, 1)?),
                 name: text(find(attributes, 3)?),
+                priority: i32::from_be_bytes(*find(find(attributes, 4)?, 2)?.first_chunk()?),
                 drops_by_default: find(attributes, 5) == Some(DROP),
                 rules: BTreeMap::new(),
             };
@@ -90,10 +94,10 @@ impl Chain {
             )?;
             // A set that is gone has taken its rule along.
             let read_set =
-                |set: &str| nftables::keys(filter, self.family, &self.table, set).unwrap_or_default();
+                |set: &str| RawElement::read_all(filter, self.family, &self.table, set).unwrap_or_default();
             let rules: Vec<Rule> =
                 messages.iter().map(|message| Rule::decode(self.family, message, &read_set)).collect();
-            for rule in &rules {
+            for rule in rules.iter().flat_map(Rule::branches) {
                 if let Some(Action::Jump(target)) = &rule.action {
                     unread.push(target.clone());
                 }
@@ -105,17 +109,25 @@ impl Chain {
 
     /// The rules of the base chain itself.
     pub(super) fn rules(&self) -> &[Rule] {
-        self.rules.get(&self.name).map(Vec::as_slice).unwrap_or_default()
+        self.rules_of(&self.name)
+    }
+
+    pub(super) fn rules_of(&self, chain: &str) -> &[Rule] {
+        self.rules.get(chain).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Family, table and name, as commands of `nft` expect them.
     pub(super) fn place(&self) -> String {
+        self.place_of(&self.name)
+    }
+
+    pub(super) fn place_of(&self, chain: &str) -> String {
         let family = match self.family {
             INET => "inet",
             IPV6 => "ip6",
             _ => "ip",
         };
-        format!("{family} {} {}", self.table, self.name)
+        format!("{family} {} {chain}", self.table)
     }
 
     pub(super) fn is_of_iptables(&self) -> bool {
@@ -175,17 +187,22 @@ impl Chain {
         all
     }
 
+    /// Whether the denials behind a rule's jump are explicit.
+    pub(super) fn is_explicit_jump(&self, rule: &Rule, target: &str) -> bool {
+        !target.contains(UFW_POLICY)
+            && rule.is_explicit(rule.names_client && only_denies(&self.flatten(target, 1)))
+    }
+
     fn flatten(&self, name: &str, depth: usize) -> Vec<Decision> {
         let mut all = Vec::new();
         // The conditions under which no earlier rule has returned.
         let mut reached = Rule::default();
-        for rule in self.rules.get(name).into_iter().flatten() {
+        for rule in self.rules_of(name).iter().flat_map(Rule::branches) {
             let only = |outcome| vec![Decision { conditions: Vec::new(), is_partial: false, outcome }];
             let inner = match &rule.action {
                 Some(Action::Accept) => only(Outcome::Accepted),
                 Some(Action::Deny) => only(Outcome::DeniedByDefault),
-                // ufw applies its policy early to some noisy ports, to keep them out of its log.
-                Some(Action::Jump(target)) if depth < MAX_DEPTH && !target.contains("-skip-to-policy-") => {
+                Some(Action::Jump(target)) if depth < MAX_DEPTH && !target.contains(UFW_POLICY) => {
                     self.flatten(target, depth + 1)
                 }
                 Some(Action::Return) if rule.is_unconditional() => break,
@@ -200,12 +217,7 @@ impl Chain {
                 }
                 _ => continue,
             };
-            // A jump by source to a chain that also accepts selects a zone, which has its own default.
-            let only_denies = inner.iter().all(|decision| decision.outcome != Outcome::Accepted);
-            let is_explicit = rule
-                .conditions
-                .iter()
-                .any(|one| one.field == Field::Port || only_denies && one.is_specific());
+            let is_explicit = rule.is_explicit(only_denies(&inner));
             all.extend(inner.into_iter().map(|decision| Decision {
                 conditions:
                     [&reached.conditions[..], &rule.conditions[..], &decision.conditions[..]].concat(),
@@ -240,6 +252,10 @@ impl Chain {
     fn first_outcome(&self, applies: impl Fn(&Decision) -> bool) -> Outcome {
         self.decisions().into_iter().find(applies).map_or(Outcome::Accepted, |decision| decision.outcome)
     }
+}
+
+fn only_denies(decisions: &[Decision]) -> bool {
+    decisions.iter().all(|decision| decision.outcome != Outcome::Accepted)
 }
 
 impl Decision {

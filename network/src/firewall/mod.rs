@@ -5,6 +5,7 @@
 
 mod advice;
 mod chain;
+mod mirror;
 mod rule;
 #[cfg(test)]
 mod tests;
@@ -17,22 +18,36 @@ use crate::dns::redirect::LISTENER_PREFIX;
 use crate::kernel::links::{DEVICES, device_name};
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{Field, Hook, INET, IPV4, Transaction, Verdict};
+use crate::port_filter::Ports;
 use crate::ports::Protocol;
-pub(crate) use advice::{NeededPorts, Obstacle, advice, blocked_forwarding, blocked_ports};
+pub(crate) use advice::{
+    NeededPorts, Obstacle, advice, blocked_forwarding, blocked_ports, closed_ports, denied_ports,
+};
 use chain::Chain;
 pub(crate) use chain::{Decision, Outcome};
+pub(crate) use mirror::{BY_DEFAULT, Mirror};
 pub(crate) use rule::Condition;
 use rule::{Action, Rule};
 
-/// The decisions of each firewall about connections to this host.
-pub(crate) fn input_decisions(filter: &Netlink) -> Result<Vec<Vec<Decision>>, Errno> {
-    Ok(Chain::read_all(filter, Hook::Input)?.iter().map(Chain::decisions).collect())
+/// Whether a packet to one of these ports may meet the conditions.
+pub(crate) fn concerns_any(conditions: &[Condition], ports: &Ports) -> bool {
+    ports.iter().any(|&(protocol, port)| {
+        conditions.iter().all(|one| match one.field {
+            Field::Protocol => one.matches(protocol.number().into()),
+            Field::Port => one.matches(port.into()),
+            _ => true,
+        })
+    })
+}
+
+/// The decisions of each firewall about forwarded connections.
+pub(crate) fn forward_decisions(filter: &Netlink) -> Result<Vec<Vec<Decision>>, Errno> {
+    Ok(Chain::read_all(filter, Hook::Forward)?.iter().map(Chain::decisions).collect())
 }
 
 /// The denials of forwarded connections in all firewalls.
 pub(crate) fn forward_denials(filter: &Netlink) -> Result<Vec<Decision>, Errno> {
-    let mut all: Vec<Decision> =
-        Chain::read_all(filter, Hook::Forward)?.iter().flat_map(Chain::decisions).collect();
+    let mut all = forward_decisions(filter)?.concat();
     all.retain(|decision| decision.outcome != Outcome::Accepted);
     Ok(all)
 }

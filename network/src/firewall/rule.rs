@@ -1,15 +1,12 @@
 //! Decodes a rule of nftables or iptables-nft, as far as it concerns the first packet of a connection. Does no I/O.
 
 use crate::kernel::netlink::{attributes, find, native, text};
-use crate::kernel::nftables::{Field, IPV4, IPV6};
+use crate::kernel::nftables::{Field, IPV4, IPV6, RawElement, RawExpression, RawVerdict};
 
 /// The bit of new connections in a conntrack state.
 const NEW: u32 = 8;
 /// A condition on a larger set, such as a block list, counts as unknown.
 const MAX_SET_SIZE: usize = 256;
-
-/// The keys of a set, each with whether it ends an interval.
-pub(super) type SetKeys = Vec<(Vec<u8>, bool)>;
 
 /// A field of a packet is in one of these inclusive ranges, or in none of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +22,8 @@ pub(super) enum Action {
     Deny,
     Return,
     Jump(String),
+    /// A map of verdicts, with a rule for each element.
+    Map(Vec<Rule>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +34,12 @@ pub(super) struct Rule {
     pub is_partial: bool,
     /// None if it has no verdict, or matches no new connection from another host.
     pub action: Option<Action>,
+    pub skips_new_connections: bool,
+    /// Whether a condition, understood or not, is about the destination port.
+    pub names_port: bool,
+    /// The same for the sender.
+    pub names_client: bool,
+    pub expressions: Vec<RawExpression>,
 }
 
 /// The content of register 1.
@@ -53,14 +58,14 @@ enum Loaded {
 
 struct Decoder<'a> {
     family: u8,
-    read_set: &'a dyn Fn(&str) -> SetKeys,
+    read_set: &'a dyn Fn(&str) -> Vec<RawElement>,
     loaded: Loaded,
     can_match: bool,
     rule: Rule,
 }
 
 impl Condition {
-    pub(super) fn equal(field: Field, value: u128) -> Condition {
+    pub(crate) fn equal(field: Field, value: u128) -> Condition {
         Condition { field, ranges: vec![(value, value)], is_negated: false }
     }
 
@@ -72,30 +77,54 @@ impl Condition {
     pub(super) fn matches(&self, value: u128) -> bool {
         self.ranges.iter().any(|(first, last)| (*first..=*last).contains(&value)) != self.is_negated
     }
+}
 
-    /// Whether it names ports or clients.
-    pub(crate) fn is_specific(&self) -> bool {
-        matches!(self.field, Field::Port | Field::Source4 | Field::Source6)
+impl Action {
+    fn of(verdict: RawVerdict) -> Option<Action> {
+        match verdict {
+            RawVerdict::Continue => None,
+            RawVerdict::Drop => Some(Action::Deny),
+            RawVerdict::Accept => Some(Action::Accept),
+            RawVerdict::Return => Some(Action::Return),
+            RawVerdict::Jump(chain) | RawVerdict::Goto(chain) => Some(Action::Jump(chain)),
+        }
     }
 }
 
 impl Rule {
     /// Decodes the attributes of a rule in a table of this family.
-    pub(super) fn decode(family: u8, message: &[u8], read_set: &dyn Fn(&str) -> SetKeys) -> Rule {
+    pub(super) fn decode(family: u8, message: &[u8], read_set: &dyn Fn(&str) -> Vec<RawElement>) -> Rule {
         let handle = find(message, 3).and_then(|bytes| bytes.first_chunk::<8>().copied());
         let rule = Rule { handle: handle.map_or(0, u64::from_be_bytes), ..Rule::default() };
         let mut decoder = Decoder { family, read_set, loaded: Loaded::Unknown, can_match: true, rule };
         for (_, expression) in attributes(find(message, 4).unwrap_or_default()) {
             let name = find(expression, 1).map(text).unwrap_or_default();
-            if decoder.read(&name, find(expression, 2).unwrap_or_default()).is_none() {
+            let data = find(expression, 2).unwrap_or_default();
+            if decoder.read(&name, data).is_none() {
                 decoder.loaded = Loaded::Unknown;
                 decoder.rule.is_partial = true;
             }
+            decoder.rule.expressions.push(RawExpression::new(name, data));
         }
         if !decoder.can_match {
+            decoder.rule.skips_new_connections = true;
             decoder.rule.action = None;
         }
         decoder.rule
+    }
+
+    /// The rule itself, or those of its map of verdicts.
+    pub(super) fn branches(&self) -> &[Rule] {
+        match &self.action {
+            Some(Action::Map(rules)) => rules,
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// Whether the denials that it leads to are explicit. A jump by source to a chain that also accepts selects a
+    /// zone, which has its own default.
+    pub(super) fn is_explicit(&self, only_denies: bool) -> bool {
+        self.names_port || only_denies && self.names_client
     }
 
     pub(super) fn is_unconditional(&self) -> bool {
@@ -119,8 +148,14 @@ impl Decoder<'_> {
             "meta" | "payload" | "ct" => self.loaded = self.load(name, data)?,
             "bitwise" => {
                 let mask = value(data, 4)?;
+                value(data, 5).filter(|xor| xor.iter().all(|byte| *byte == 0))?;
                 match &mut self.loaded {
-                    Loaded::Field(field, bits) => *bits &= field.pad(mask, 0),
+                    Loaded::Field(field, bits) => {
+                        *bits &= field.pad(mask, 0);
+                        // Only a prefix gives a range.
+                        let rest = field.pad(&[], 0xff) & !*bits;
+                        (rest & rest.wrapping_add(1) == 0).then_some(())?;
+                    }
                     Loaded::State(bits) => *bits &= native(mask)?,
                     _ => {}
                 }
@@ -135,23 +170,23 @@ impl Decoder<'_> {
             "match" => self.read_extension(&text(find(data, 1)?), find(data, 3)?)?,
             "reject" => self.rule.action = Some(Action::Deny),
             "target" => self.rule.action = (text(find(data, 1)?) == "REJECT").then_some(Action::Deny),
-            "immediate" => {
-                let verdict = find(find(data, 2)?, 2)?;
-                self.rule.action = match number(verdict, 1)?.cast_signed() {
-                    0 => Some(Action::Deny),
-                    1 => Some(Action::Accept),
-                    -5 => Some(Action::Return),
-                    _ => find(verdict, 2).map(|chain| Action::Jump(text(chain))),
-                };
-            }
+            "immediate" => self.rule.action = Action::of(RawVerdict::read(find(data, 2)?)?),
             _ => return None,
         }
         Some(())
     }
 
-    fn load(&self, name: &str, data: &[u8]) -> Option<Loaded> {
+    fn load(&mut self, name: &str, data: &[u8]) -> Option<Loaded> {
+        let loaded = self.identify(name, data);
+        let is_mac = name == "payload" && number(data, 2) == Some(0) && number(data, 3) == Some(6);
+        self.rule.names_port |= matches!(loaded, Some(Loaded::Field(Field::Port, _)));
+        self.rule.names_client |=
+            is_mac || matches!(loaded, Some(Loaded::Field(Field::Source4 | Field::Source6, _)));
         // Other registers hold parts of concatenations.
-        number(data, 1).filter(|register| *register == 1)?;
+        loaded.filter(|_| number(data, 1) == Some(1))
+    }
+
+    fn identify(&self, name: &str, data: &[u8]) -> Option<Loaded> {
         let field = match (name, number(data, 2)?) {
             ("ct", 0) => return Some(Loaded::State(u32::MAX)),
             ("ct", 2) => return Some(Loaded::Status),
@@ -199,6 +234,7 @@ impl Decoder<'_> {
             }
             Loaded::Ports if operator == 0 && bytes.len() == 4 => {
                 self.rule.conditions.push(Condition::prefix(Field::Port, &bytes[2..]));
+                self.rule.names_port = true;
                 self.rule.is_partial = true;
             }
             Loaded::State(bits) => self.can_match &= (NEW & bits == native(bytes)?) == (operator == 0),
@@ -211,28 +247,60 @@ impl Decoder<'_> {
     }
 
     fn look_up(&mut self, data: &[u8]) -> Option<()> {
-        if find(data, 3).is_some() {
-            // A map of verdicts may accept anything, except the usual one for established connections.
-            self.rule.action = (!matches!(self.loaded, Loaded::State(_))).then_some(Action::Accept);
+        let is_map = number(data, 3) == Some(0);
+        if !is_map && (find(data, 3).is_some() || matches!(self.loaded, Loaded::Unknown)) {
+            return None;
+        }
+        let elements = (self.read_set)(&text(find(data, 1)?));
+        if is_map {
+            self.rule.action = Some(Action::Map(self.branches(&elements)));
             return None;
         }
         let is_negated = number(data, 5) == Some(1);
-        let keys = (self.read_set)(&text(find(data, 1)?));
-        match self.loaded {
-            Loaded::State(_) => {
-                self.can_match &= keys.iter().any(|(key, _)| native(key) == Some(NEW)) != is_negated;
-            }
-            Loaded::Field(field, _) if keys.len() <= MAX_SET_SIZE => {
-                self.require(field, ranges_of(field, &keys), is_negated);
-            }
-            _ => return None,
+        if let Loaded::State(_) = self.loaded {
+            self.can_match &= elements.iter().any(|one| native(&one.key) == Some(NEW)) != is_negated;
+            return Some(());
         }
+        let field = self.key_field(&elements)?;
+        let members = elements.iter().filter(|one| one.is_member);
+        self.require(field, members.map(|one| range_of(field, one, &elements)).collect(), is_negated);
         Some(())
+    }
+
+    /// The field that is looked up among these elements, if that is understood.
+    fn key_field(&self, elements: &[RawElement]) -> Option<Field> {
+        let Loaded::Field(field, bits) = self.loaded else { return None };
+        (bits == field.pad(&[], 0xff) && elements.len() <= MAX_SET_SIZE).then_some(field)
+    }
+
+    fn branches(&self, elements: &[RawElement]) -> Vec<Rule> {
+        let branch = |element: &RawElement| {
+            let action = Action::of(element.verdict.clone()?);
+            let mut rule = Rule { action, expressions: Vec::new(), ..self.rule.clone() };
+            match (self.loaded, self.key_field(elements)) {
+                _ if element.key.is_empty() => {
+                    rule.names_port = false;
+                    rule.names_client = false;
+                }
+                (Loaded::State(_), _) => return (native(&element.key) == Some(NEW)).then_some(rule),
+                (_, Some(field)) => {
+                    let ranges = vec![range_of(field, element, elements)];
+                    rule.conditions.push(Condition { field, ranges, is_negated: false });
+                }
+                _ => rule.is_partial = true,
+            }
+            Some(rule)
+        };
+        // The catch-all element sorts first, and applies last.
+        let mut all: Vec<Rule> = elements.iter().rev().filter_map(branch).collect();
+        all.dedup();
+        all
     }
 
     /// Reads a match of iptables. `info` is its C struct, such as `xt_tcp`.
     fn read_extension(&mut self, name: &str, info: &[u8]) -> Option<()> {
         let short = |at: usize| Some(u128::from(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?)));
+        self.rule.names_client |= matches!(name, "geoip" | "iprange" | "mac" | "recent" | "set");
         match name {
             "comment" => {}
             "tcp" | "udp" => {
@@ -269,20 +337,17 @@ impl Decoder<'_> {
     }
 
     fn require(&mut self, field: Field, ranges: Vec<(u128, u128)>, is_negated: bool) {
+        self.rule.names_port |= field == Field::Port;
         self.rule.conditions.push(Condition { field, ranges, is_negated });
     }
 }
 
 /// In a set of intervals, each lasts until the next key.
-fn ranges_of(field: Field, keys: &[(Vec<u8>, bool)]) -> Vec<(u128, u128)> {
-    let has_intervals = keys.iter().any(|(_, is_end)| *is_end);
-    let bounds = keys.iter().map(|(key, _)| field.pad(key, 0));
-    let last = |first: u128| {
-        bounds.clone().filter(|bound| *bound > first).min().map_or(field.pad(&[], 0xff), |end| end - 1)
-    };
-    let starts = keys.iter().filter(|(_, is_end)| !is_end).map(|(key, _)| field.pad(key, 0));
-    let mut ranges: Vec<_> =
-        starts.map(|first| (first, if has_intervals { last(first) } else { first })).collect();
-    ranges.sort_unstable();
-    ranges
+fn range_of(field: Field, element: &RawElement, sorted: &[RawElement]) -> (u128, u128) {
+    let first = field.pad(&element.key, 0);
+    if element.key.is_empty() || sorted.iter().all(|one| one.is_member) {
+        return (first, field.pad(&element.key, 0xff));
+    }
+    let next = sorted.iter().map(|one| field.pad(&one.key, 0)).find(|bound| *bound > first);
+    (first, next.map_or(field.pad(&[], 0xff), |end| end - 1))
 }

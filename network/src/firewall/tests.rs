@@ -21,6 +21,8 @@ fn blocked_ports_are_found_until_the_advised_command_has_run() {
         for (rules, is_open) in [
             (nft("udp dport { 53, 4000-5000 } accept"), true),
             (nft("udp dport { 53, 4000-4788 } accept"), false),
+            (nft("udp dport vmap { 53 : drop, 4789 : accept }"), true),
+            (nft("udp dport vmap { 53 : accept, 4789 : drop }"), false),
             (nft("tcp dport 4789 accept"), false),
             (nft("ip saddr 192.0.2.0/29 accept"), true),
             (nft("ip saddr 192.0.2.8/29 udp dport 4789 accept"), false),
@@ -38,6 +40,12 @@ fn blocked_ports_are_found_until_the_advised_command_has_run() {
             }
             assert_eq!(blocked(), [], "{rules}");
         }
+        shell(&nft("ip saddr 192.0.2.0/24 accept"));
+        assert_eq!(
+            closed_ports(None, &[NeededPorts::vxlan(4789, None)]).len(),
+            1,
+            "only some clients are allowed"
+        );
     });
 }
 

@@ -48,6 +48,9 @@ pub(crate) fn forget_stale(
 ) -> Result<(), Errno> {
     /// `IPS_DST_NAT`
     const REDIRECTED: u32 = 0x20;
+    if is_empty(filter) {
+        return Ok(());
+    }
     let stale = filter.dump(
         GET,
         &[IPV4, 0, 0, 0],
@@ -65,6 +68,14 @@ pub(crate) fn forget_stale(
         },
     )?;
     forget(filter, stale)
+}
+
+/// Whether the namespace has no connections. Listing them takes milliseconds even then, since all share one hash table.
+fn is_empty(filter: &Netlink) -> bool {
+    /// `IPCTNL_MSG_CT_GET_STATS`, whose first attribute is their number.
+    const GET_STATS: u16 = (1 << 8) | 5;
+    let stats = filter.request_one(GET_STATS, 0, &[0; 4], |_| ()).unwrap_or_default();
+    stats.get(4..).and_then(|attributes| find(attributes, 1)).is_some_and(|count| count == [0; 4])
 }
 
 /// Removes tracked connections, each named by its address family and the addresses of its first packet.
@@ -99,7 +110,7 @@ fn end(tuple: &[u8], [ipv4, ipv6, port]: [u16; 3]) -> Option<End> {
 }
 
 /// Whether the address belongs to this host.
-fn is_own(address: IpAddr) -> bool {
+pub(crate) fn is_own(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }
 

@@ -183,6 +183,13 @@ pub(crate) fn remove(host: &Netlink, name: &str) -> Result<(), Errno> {
     ignore(Errno::NODEV, host.request_one(DELETE_LINK, 0, &link_header(0, 0), |link| _ = link.text(3, name)))
 }
 
+/// Takes an interface down, if it exists.
+pub(crate) fn deactivate(socket: &Netlink, name: &str) -> Result<(), Errno> {
+    let mut header = link_header(0, UP);
+    header[8..12].fill(0);
+    ignore(Errno::NODEV, socket.request_one(NEW_LINK, 0, &header, |link| _ = link.text(3, name)))
+}
+
 /// Changes a setting of an interface in the calling thread's namespace.
 pub(crate) fn set_sysctl(family: &str, device: &str, name: &str, value: &str) -> io::Result<()> {
     let path = format!("/proc/sys/net/{family}/conf/{device}/{name}");

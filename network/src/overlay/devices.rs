@@ -24,6 +24,8 @@ use crate::{lock, plugin};
 
 /// Prefix of the ids of networks' own containers, before the network's number.
 const PREFIX: &str = "network-";
+/// The number in the id of the container that relays published ports. No network has it.
+const RELAY: u32 = 0;
 /// Timeout for the start of a network's own container.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits of a network's own container, which has a single process that sleeps.
@@ -77,8 +79,21 @@ impl Overlay {
     pub(crate) fn recover(&self) {
         let running = self.runtime.containers().into_iter().map(|id| ContainerId::new(id.as_str()));
         for vni in running.chain(self.bridge.containers()).filter_map(|id| vni_of(&id)) {
-            lock(&self.devices_of(vni)).exists = true;
+            lock(&self.devices_of(vni)).exists = vni != RELAY;
         }
+    }
+
+    /// The namespace and address of the relay for published ports, which is started if necessary. Blocks.
+    pub(crate) fn open_relay(&self) -> Result<(NetworkNamespace, Ipv4Addr), Error> {
+        let id = runtime_id(RELAY);
+        let running = self.bridge.blocking_get(&container_of(RELAY)).filter(|_| self.runtime.has_keeper(&id));
+        let veth = running.map_or_else(|| self.start_container(RELAY), |running| Ok(running.network))?;
+        Ok((self.runtime.network_namespace(&id).context("can't open its namespace")?, veth.address))
+    }
+
+    /// Removes the relay, if there is one. Blocks.
+    pub(crate) fn remove_relay(&self) -> Result<(), Error> {
+        self.bridge.blocking_get(&container_of(RELAY)).map_or(Ok(()), |_| self.remove_container(RELAY))
     }
 
     /// Creates an interface in a container's namespace. Returns the address through which the host reaches the network.
@@ -119,6 +134,7 @@ impl Overlay {
         let mut devices = lock(&devices);
         if let Some(interface) = devices.interfaces.remove(container)
             && let Some(open) = &devices.open
+            && open.switch.release(&interface).is_err()
         {
             disconnect(open, &interface);
         }
@@ -213,7 +229,8 @@ impl Overlay {
         };
         let mut spec = ContainerSpec::new(id.clone(), Vec::new());
         spec.kind = ContainerKind::Shared;
-        spec.hidden = Some(self.config.sandboxes.clone());
+        // The relay may start before the agent has had a task.
+        spec.hidden = Some(self.config.sandboxes.clone()).filter(|sandboxes| sandboxes.exists());
         spec.isolation = runtime::Isolation {
             network: plugin::bridge_network(&member.network),
             ..self.config.isolation.clone()

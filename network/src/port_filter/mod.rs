@@ -1,9 +1,10 @@
 //! Decides which other hosts reach the mapped ports of containers.
 //!
-//! Packets to a mapped port are forwarded, so the host's input rules never see them. The agent therefore applies the
-//! operator's explicit denials itself. Ports that exist only for ingress or VIPs accept only the cluster's hosts, whose
+//! Packets to a mapped port are forwarded, so the host's input rules never see them. The agent therefore applies a
+//! copy of these rules before DNAT. Ports that exist only for ingress or VIPs accept only the cluster's hosts, whose
 //! addresses come from the master. They are recorded, so a restarted agent writes the same rules without one.
 
+mod forwarded;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -14,20 +15,18 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex};
 
 use model::ContainerId;
-use model::endpoints::{INTERNAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
-use rustix::io::Errno;
+use model::endpoints::{INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use model::problems::{Problem, Subject};
 use serde::{Deserialize, Serialize};
 use wire::{link, v1};
 
 use crate::config::Config;
 use crate::error::Error;
-use crate::kernel::netlink::Netlink;
-use crate::kernel::nftables::{self, INET};
+use crate::lock;
 use crate::ports::PortMapping;
 use crate::records::RecordDir;
-use crate::{firewall, lock};
 pub(crate) use table::Ports;
-use table::Rules;
+use table::{Rules, Tables};
 
 /// Name prefix of the tables of all agents on a host.
 pub(crate) const TABLES: &str = "tepui_ports-";
@@ -40,6 +39,10 @@ pub(crate) struct ContainerPorts {
     mapped: Ports,
     internal: Ports,
     unpublished: Ports,
+    #[serde(default)]
+    local: Ports,
+    #[serde(default)]
+    targets: Vec<PortMapping>,
 }
 
 impl ContainerPorts {
@@ -54,7 +57,14 @@ impl ContainerPorts {
         };
         let internal = listed(INTERNAL_PORTS_LABEL);
         let unpublished = listed(UNPUBLISHED_PORTS_LABEL);
-        (!ports.is_empty()).then_some(ContainerPorts { mapped, internal, unpublished })
+        let local = listed(LOCAL_PORTS_LABEL);
+        (!ports.is_empty()).then(|| ContainerPorts {
+            mapped,
+            internal,
+            unpublished,
+            local,
+            targets: ports.to_vec(),
+        })
     }
 }
 
@@ -70,9 +80,9 @@ pub(crate) struct PortFilter {
 #[derive(Default)]
 struct State {
     containers: BTreeMap<ContainerId, ContainerPorts>,
+    published: BTreeSet<PortMapping>,
     saved_hosts: Option<BTreeSet<Ipv4Addr>>,
-    /// The rules in the kernel, and the handle of their table.
-    written: Option<(Rules, Option<u64>)>,
+    tables: Tables,
 }
 
 impl PortFilter {
@@ -111,6 +121,18 @@ impl PortFilter {
         Ok(state.containers.remove(container).is_some())
     }
 
+    /// Sets the ports that services publish on this host, for the next [`maintain`](Self::maintain). Blocks.
+    pub(crate) fn set_published(&self, ports: BTreeSet<PortMapping>) {
+        lock(&self.state).published = ports;
+    }
+
+    /// The mapped ports behind ingress, VIPs and published ports.
+    pub(crate) fn backends(&self) -> Ports {
+        let state = lock(&self.state);
+        let of_container = |ports: &ContainerPorts| &(&ports.internal | &ports.unpublished) - &ports.local;
+        state.containers.values().flat_map(of_container).collect()
+    }
+
     pub(crate) fn containers(&self) -> Vec<ContainerId> {
         lock(&self.state).containers.keys().cloned().collect()
     }
@@ -133,7 +155,10 @@ impl PortFilter {
         let mut state = lock(&self.state);
         let hosts = lock(&self.hosts).clone();
         let settings = &self.config.settings;
-        let mut rules = Rules { mapped, ..Rules::default() };
+        let published = state.published.iter().map(|port| (port.protocol, port.host_port)).collect();
+        let mut rules = Rules { mapped, published, ..Rules::default() };
+        rules.mapped.extend(&rules.published);
+        rules.local.extend(state.containers.values().flat_map(|ports| &ports.local));
         rules.mapped.extend(state.containers.values().flat_map(|ports| &ports.mapped));
         // Masters of earlier versions send no hosts, and those of a cluster on IPv6 are unknown.
         if let (Some(ranges), Some(hosts), Some(_)) =
@@ -145,11 +170,20 @@ impl PortFilter {
             rules.hosts.extend(hosts.iter().copied().chain(local));
             rules.hosts.extend(settings.servers.ipv4().iter().map(|server| *server.ip()));
         }
-        let has_ports = !rules.mapped.is_empty();
-        let written = self.write(&mut state, rules);
-        // An agent without mapped ports needs neither nftables nor the privilege for it.
-        if has_ports {
-            written.map_err(Error::of_nftables)?;
+        let targets = state.containers.values().flat_map(|ports| &ports.targets).chain(&state.published);
+        // Closing port 80 to clients must not cut the ingress off from every stack.
+        let is_public = |port: &PortMapping| !rules.internal.contains(&(port.protocol, port.host_port));
+        let targets: Vec<PortMapping> = targets.copied().filter(is_public).collect();
+        match state.tables.update(&self.table, &rules, &targets) {
+            Ok(flaws) => {
+                serving::problems::set(
+                    "port filter",
+                    flaws.first().map(String::as_str).map(unsupported_rule),
+                );
+            }
+            // An agent without mapped ports needs neither nftables nor the privilege for it.
+            Err(_) if rules.mapped.is_empty() => {}
+            Err(errno) => return Err(Error::of_nftables(errno)),
         }
         if state.saved_hosts != hosts {
             self.records.write_json(HOSTS_FILE, &hosts)?;
@@ -157,23 +191,10 @@ impl PortFilter {
         }
         Ok(())
     }
+}
 
-    fn write(&self, state: &mut State, mut rules: Rules) -> Result<(), Errno> {
-        let filter = Netlink::netfilter()?;
-        let before = state.written.take();
-        if !rules.mapped.is_empty() {
-            firewall::input_decisions(&filter)?.into_iter().for_each(|chain| rules.add_firewall(chain));
-        }
-        if rules.is_empty() {
-            return nftables::delete_table(&filter, INET, &self.table);
-        }
-        let present = nftables::table_handle(&filter, INET, &self.table)?;
-        let before =
-            before.filter(|(_, handle)| present.is_some() && *handle == present).map(|(rules, _)| rules);
-        if before.as_ref() != Some(&rules) {
-            rules.write(&filter, &self.table, before.as_ref())?;
-        }
-        state.written = Some((rules, nftables::table_handle(&filter, INET, &self.table)?));
-        Ok(())
-    }
+fn unsupported_rule(cause: &str) -> Problem {
+    let remedy = "limit the rule to other ports (`nft --handle list ruleset` shows it), and filter the host ports of \
+                  containers with ordinary input rules";
+    Problem::warning("firewall_rule_unsupported", Subject::this_host(), cause, remedy)
 }

@@ -1,23 +1,28 @@
-//! The nftables table that filters new connections from other hosts to the ports of containers, before any DNAT.
+//! The nftables tables that filter new connections from other hosts to the ports of containers, before any DNAT.
 //!
 //! ```text
-//! chain arriving     @internal jump outsiders; @mapped jump input-0
+//! chain arriving     @internal jump outsiders; @mapped jump denials-0
 //! chain outsiders    @hosts and the operator's ranges return; the rest is dropped
-//! chain input-0      a copy of an input chain, whose default denial applies only to @unpublished
+//! chain by-default   a firewall's default denial, which applies only to @unpublished and @published
+//! chain denials-0    the port rules of a forward chain
 //! ```
-use std::collections::BTreeSet;
+//!
+//! Each [`Mirror`] of an input chain has a table of its own, since iptables' matches work only in their address family.
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use model::networks::Subnet;
 use rustix::io::Errno;
 
-use crate::firewall::{Condition, Decision, Outcome};
+use super::forwarded;
+use crate::firewall::{self, BY_DEFAULT, Condition, Decision, Mirror, Outcome};
 use crate::kernel::netlink::Netlink;
-use crate::kernel::nftables::{Field, Hook, INET, Part, Transaction, Verdict, port_key};
-use crate::ports::Protocol;
+use crate::kernel::nftables::{self, Hook, INET, IPV4, IPV6, Part, Transaction, Verdict, port_key};
+use crate::ports::{PortMapping, Protocol};
 
-/// After connection tracking, and before DNAT.
+/// After connection tracking, and before DNAT. The mirrors follow.
 const PRIORITY: i32 = -140;
+const LAST_PRIORITY: i32 = -110;
 /// Most rules into which one rule with several sets is expanded.
 const MAX_COMBINATIONS: usize = 1024;
 
@@ -28,84 +33,188 @@ pub(super) struct Rules {
     pub mapped: Ports,
     pub internal: Ports,
     pub unpublished: Ports,
+    /// The published ports of services.
+    pub published: Ports,
+    /// Ports that accept no other host.
+    pub local: Ports,
     pub hosts: BTreeSet<Ipv4Addr>,
     pub ranges: Vec<Subnet>,
-    /// The input chains of other firewalls.
-    pub firewalls: Vec<Vec<Decision>>,
+}
+
+#[derive(PartialEq)]
+enum Content {
+    Main(Vec<Vec<Decision>>),
+    Mirror { mirror: Mirror, priority: i32 },
+}
+
+struct Written {
+    rules: Rules,
+    content: Content,
+    handle: Option<u64>,
+}
+
+/// The tables in the kernel, by family and name.
+#[derive(Default)]
+pub(super) struct Tables(BTreeMap<(u8, String), Written>);
+
+impl Tables {
+    /// Brings the tables in line with the host's firewalls. `targets` are the public mappings. Returns a sentence for
+    /// each of the operator's rules that doesn't apply as it is written.
+    pub(super) fn update(
+        &mut self,
+        name: &str,
+        rules: &Rules,
+        targets: &[PortMapping],
+    ) -> Result<Vec<String>, Errno> {
+        let filter = &Netlink::netfilter()?;
+        let mut wanted = BTreeSet::new();
+        let mut denials = Vec::new();
+        let mut flaws = Vec::new();
+        if !rules.mapped.is_empty() {
+            let obeys_default = !rules.unpublished.is_empty() || !rules.published.is_empty();
+            for (index, mirror) in (1..).zip(Mirror::read_all(filter, &rules.mapped)?) {
+                if !(mirror.affects_all_ports || mirror.denies_by_default && obeys_default) {
+                    continue;
+                }
+                let closes = |what: &str| {
+                    format!("{what} can't be applied to the ports of containers, so it counts as a denial")
+                };
+                flaws.extend(mirror.unsupported.iter().map(|rule| closes(rule)));
+                let table = (mirror.family, format!("{name}-{index}"));
+                let content =
+                    Content::Mirror { mirror: mirror.clone(), priority: LAST_PRIORITY.min(PRIORITY + index) };
+                if let Err(errno) = self.write(filter, &table, rules, content) {
+                    flaws.push(closes(&format!("the firewall chain '{}' ({errno})", mirror.place)));
+                    let all = Decision {
+                        conditions: Vec::new(),
+                        is_partial: false,
+                        outcome: Outcome::DeniedByDefault,
+                    };
+                    denials.push(vec![all]);
+                    denials.extend(rules.select(mirror.decisions(filter)?));
+                } else {
+                    wanted.insert(table);
+                }
+            }
+            for chain in firewall::forward_decisions(filter)? {
+                let chain = forwarded::before_nat(&chain, targets);
+                if chain.iter().any(|one| one.is_partial && one.outcome == Outcome::Denied) {
+                    flaws.push("a forward rule denies a container's port under conditions that can't be applied in overlay networks".to_owned());
+                }
+                denials.extend(rules.select(chain));
+            }
+        }
+        if !(rules.internal.is_empty() && rules.local.is_empty() && denials.is_empty()) {
+            let table = (INET, name.to_owned());
+            self.write(filter, &table, rules, Content::Main(denials))?;
+            wanted.insert(table);
+        }
+        self.0.retain(|table, _| wanted.contains(table));
+        for family in [INET, IPV4, IPV6] {
+            for table in nftables::tables(filter, family)? {
+                let is_own =
+                    table.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
+                if is_own && !wanted.contains(&(family, table.clone())) {
+                    nftables::delete_table(filter, family, &table)?;
+                }
+            }
+        }
+        Ok(flaws)
+    }
+
+    /// Writes what has changed, or what another program has removed.
+    fn write(
+        &mut self,
+        filter: &Netlink,
+        table: &(u8, String),
+        rules: &Rules,
+        content: Content,
+    ) -> Result<(), Errno> {
+        let (family, name) = table;
+        let present = nftables::table_handle(filter, *family, name)?;
+        let before = self.0.remove(table).filter(|old| {
+            present.is_some()
+                && old.handle == present
+                && old.content == content
+                && old.rules.ranges == rules.ranges
+        });
+        let before = before.map(|old| old.rules);
+        if before.as_ref() != Some(rules) {
+            let mut all = Transaction::new(*family, name);
+            if before.is_none() {
+                rules.create(&mut all, *family, &content);
+            }
+            rules.update_sets(&mut all, &before.unwrap_or_default());
+            all.commit(filter)?;
+        }
+        let handle = nftables::table_handle(filter, *family, name)?;
+        self.0.insert(table.clone(), Written { rules: rules.clone(), content, handle });
+        Ok(())
+    }
 }
 
 impl Rules {
-    /// Copies what is understood of an input chain, up to its last denial that concerns a mapped port.
-    pub(super) fn add_firewall(&mut self, mut decisions: Vec<Decision>) {
-        decisions.retain(|decision| {
-            let is_specific = decision.conditions.iter().any(Condition::is_specific);
-            let concerns = |&(protocol, port): &(Protocol, u16)| {
-                decision.matches(&[(Field::Protocol, protocol.number().into()), (Field::Port, port.into())])
-                    != Some(false)
-            };
-            (!decision.is_partial || is_specific && decision.outcome == Outcome::Accepted)
-                && self.mapped.iter().any(concerns)
-        });
-        let has_effect = |decision: &Decision| match decision.outcome {
-            Outcome::Accepted => false,
-            Outcome::Denied => true,
-            Outcome::DeniedByDefault => !self.unpublished.is_empty(),
-        };
-        if let Some(last) = decisions.iter().rposition(has_effect) {
-            decisions.truncate(last + 1);
-            self.firewalls.push(decisions);
-        }
+    /// The fully understood decisions of a chain, up to its last explicit denial of a mapped port.
+    fn select(&self, mut decisions: Vec<Decision>) -> Option<Vec<Decision>> {
+        decisions.retain(|one| !one.is_partial && firewall::concerns_any(&one.conditions, &self.mapped));
+        let last = decisions.iter().rposition(|one| one.outcome == Outcome::Denied)?;
+        decisions.truncate(last + 1);
+        Some(decisions)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.internal.is_empty() && self.firewalls.is_empty()
-    }
-
-    /// `before` is the table's content, if that is known.
-    pub(super) fn write(&self, filter: &Netlink, table: &str, before: Option<&Rules>) -> Result<(), Errno> {
-        let mut all = Transaction::new(INET, table);
-        let before =
-            before.filter(|before| before.firewalls == self.firewalls && before.ranges == self.ranges);
-        if before.is_none() {
-            self.create(&mut all);
-        }
-        let empty = Rules::default();
-        let before = before.unwrap_or(&empty);
+    fn update_sets(&self, all: &mut Transaction<'_>, before: &Rules) {
         let key = |(protocol, port): (Protocol, u16)| port_key(protocol, port);
         all.update_set("mapped", &before.mapped, &self.mapped, key);
         all.update_set("internal", &before.internal, &self.internal, key);
         all.update_set("unpublished", &before.unpublished, &self.unpublished, key);
+        all.update_set("published", &before.published, &self.published, key);
+        all.update_set("own-host", &before.local, &self.local, key);
         all.update_set("hosts", &before.hosts, &self.hosts, |host| host.octets());
-        all.commit(filter)
     }
 
-    fn create(&self, all: &mut Transaction<'_>) {
+    fn create(&self, all: &mut Transaction<'_>, family: u8, content: &Content) {
         all.create_table();
-        for set in ["mapped", "internal", "unpublished"] {
+        for set in ["mapped", "internal", "unpublished", "published", "own-host"] {
             all.set(set, &[Part::Protocol, Part::Port], &[]);
         }
         all.set("hosts", &[Part::Ipv4Address], &[]);
         all.chain("outsiders");
-        all.rule("outsiders", |rule| rule.sent_by_any("hosts").end(Verdict::Return));
-        for range in &self.ranges {
-            let range = (u128::from(range.network().to_bits()), u128::from(range.broadcast().to_bits()));
-            all.rule("outsiders", |rule| rule.has(Field::Source4, range, false).end(Verdict::Return));
+        if family != IPV6 {
+            all.rule("outsiders", |rule| rule.ipv4_sender(family).lookup("hosts").end(Verdict::Return));
+            for range in &self.ranges {
+                all.rule("outsiders", |rule| rule.ipv4_sender(family).in_range(*range).end(Verdict::Return));
+            }
         }
         all.rule("outsiders", |rule| rule.count().end(Verdict::Drop));
-        all.chain("by-default");
-        all.rule("by-default", |rule| rule.sent_to_any_port("unpublished").end(Verdict::Jump("outsiders")));
+        all.chain(BY_DEFAULT);
+        all.rule(BY_DEFAULT, |rule| rule.sent_to_any_port("published").end(Verdict::Drop));
+        all.rule(BY_DEFAULT, |rule| rule.sent_to_any_port("unpublished").end(Verdict::Jump("outsiders")));
         all.chain("arriving");
         all.rule("arriving", |rule| rule.received_by("lo").end(Verdict::Return));
+        all.rule("arriving", |rule| rule.sent_to_any_port("own-host").end(Verdict::Drop));
         all.rule("arriving", |rule| rule.sent_by_container().end(Verdict::Return));
-        all.rule("arriving", |rule| rule.sent_to_any_port("internal").end(Verdict::Jump("outsiders")));
-        for (index, decisions) in self.firewalls.iter().enumerate() {
-            let chain = format!("input-{index}");
-            all.chain(&chain);
-            decisions.iter().for_each(|decision| copy(all, &chain, decision));
-            all.rule("arriving", |rule| rule.sent_to_any_port("mapped").end(Verdict::Jump(&chain)));
-        }
-        all.base_chain("ports", "filter", Hook::Prerouting, PRIORITY);
-        all.rule("ports", |rule| rule.begins_connection().sent_to_host().end(Verdict::Jump("arriving")));
+        let priority = match content {
+            Content::Main(denials) => {
+                all.rule("arriving", |rule| {
+                    rule.sent_to_any_port("internal").end(Verdict::Jump("outsiders"));
+                });
+                for (index, decisions) in denials.iter().enumerate() {
+                    let chain = format!("denials-{index}");
+                    all.chain(&chain);
+                    decisions.iter().for_each(|decision| copy(all, &chain, decision));
+                    all.rule("arriving", |rule| rule.end(Verdict::Jump(&chain)));
+                }
+                PRIORITY
+            }
+            Content::Mirror { mirror, priority } => {
+                mirror.write(all, "arriving");
+                *priority
+            }
+        };
+        all.base_chain("ports", "filter", Hook::Prerouting, priority);
+        all.rule("ports", |rule| {
+            rule.begins_connection().sent_to_any_port("mapped").sent_to_host().end(Verdict::Goto("arriving"));
+        });
     }
 }
 
@@ -114,7 +223,7 @@ fn copy(all: &mut Transaction<'_>, chain: &str, decision: &Decision) {
     let verdict = match decision.outcome {
         Outcome::Accepted => Verdict::Return,
         Outcome::Denied => Verdict::Drop,
-        Outcome::DeniedByDefault => Verdict::Goto("by-default"),
+        Outcome::DeniedByDefault => Verdict::Goto(BY_DEFAULT),
     };
     let choices = decision.conditions.iter().filter(|one| !one.is_negated).map(|one| one.ranges.len());
     for mut combination in 0..choices.fold(1, usize::saturating_mul).min(MAX_COMBINATIONS) {

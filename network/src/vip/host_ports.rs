@@ -14,7 +14,7 @@ use crate::ports::{Protocol, PublishedPorts};
 
 /// Mapped ports, with those of all agents on this host.
 #[derive(Debug)]
-pub(super) struct HostPorts {
+pub(crate) struct HostPorts {
     /// The addresses of all interfaces.
     addresses: BTreeSet<Ipv4Addr>,
     /// Another address by which other hosts name this one.
@@ -25,7 +25,7 @@ pub(super) struct HostPorts {
 
 impl HostPorts {
     /// `published` are ports that another program maps.
-    pub(super) fn read(
+    pub(crate) fn read(
         filter: &Netlink,
         socket: &Netlink,
         own: Option<Ipv4Addr>,
@@ -60,8 +60,13 @@ impl HostPorts {
         Instances { backends: locate(&instances.backends), draining: locate(&instances.draining) }
     }
 
-    fn locate(&self, protocol: Protocol, instance: SocketAddrV4) -> SocketAddrV4 {
-        let is_here = self.is_of_interface(*instance.ip()) || self.own == Some(*instance.ip());
+    /// Whether other hosts mean this one by the address.
+    pub(crate) fn is_here(&self, address: Ipv4Addr) -> bool {
+        self.is_of_interface(address) || self.own == Some(address)
+    }
+
+    pub(crate) fn locate(&self, protocol: Protocol, instance: SocketAddrV4) -> SocketAddrV4 {
+        let is_here = self.is_here(*instance.ip());
         let key = nftables::port_key(protocol, instance.port());
         self.mapped.get(&key[..]).copied().filter(|_| is_here).unwrap_or(instance)
     }

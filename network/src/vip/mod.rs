@@ -3,8 +3,8 @@
 //! The table there goes on while the agent is restarted. The next process finds it by its name, and replaces its content
 //! as soon as the master has sent all addresses.
 
-mod host_ports;
-mod rules;
+pub(crate) mod host_ports;
+pub(crate) mod rules;
 pub(crate) mod table;
 
 use std::collections::BTreeSet;

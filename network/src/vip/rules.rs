@@ -172,7 +172,7 @@ pub(super) fn services(filter: &Netlink, table: &str) -> Result<Vec<Service>, Er
     Ok(all.iter().filter_map(|(key, _)| read_key(key)).collect())
 }
 
-fn read_key(key: &[u8]) -> Option<Service> {
+pub(crate) fn read_key(key: &[u8]) -> Option<Service> {
     let address = Ipv4Addr::from(*key.first_chunk::<4>()?);
     let protocol = Protocol::from_number(*key.get(4)?)?;
     let port = u16::from_be_bytes(*key.get(8..)?.first_chunk()?);

@@ -29,6 +29,12 @@ impl Layout {
         done
     }
 
+    /// Whether `<root>/keepers` exists in any hierarchy.
+    #[must_use]
+    pub fn has_keepers_cgroup(&self, root: &str) -> bool {
+        relative(root).is_ok_and(|root| self.mounts().any(|mount| mount.join(&root).join(KEEPERS).exists()))
+    }
+
     /// Removes `<root>/keepers` and `<root>` from every hierarchy, as far as they have no processes: for an agent that
     /// stops using this root for good. Cgroups with containers or keepers in them stay.
     pub fn remove_root(&self, root: &str) -> Result<(), Error> {

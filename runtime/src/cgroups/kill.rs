@@ -27,16 +27,20 @@ impl Cgroups {
     pub fn terminate(&self, signal: i32, spared: &[i32]) -> Result<(), Error> {
         let v2_path = self.v2_path();
         // Processes that can't be frozen receive the signal as well.
-        let _ = self.freeze();
+        let _ = self.freeze(FREEZE_TIMEOUT);
         let nested = files::processes(&v2_path.join(NESTED)).unwrap_or_default();
         let sent = signal_members(&v2_path, signal, &[spared, &nested].concat());
-        let thawed = files::write_if_there(&v2_path.join("cgroup.freeze"), "0");
-        sent.and(thawed)
+        sent.and(self.thaw())
     }
 
-    fn freeze(&self) -> Result<(), Error> {
+    pub(crate) fn thaw(&self) -> Result<(), Error> {
+        files::write_if_there(&self.v2_path().join("cgroup.freeze"), "0")
+    }
+
+    /// Returns whether all processes are frozen in time.
+    pub(crate) fn freeze(&self, timeout: Duration) -> Result<bool, Error> {
         let v2_path = self.v2_path();
-        let deadline = Instant::now() + FREEZE_TIMEOUT;
+        let deadline = Instant::now() + timeout;
         files::write_if_there(&v2_path.join("cgroup.freeze"), "1")?;
         let mut watch = self.watch_events()?;
         while files::read_table(&v2_path.join("cgroup.events"))?.get("frozen") == Some(&0) {
@@ -46,7 +50,12 @@ impl Cgroups {
             }
             watch.wait(left);
         }
-        Ok(())
+        Ok(files::read_table(&v2_path.join("cgroup.events"))?.get("frozen") == Some(&1))
+    }
+
+    /// The processes of the container, and of those that share its limits.
+    pub(crate) fn processes(&self) -> Result<Vec<i32>, Error> {
+        files::processes(&self.v2_path())
     }
 
     /// Whether the container has any process left; unreaped zombies don't count.

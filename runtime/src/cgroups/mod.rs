@@ -41,6 +41,7 @@ mod kill;
 mod layout;
 mod limits;
 mod nested;
+mod program;
 mod protect;
 mod remove;
 mod statistics;

@@ -57,6 +57,7 @@ fn unusable(spec: &ContainerSpec, source: &VolumeSource) -> Option<&'static str>
         VolumeSource::Host(path) if !path.is_absolute() || climbs(path) => {
             Some("its path on the host must be absolute and without ..")
         }
+        VolumeSource::Rootfs if !spec.rootfs.is_image() => Some("the container has no image"),
         VolumeSource::Sandbox(path) if path.is_absolute() || climbs(path) || spec.sandbox.is_none() => {
             Some("its path in the sandbox must be relative and without ..")
         }

@@ -25,7 +25,7 @@ use crate::outcome::{Exit, ExitRecord, Failure, KillReason};
 use crate::spec::{Limits, WindowSize};
 
 /// Version of the protocol, increased when a message or field is added.
-pub const VERSION: u32 = 6;
+pub const VERSION: u32 = 7;
 
 /// First version whose keepers support joining commands and attaching to the container's standard input.
 pub const VERSION_WITH_SESSIONS: u32 = 2;
@@ -38,6 +38,9 @@ pub const VERSION_WITH_SIGNALS: u32 = 5;
 
 /// First version whose keepers raise the memory limit alone.
 pub const VERSION_WITH_MEMORY_LIMIT: u32 = 6;
+
+/// First version whose keepers pause their container.
+pub const VERSION_WITH_PAUSE: u32 = 7;
 
 /// Longest frame in bytes, without its length field; a longer one closes the connection.
 pub const MAX_FRAME: usize = 64 << 10;
@@ -73,6 +76,11 @@ pub enum Command {
     Resize(Limits),
     /// Raises the memory limit and keeps the others: [`Report::Resized`] or [`Report::Refused`].
     RaiseMemoryLimit { bytes: u64 },
+    /// Freezes the container and suspends its checks: [`Report::Paused`] or [`Report::Refused`]. The time limit, a kill
+    /// and a command that joins each end the pause.
+    Pause { limit_ms: u64 },
+    /// Ends the pause: [`Report::Resumed`].
+    Resume {},
     /// A message of a newer version.
     #[serde(untagged)]
     Unknown(Newer),
@@ -159,6 +167,10 @@ pub enum Report {
     Resized {},
     /// The container's own command has received the signal.
     Signalled {},
+    /// All processes of the container are frozen.
+    Paused {},
+    /// The container runs. Without `was_paused`, the pause had ended before.
+    Resumed { was_paused: bool },
     /// A message of a newer version.
     #[serde(untagged)]
     Unknown(Newer),

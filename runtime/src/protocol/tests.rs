@@ -161,6 +161,19 @@ fn protocol_v5_matches_golden_frames() {
     .assert_eq(&lines(&[], &[Report::Signalled {}]));
 }
 
+/// Messages that version 7 added.
+#[test]
+fn protocol_v7_matches_golden_frames() {
+    let commands = [Command::Pause { limit_ms: 5 }, Command::Resume {}];
+    expect![[r#"
+        > {"pause":{"limit_ms":5}}
+        > {"resume":{}}
+        < {"paused":{}}
+        < {"resumed":{"was_paused":true}}
+    "#]]
+    .assert_eq(&lines(&commands, &[Report::Paused {}, Report::Resumed { was_paused: true }]));
+}
+
 #[test]
 fn unknown_messages_and_fields_are_accepted() {
     let mut decoder = Decoder::default();

@@ -38,7 +38,7 @@ pub(crate) struct RunningContainer {
 }
 
 impl RunningContainer {
-    /// The command's environment is not stored: it can be read from PID 1.
+    /// The command's environment is not stored: it can be read from our init. Other programs overwrite theirs.
     pub(crate) fn new(
         mut spec: ContainerSpec,
         identity: ExecUser,
@@ -47,7 +47,9 @@ impl RunningContainer {
         notify_socket: NotifySocket,
     ) -> Self {
         spec.argv = Vec::new();
-        spec.env = Vec::new();
+        if !spec.own_init {
+            spec.env = Vec::new();
+        }
         spec.directories = Vec::new();
         if let Rootfs::Overlay { lower, .. } = &mut spec.rootfs {
             *lower = Vec::new();
@@ -158,12 +160,18 @@ impl Joiner<'_> {
 
     /// The environment of the container's own command, overridden by the requested variables.
     fn environment(&self, identity: &ExecUser, has_terminal: bool) -> Result<Vec<Vec<u8>>, Failure> {
-        let own = std::fs::read(format!("/proc/{}/environ", self.container.pid));
-        let own = own.or_failure(Stage::Build, "can't read the environment of the container's command")?;
-        let own = own.split(|byte| *byte == 0).filter(|variable| !variable.is_empty()).map(<[u8]>::to_vec);
+        let spec = &self.container.spec;
+        let own: Vec<Vec<u8>> = if spec.own_init {
+            spec.env.iter().map(|(name, value)| plan::variable(name, value)).collect()
+        } else {
+            let own = std::fs::read(format!("/proc/{}/environ", self.container.pid));
+            let own =
+                own.or_failure(Stage::Build, "can't read the environment of the container's command")?;
+            own.split(|byte| *byte == 0).filter(|variable| !variable.is_empty()).map(<[u8]>::to_vec).collect()
+        };
         let home = self.request.user.as_ref().map(|_| plan::variable("HOME", &identity.home));
         let requested = self.request.env.iter().map(|(name, value)| plan::variable(name, value));
-        Ok(plan::environment(own.chain(home).chain(requested).collect(), identity, has_terminal))
+        Ok(plan::environment(own.into_iter().chain(home).chain(requested).collect(), identity, has_terminal))
     }
 }
 

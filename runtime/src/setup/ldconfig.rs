@@ -24,6 +24,7 @@ use crate::spec::{Capability, ContainerSpec};
 const PROGRAMS: [&str; 2] = ["/sbin/ldconfig.real", "/sbin/ldconfig"];
 /// Directories that images of Red Hat use, and Debian's program doesn't search.
 const OTHER_DIRS: [&str; 2] = ["/lib64", "/usr/lib64"];
+const CONFIG_FILE: &str = "/etc/ld.so.conf.d/00-tepui-drivers.conf";
 const TIMEOUT_SECONDS: u32 = 10;
 /// Maximum number of bytes that are read from the program's output.
 const MAX_OUTPUT: u64 = 256 << 10;
@@ -45,7 +46,8 @@ pub(super) fn run(
         let (reader, writer) = io::pipe()?;
         if let Fork::Child = linux::fork()? {
             let redirected = (0..3).try_for_each(|target| linux::replace_stdio(writer.as_fd(), target));
-            let Err(error) = redirected.and_then(|()| execute(spec, root, users, &program, &args));
+            let Err(error) =
+                redirected.and_then(|()| execute(spec, root, users, &program, &args, directories));
             let _ = writeln!(io::stderr(), "{error}");
             linux::exit_immediately(1);
         }
@@ -68,6 +70,12 @@ pub(super) fn run(
     )
 }
 
+/// Keeps the directories in the cache when the container runs `ldconfig` itself, as package managers do.
+fn list_directories(directories: &[PathBuf]) -> io::Result<()> {
+    let mut file = File::create_new(CONFIG_FILE)?;
+    directories.iter().try_for_each(|directory| writeln!(file, "{}", directory.display()))
+}
+
 /// Confines the forked child and executes the program.
 fn execute(
     spec: &ContainerSpec,
@@ -75,6 +83,7 @@ fn execute(
     users: Option<&UserNamespace>,
     program: &File,
     args: &[CString],
+    directories: &[PathBuf],
 ) -> io::Result<Infallible> {
     fchdir(root)?;
     chroot(".")?;
@@ -90,5 +99,7 @@ fn execute(
         Filter::of(&Capability::defaults()).load()?;
     }
     alarm::set(TIMEOUT_SECONDS);
+    // The cache works without it, and images with musl lack the directory.
+    let _ = list_directories(directories);
     Ok(fexecve::<CString, CString>(program.as_raw_fd(), args, &[])?)
 }

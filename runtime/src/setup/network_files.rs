@@ -23,10 +23,15 @@ pub(crate) fn bind(
     directory: &Path,
 ) -> Result<(), Failure> {
     let name = host_name(spec);
+    // Docker: `hostname -f` includes the domain name.
+    let names = spec
+        .sysctls
+        .get("kernel.domainname")
+        .map_or_else(|| name.clone(), |domain| format!("{name}.{domain} {name}"));
     // A host may lack these files.
     let of_host = |path: &str| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
     let (resolv_conf, hosts) = match &spec.isolation.network {
-        Network::Attached(network) => (network.resolv_conf.clone(), hosts(&network.addresses, &name)),
+        Network::Attached(network) => (network.resolv_conf.clone(), hosts(&network.addresses, &names)),
         Network::Host => (of_host("/etc/resolv.conf"), of_host("/etc/hosts")),
         Network::None | Network::Container(_) => (String::new(), hosts(&[], &name)),
     };

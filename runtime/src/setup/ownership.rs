@@ -5,7 +5,7 @@ use std::ffi::{CStr, OsStr};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::{
@@ -72,6 +72,28 @@ pub(super) fn grant_volume(volume: &OwnedFd, spec: &ContainerSpec, user: &ExecUs
         Err(Errno::OPNOTSUPP) => chown(&directory, "", (user.uid, user.gid)),
         added => Ok(added?),
     }
+}
+
+/// Gives a file or directory of a volume to a user, if it still exists and belongs to root.
+pub(super) fn grant_file(
+    volume: &OwnedFd,
+    path: &Path,
+    spec: &ContainerSpec,
+    user: &ExecUser,
+) -> io::Result<()> {
+    let Ok(file) = openat2(volume, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), INSIDE) else {
+        return Ok(());
+    };
+    let user = on_disk(spec, user);
+    if fstat(&file)?.st_uid == spec.root_on_disk() { chown(&file, "", (user.uid, user.gid)) } else { Ok(()) }
+}
+
+/// Gives a user everything in a volume that belongs to root.
+pub(super) fn grant_tree(volume: &OwnedFd, spec: &ContainerSpec, user: &ExecUser) -> io::Result<()> {
+    let user = on_disk(spec, user);
+    walk(volume, |parent, name, found| {
+        if found.st_uid == spec.root_on_disk() { chown(parent, name, (user.uid, user.gid)) } else { Ok(()) }
+    })
 }
 
 /// Gives a user all permissions on a directory, unless its ACL has an entry for that user.

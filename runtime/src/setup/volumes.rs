@@ -26,7 +26,7 @@ use crate::kernel::{
 };
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan::ExecUser;
-use crate::spec::{Capability, ContainerSpec, MemoryDir, Volume, VolumeSource};
+use crate::spec::{Capability, ContainerSpec, MemoryDir, Rootfs, Volume, VolumeSource};
 
 /// Name of a volume in messages.
 const VOLUME: &str = "the volume";
@@ -34,6 +34,8 @@ const VOLUME: &str = "the volume";
 /// A prepared mount, and its path in the container.
 struct ReadyVolume {
     target: PathBuf,
+    /// A read-only tmpfs or image stays writable until it has the mount points of other volumes.
+    is_sealed_last: bool,
     is_dir: bool,
     mount: OwnedFd,
 }
@@ -112,6 +114,11 @@ impl VolumeMounter<'_> {
         around.iter().try_for_each(|volume| self.attach(volume))?;
         show_sandbox()?;
         others.iter().try_for_each(|volume| self.attach(volume))?;
+        for volume in around.iter().chain(&others).filter(|volume| volume.is_sealed_last) {
+            self.mounts
+                .make_read_only(volume.mount.as_fd())
+                .map_err(|error| failed(&volume.target, &error))?;
+        }
         devices.into_iter().map(as_device).collect()
     }
 
@@ -126,16 +133,17 @@ impl VolumeMounter<'_> {
             (VolumeSource::Secret(secret), None) => {
                 self.secret(number, secret.content(), volume).map_err(failed)?
             }
-            (VolumeSource::Image(files), None) => {
-                let mounter = RootfsMounter {
-                    mounts: self.mounts,
-                    mount: &self.directory.join(format!("image{number}")),
-                    users: self.users,
-                    create_mount_points: &|_| Ok(()),
+            (VolumeSource::Rootfs, None) => {
+                let open = || directories::mount_point(Top::root(self.root), VOLUME, &target, None);
+                let found = match self.users {
+                    Some(users) => users.as_root(open)?,
+                    None => open()?,
                 };
-                let mount = mounter.mount_detached(files)?;
-                self.mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
-                mount
+                self.mounts.clone_found(found.as_fd()).map_err(failed)?
+            }
+            (VolumeSource::Image(files), None) => self.image(number, files, &target)?,
+            (VolumeSource::ImageFile(files, path), None) => {
+                self.file_of(number, &self.image(number, files, &target)?, path).map_err(failed)?
             }
         };
         if let VolumeSource::Host(path) | VolumeSource::Sandbox(path) = &volume.source {
@@ -145,6 +153,12 @@ impl VolumeMounter<'_> {
             }
             if self.spec.owned_volumes.contains(path) && !volume.read_only && !self.ignores_permissions() {
                 ownership::grant_volume(&mount, self.spec, self.identity).map_err(failed)?;
+                if self.spec.owned_trees.contains(path) && self.identity.uid != 0 {
+                    ownership::grant_tree(&mount, self.spec, self.identity).map_err(failed)?;
+                }
+                for file in self.spec.owned_files.get(path).into_iter().flatten() {
+                    ownership::grant_file(&mount, file, self.spec, self.identity).map_err(failed)?;
+                }
             }
             if !self.spec.exposes_host {
                 self.mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
@@ -153,11 +167,13 @@ impl VolumeMounter<'_> {
                 users.map_data(self.mounts, mount.as_fd(), path)?;
             }
         }
-        if volume.read_only {
+        let is_sealed_last =
+            volume.read_only && matches!(volume.source, VolumeSource::Memory(_) | VolumeSource::Image(_));
+        if volume.read_only && !is_sealed_last {
             self.mounts.restrict(mount.as_fd(), RDONLY).map_err(failed)?;
         }
         let is_dir = file_type(&mount).map_err(|errno| failed(errno.into()))? == FileType::Directory;
-        Ok(ReadyVolume { target, is_dir, mount })
+        Ok(ReadyVolume { target, is_sealed_last, is_dir, mount })
     }
 
     /// Whether the command can write to directories of all users.
@@ -165,6 +181,27 @@ impl VolumeMounter<'_> {
         let held = self.spec.effective.as_ref().unwrap_or(&self.spec.capabilities);
         self.identity.uid == 0
             && (!self.spec.isolation.capabilities || held.contains(&Capability::DAC_OVERRIDE))
+    }
+
+    fn image(&self, number: usize, files: &Rootfs, target: &Path) -> Result<OwnedFd, Failure> {
+        let mounter = RootfsMounter {
+            mounts: self.mounts,
+            mount: &self.directory.join(format!("image{number}")),
+            users: self.users,
+            create_mount_points: &|_| Ok(()),
+        };
+        let mount = mounter.mount_detached(files)?;
+        self.mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(|error| failed(target, &error))?;
+        Ok(mount)
+    }
+
+    /// A mount of one file in a detached mount.
+    fn file_of(&self, number: usize, mount: &OwnedFd, path: &Path) -> io::Result<OwnedFd> {
+        // Older kernels copy only attached mounts.
+        let directory = self.directory.join(format!("file{number}"));
+        fs::create_dir(&directory)?;
+        self.mounts.attach(mount.as_fd(), open_dir(&directory)?.as_fd())?;
+        self.mounts.clone_found(find(mount, path, O_PATH)?.as_fd())
     }
 
     fn of_sandbox(&self, path: &Path) -> Result<OwnedFd, Failure> {
@@ -308,7 +345,7 @@ mod tests {
 
     use super::*;
     use crate::kernel::recording::Recording;
-    use crate::spec::{ContainerId, Rootfs, SandboxMount, Secret};
+    use crate::spec::{ContainerId, SandboxMount, Secret};
 
     #[test]
     fn tmpfs_volume_steps_run_in_order() {

@@ -128,6 +128,12 @@ pub struct ContainerSpec {
     /// becomes their owner.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub owned_volumes: Vec<PathBuf>,
+    /// Relative paths in those directories that the command's user gets as well, if they belong to root.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub owned_files: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
+    /// The owned volumes in which the user gets all files of root.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owned_trees: Vec<PathBuf>,
     /// Without an image: a directory of the host that appears empty but for the sandbox, if that is in it, and that every
     /// user may enter. `None`: the sandbox's parent directory.
     #[serde(default)]
@@ -208,6 +214,12 @@ pub struct ContainerSpec {
     /// The signal that stops the container instead of SIGTERM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<i32>,
+    /// Only the command's main process gets the stop signal. The others get it if that dies of a signal.
+    #[serde(default)]
+    pub stops_main_process: bool,
+    /// The output of a check command is a part of its failure, instead of the container's standard error.
+    #[serde(default)]
+    pub captures_check_output: bool,
     /// Time between SIGTERM and SIGKILL when a kill request has none.
     pub kill_grace: Duration,
     /// The command is killed when it runs longer than this.
@@ -257,6 +269,8 @@ impl ContainerSpec {
             sandbox_inode: None,
             owns_sandbox_content: false,
             owned_volumes: Vec::new(),
+            owned_files: BTreeMap::new(),
+            owned_trees: Vec::new(),
             hidden: None,
             volumes: Vec::new(),
             device_edits: DeviceEdits::default(),
@@ -285,6 +299,8 @@ impl ContainerSpec {
             read_only_rootfs: false,
             own_init: false,
             stop_signal: None,
+            stops_main_process: false,
+            captures_check_output: false,
             kill_grace: Duration::from_secs(3),
             max_completion: None,
             health_check: None,

@@ -30,6 +30,10 @@ pub enum VolumeSource {
     Secret(Secret),
     /// The files of an image, mounted like a root filesystem.
     Image(Rootfs),
+    /// One file of an image, by its path there.
+    ImageFile(Rootfs, PathBuf),
+    /// What the root filesystem has at the target. It stays writable if that is read-only, and visible in another volume.
+    Rootfs,
 }
 
 /// A directory in memory, which counts towards the container's memory limit.
@@ -54,7 +58,8 @@ impl Secret {
         Self(content.into())
     }
 
-    pub(crate) fn content(&self) -> &[u8] {
+    #[must_use]
+    pub fn content(&self) -> &[u8] {
         &self.0
     }
 }

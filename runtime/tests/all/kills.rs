@@ -187,3 +187,29 @@ fn keeper_stops_its_container_on_sigterm() {
     assert_eq!(record.killed_by_us, Some(KillReason::Requested));
     world.clean_up(keeper, &spec.id);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_pause_ends_at_its_deadline_and_with_a_kill() {
+    let world = world();
+    let script = "trap 'echo hello' USR1; trap 'exit 5' TERM; echo ready; while :; do sleep 0.02; done";
+    let mut keeper = world.start(&world.script("paused", script));
+    eventually("the traps are set", || world.stdout("paused") == "ready\n");
+    let mut send = |command: Command| {
+        keeper.send(&command).unwrap();
+        wait_for(&mut keeper, |report| {
+            matches!(
+                report,
+                Report::Paused {} | Report::Resumed { .. } | Report::Signalled {} | Report::Refused(_)
+            )
+        })
+    };
+    assert_eq!(send(Command::Pause { limit_ms: 600_000 }), Report::Paused {});
+    assert_eq!(send(Command::Resume {}), Report::Resumed { was_paused: true });
+    assert_eq!(send(Command::Pause { limit_ms: 1000 }), Report::Paused {});
+    send(Command::Signal { signal: libc::SIGUSR1 });
+    eventually("it runs again", || world.stdout("paused") == "ready\nhello\n");
+    assert_eq!(send(Command::Resume {}), Report::Resumed { was_paused: false });
+    assert_eq!(send(Command::Pause { limit_ms: 600_000 }), Report::Paused {});
+    assert_eq!(world.kill(keeper, Some(600_000)).status, Exit::Code(5));
+}

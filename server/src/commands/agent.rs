@@ -12,14 +12,15 @@ use command_line::flags::FlagSet;
 use command_line::invocation::{
     CommandError, CommandResult, Invocation, block_on, failed, provide_tls, usage,
 };
-use command_line::logging::Level;
 use command_line::process::ShutdownSignal;
 use coordination::LeaderDetector;
 use model::flags::{FlagGroup as _, FlagValues};
 use security::tls::flags as tls;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::install::{Former, InstallFlag, Installer, Settings, Unit, keep_work_dir, report_started};
+use super::install::{
+    Former, InstallFlag, Installer, Settings, Unit, keep_work_dir, log_level, report_started,
+};
 use super::join::{self, JoinFlag};
 use super::server::ports;
 use super::service::{LOGGING, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments};
@@ -42,9 +43,23 @@ pub fn describe(command: Command) -> Command {
         .arg(extra_arguments())
 }
 
+/// A new agent would take the address of a server's own agent, without its volumes.
+fn refuse_beside_server_volumes() -> Result<(), CommandError> {
+    let volumes = Layout::new(cluster::SERVER_DIR).agent().join("volumes");
+    let has_entries = |kind: &str| volumes.join(kind).read_dir().is_ok_and(|mut all| all.next().is_some());
+    if has_entries("named") || has_entries("roles") {
+        return Err(failed(anyhow!(
+            "this host has the volumes of a server in {}; to keep them, run `tepui server --agent --join=TOKEN` with \
+             a token from `tepui token create server`. For a new agent without them, give --work_dir={AGENT_DIR}",
+            volumes.display()
+        )));
+    }
+    Ok(())
+}
+
 /// Runs an agent until a signal arrives.
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
-    let mut flags = invocation.flags(&TABLE, matches, Level::Service)?;
+    let mut flags = invocation.flags(&TABLE, matches, log_level(matches))?;
     warn_of_extra_arguments(matches);
     keep_work_dir(Unit::Agent, &mut flags);
     let token = join::token(&mut flags);
@@ -56,6 +71,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let layout = Layout::new(work_dir.path().unwrap_or_else(|| AGENT_DIR.into()));
     let has_joined =
         || master.text().is_none() && Membership::read(&layout).is_ok_and(|member| member.is_some());
+    if token.is_some() && work_dir.path().is_none() && !layout.root().join("meta").exists() {
+        refuse_beside_server_volumes()?;
+    }
     if token.is_some() || has_joined() {
         let installer = Installer::from_flags(Unit::Agent, &TABLE, &mut flags, matches, layout.root())?;
         block_on(serve_joined(flags.values, &layout, token.as_deref(), installer))?;
@@ -115,7 +133,7 @@ async fn serve_joined(
         let address = SocketAddr::new(membership.address, flags.port.get()?);
         let former = installer.running.as_ref().and_then(|values| agent::Flags::from(values).port.get().ok());
         let former = former.map(|port| SocketAddr::new(membership.address, port));
-        if former != Some(address) {
+        if former != Some(address) && !installer.listening_ports().contains(&address.port()) {
             ports::check_tcp(address, flags.port.name()).map_err(failed)?;
         }
         let former = Former { address: former.unwrap_or(address), stored_flags: Settings::new() };

@@ -115,7 +115,7 @@ pub const AGENT: Part = Part {
         network_cni_config_dir network_cni_plugins_dir network_cni_root_dir_persist nvidia_gpu_devices
         pulls_keep_min_free_disk reconfiguration_policy registration_backoff_factor registry_ca_file registry_mirrors
         registry_token_services resources runtime_dir sandbox_directory strict switch_user task_devices task_overhead
-        user_namespace_ids volume_trash_retention vxlan_port host_check internal_port_clients",
+        user_namespace_ids volume_trash_retention vxlan_port host_access host_check internal_port_clients",
     derived: &[
         Derived("advertise_port port", "--agent_port sets the agent's port"),
         Derived("recover", "the server always reconnects to its tasks; `tepui agents drain` stops them"),

@@ -15,9 +15,10 @@ pub(super) const SERVER: [(&str, &str); 5] = [
 ];
 
 /// `--defaults=production`, for each component that has the flag.
-pub(super) const PRODUCTION: [(&str, &str); 6] = [
+pub(super) const PRODUCTION: [(&str, &str); 7] = [
     ("container_logger", "rotate"),
     ("enforce_team_disk_quota", "true"),
+    ("host_access", "paths,capabilities,privileged,devices,namespaces"),
     (
         "image_gc_config",
         r#"{"image_disk_headroom":0.15,"image_disk_watch_interval":{"nanoseconds":60000000000}}"#,
@@ -26,6 +27,25 @@ pub(super) const PRODUCTION: [(&str, &str); 6] = [
     ("refused_rate_limit", "100/10mins"),
     ("restricted_rate_limit", "6000/1mins"),
 ];
+
+/// The agent's flags that take the place of a word in the default of `--host_access`.
+const HOST_LIMITS: [(&str, &str); 8] = [
+    ("host_path_volume_dirs", "paths"),
+    ("host_path_volume_force_creation", "paths"),
+    ("bounding_capabilities", "capabilities"),
+    ("effective_capabilities", "capabilities"),
+    ("allow_privileged", "privileged"),
+    ("task_devices", "devices"),
+    ("disallow_sharing_agent_ipc_namespace", "namespaces"),
+    ("disallow_sharing_agent_pid_namespace", "namespaces"),
+];
+
+fn narrow_host_access(default: &str, values: &FlagValues) -> String {
+    let is_open = |word: &&str| {
+        !HOST_LIMITS.iter().any(|(flag, limited)| limited == word && values.given(flag).is_some())
+    };
+    default.split(',').filter(is_open).collect::<Vec<_>>().join(",")
+}
 
 pub(super) fn find(defaults: &[(&str, &'static str)], flag: &Flag) -> Option<&'static str> {
     defaults.iter().find(|(name, _)| *name == flag.name).map(|(_, value)| *value)
@@ -39,7 +59,27 @@ pub fn apply(defaults: Defaults, table: &[Flag], values: &mut FlagValues) {
         let production =
             find(&PRODUCTION, flag).filter(|_| defaults == Defaults::Production && given.is_none());
         if let Some(value) = server.or(production) {
+            let value =
+                if flag.name == "host_access" { narrow_host_access(value, values) } else { value.to_owned() };
             values.set(flag.name, value);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::flags::FlagGroup as _;
+
+    use super::*;
+
+    #[test]
+    fn an_agents_own_flags_narrow_the_default_host_access() {
+        let mut values = FlagValues::default();
+        values.set("host_path_volume_dirs", "/srv");
+        values.set("allow_privileged", "false");
+        apply(Defaults::Legacy, agent::Flags::table(), &mut values);
+        assert_eq!(values.given("host_access"), None);
+        apply(Defaults::Production, agent::Flags::table(), &mut values);
+        assert_eq!(values.given("host_access"), Some("capabilities,devices,namespaces"));
     }
 }

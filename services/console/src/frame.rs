@@ -34,6 +34,7 @@ pub enum NavItem {
     Jobs,
     Agents,
     Networks,
+    Volumes,
     Frameworks,
     Audit,
     Roles,

@@ -103,7 +103,7 @@ mutations! {
     calls_stay_in_order: ReorderedCalls "is doubled";
     windows_are_checked_after_the_write: LateLaunches "after its window" by 7;
     unreachable_runs_are_not_relaunched: AssumedGone "is doubled" or "but is reported as missed" by 19;
-    launched_runs_are_not_repeated: ForgottenLaunches "is doubled" by 5;
+    launched_runs_are_not_repeated: ForgottenLaunches "is doubled" by 109;
     parents_are_counted_on_disk: ForgottenBaselines "without a success";
     orphans_are_killed: SparedOrphans "without a record";
 }

@@ -140,7 +140,10 @@ impl Member {
             }
             Effect::ToMaster { link, body } if self.link == Some(link) => effects.messages.push((link, body)),
             // No task asks for an overlay network or a VIP.
-            Effect::AssignNetworks(_) | Effect::SetVirtualAddresses(_) | Effect::Isolate(_) => {}
+            Effect::AssignNetworks(_)
+            | Effect::SetVirtualAddresses(_)
+            | Effect::Isolate(_)
+            | Effect::SetServices(_) => {}
             // These agents only get command tasks.
             Effect::Resize { .. } | Effect::ToExecutor { .. } | Effect::CloseExecutor { .. } => {}
             Effect::Release { .. } | Effect::DeleteSandbox { .. } => {}

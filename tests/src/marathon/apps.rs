@@ -65,6 +65,7 @@ fn exec(line: String) -> Exec {
 /// An app's definition as the client wrote it, without assigned ports and role.
 pub(super) fn plain(spec: &Spec) -> Spec {
     let mut plain = Spec { role: None, ..spec.clone() };
+    super::digests::clear_late(&mut plain);
     plain.port_definitions.iter_mut().flatten().for_each(|definition| definition.port = 0);
     if let Some(container) = &mut plain.container {
         container.port_mappings.iter_mut().flatten().for_each(|mapping| mapping.service_port = 0);

@@ -83,6 +83,9 @@ impl Simulation {
         if let RecordChange::Reservation(id, reservation) = change {
             return self.check_reservation_write(id, reservation.as_deref());
         }
+        if let RecordChange::Spec(app, config, Some(spec)) = change {
+            return self.check_stored_digest(app, *config, spec);
+        }
         let RecordChange::Instance(id, Some(instance)) = change else { return };
         self.update_contacts();
         match self.store.instances.get(id).map(is_stopping) {
@@ -116,7 +119,7 @@ impl Simulation {
         let serving = number(others.filter(|(_, task)| counts(task)).count());
         let excused = self.recent_faults(app);
         let is_replaced = count(&goal) > 0 && self.store.apps.get(app).is_some_and(|app| !app.any_config);
-        if let Some(image) = image_of(&goal.spec).filter(|image| !self.pulled.contains(*image))
+        if let Some(image) = image_of(&goal.spec).filter(|image| !self.pulled.contains(image))
             && is_replaced
             && excused == 0
         {

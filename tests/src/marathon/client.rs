@@ -50,8 +50,9 @@ impl Simulation {
         for (app, _) in self.client.unanswered.take().into_iter().flatten() {
             self.client.expected.remove(&app);
         }
-        let Some(request) = request else { return };
-        if let Request::Change(change) = &request {
+        let Some(mut request) = request else { return };
+        if let Request::Change(change) = &mut request {
+            self.resolve_tags(change);
             let desired =
                 change.apps.iter().map(|(id, app)| (id.clone(), app.target.as_ref().map(desired_app)));
             self.client.unanswered = Some(desired.collect());

@@ -89,7 +89,9 @@ impl Simulation {
             let first = launch.spec.tasks().next().flatten().map(|container| container.name.as_str());
             let key = TaskKey::new(framework, launch.id.task_id_of(first));
             // Otherwise the offer was invalid, and the task was never launched.
-            if is_current && self.world.masters.get(instance).is_some_and(|m| m.state.tasks.contains(&key)) {
+            let launched = self.world.masters.get(instance).and_then(|master| master.state.tasks.get(&key));
+            if let Some(info) = launched.filter(|_| is_current).map(|task| task.info.clone()) {
+                self.check_launched_digest(launch, &info);
                 self.check_launch(&launch.id, &launch.instance);
                 let task = Task {
                     config: launch.instance.config,
@@ -122,7 +124,7 @@ impl Simulation {
         if fails || self.is_chaotic() && self.hosts_fail() && self.percent(2) {
             return self.world.after(pause, happens(ContainerEvent::Failed));
         }
-        self.pulled.extend(images::image_of(&spec).map(str::to_owned));
+        self.pulled.extend(images::image_of(&spec));
         // Some containers stay in preparation until they are killed.
         let hangs = self.is_chaotic() && self.hosts_fail() && self.percent(1);
         if !hangs {

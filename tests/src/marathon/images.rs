@@ -12,7 +12,7 @@ use super::{MarathonEvent, Simulation};
 use crate::framework::simulation::Simulation as _;
 
 /// The image that no registry has.
-const MISSPELT: &str = "web:typo";
+pub(super) const MISSPELT: &str = "web:typo";
 
 /// A pull on an agent.
 #[derive(Clone, Debug)]
@@ -24,13 +24,14 @@ pub struct Pull {
     image: String,
 }
 
-/// The image of an app, or of all containers of a pod.
-pub(super) fn image_of(spec: &Spec) -> Option<&str> {
-    spec.images().next()
+/// The image of an app, or of all containers of a pod, with its digest.
+pub(super) fn image_of(spec: &Spec) -> Option<String> {
+    let name = spec.images().next()?;
+    Some(spec.pins.images.get(name).map_or_else(|| name.to_owned(), |image| image.pin(name)))
 }
 
 pub(super) fn is_misspelt(spec: &Spec) -> bool {
-    image_of(spec) == Some(MISSPELT)
+    spec.images().next() == Some(MISSPELT)
 }
 
 pub(super) fn set_image(spec: &mut Spec, name: &str) {
@@ -59,7 +60,9 @@ impl Simulation {
         self.schedule(1_000, MarathonEvent::PollPulls);
         let leader = self.store.epoch;
         let Some(process) = self.processes.get(&leader) else { return };
-        for order in process.state.view().pull_orders(self.world.now) {
+        let view = process.state.view();
+        self.report_digests(&view);
+        for order in view.pull_orders(self.world.now) {
             // A response may be lost, with the results that the master reports only once.
             let is_lost = self.is_chaotic() && self.percent(5);
             if let Some(response) = self.send_order(&order).filter(|_| !is_lost) {

@@ -7,13 +7,14 @@
 //! (`cluster`). A client changes apps and pods all the time, and the health checker breaks at times (`client`). `check`
 //! has the invariants, which are checked against the disk and the containers, never against the scheduler's memory.
 //! `mutations` removes one protection at a time; then some seed must break an invariant. `resident` adds
-//! persistent volumes and drained agents to some simulations, and `images` pulls. `logic` has all code that
-//! depends on the types of the scheduler's events and effects.
+//! persistent volumes and drained agents to some simulations, `images` pulls, and `digests` moving tags.
+//! `logic` has all code that depends on the types of the scheduler's events and effects.
 
 mod apps;
 mod check;
 mod client;
 mod cluster;
+mod digests;
 mod images;
 mod logic;
 mod mutations;
@@ -101,6 +102,7 @@ struct Simulation {
     has_images: bool,
     /// The images that some agent has pulled, for a launch or ahead of it.
     pulled: BTreeSet<String>,
+    digests: digests::Digests,
 }
 
 impl Simulation {
@@ -123,6 +125,7 @@ impl Simulation {
             residents: resident::Residents::default(),
             has_images: false,
             pulled: BTreeSet::new(),
+            digests: digests::Digests::default(),
         };
         sim.start_cluster();
         for event in [

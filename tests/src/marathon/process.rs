@@ -66,8 +66,7 @@ impl Simulation {
             }
         }
         self.log(|| format!("marathon {epoch} is leader"));
-        let records = self.disk.iter().map(|(key, content)| (key.as_str(), content.as_slice()));
-        let mut stored = StoredState::read(epoch, records).expect("the process wrote the records itself");
+        let mut stored = self.read_disk();
         assert_eq!(stored, self.store, "records are read as they were written");
         let mut seed = self.world.random.next_u64();
         if self.mutation == Some(Mutation::ReusedTaskIds) {
@@ -169,11 +168,21 @@ impl Simulation {
     }
 
     fn write(&mut self, change: RecordChange) {
-        match change.content() {
-            Some(content) => drop(self.disk.insert(change.key(), content)),
-            None => drop(self.disk.remove(&change.key())),
+        let old = match change.content() {
+            Some(content) => self.disk.insert(change.key(), content),
+            None => self.disk.remove(&change.key()),
+        };
+        // Goals refer to their definition, so a late digest changes them, too.
+        if old.is_some() && matches!(change, RecordChange::Spec(_, _, Some(_))) {
+            self.store = self.read_disk();
+        } else {
+            self.store.apply(change);
         }
-        self.store.apply(change);
+    }
+
+    fn read_disk(&self) -> StoredState {
+        let records = self.disk.iter().map(|(key, content)| (key.as_str(), content.as_slice()));
+        StoredState::read(self.store.epoch, records).expect("the process wrote the records itself")
     }
 
     fn apply_effect(&mut self, id: u64, effect: Effect) {

@@ -30,7 +30,7 @@ fn resident_instances_keep_their_volumes() {
 }
 
 #[test]
-fn old_instances_stay_until_an_agent_has_the_new_image() {
+fn versions_have_one_image_and_old_instances_stay_until_an_agent_has_it() {
     let Some([seeds, events, launches, kills, _]) =
         seeds::run(DEFAULT_SEEDS_WITH_IMAGES, Simulation::with_images)
     else {

@@ -8,8 +8,11 @@ use model::{AgentId, Role, resources};
 use wire::link::{self, from_agent, from_master};
 use wire::v1;
 
+#[derive(Default)]
 struct Directory {
     id: String,
+    replaces: Vec<String>,
+    is_sealed: bool,
     lines: u64,
 }
 
@@ -19,6 +22,8 @@ pub(super) struct Host {
     pub link: Option<LinkId>,
     pub inbox: VecDeque<from_master::Body>,
     pub outbox: VecDeque<from_agent::Body>,
+    /// Whether it doesn't connect.
+    pub is_down: bool,
     name: String,
     address: String,
     incarnation: u64,
@@ -42,7 +47,7 @@ impl Host {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.is_registered && self.inbox.is_empty() && self.outbox.is_empty()
+        self.is_down || self.is_registered && self.inbox.is_empty() && self.outbox.is_empty()
     }
 
     pub fn has(&self, path: &str) -> bool {
@@ -50,7 +55,7 @@ impl Host {
     }
 
     pub fn connect(&mut self, link: LinkId) {
-        if self.link.is_some() {
+        if self.link.is_some() || self.is_down {
             return;
         }
         self.link = Some(link);
@@ -110,10 +115,23 @@ impl Host {
         Some(path)
     }
 
+    /// Adds a copy, as a restore or a move does.
+    pub fn install(&mut self, path: &str, id: &str, lines: u64) {
+        self.volumes.insert(path.to_owned(), Directory { id: id.to_owned(), lines, ..Directory::default() });
+        self.report();
+    }
+
+    pub fn seal(&mut self, is_sealed: bool) {
+        self.volumes.values_mut().for_each(|directory| directory.is_sealed = is_sealed);
+        self.report();
+    }
+
     fn report(&mut self) {
         let held = self.volumes.iter().map(|(path, directory)| link::HeldVolume {
             path: path.clone(),
             id: directory.id.clone(),
+            replaces: directory.replaces.clone(),
+            is_sealed: directory.is_sealed,
             ..Default::default()
         });
         let report =
@@ -152,7 +170,8 @@ impl Host {
         if self.checks_ids && !expected.is_new && self.volumes.get(path).is_none_or(|found| found.id != id) {
             return Ok(());
         }
-        let directory = self.volumes.entry(path.clone()).or_insert(Directory { id, lines: 0 });
+        let directory = self.volumes.entry(path.clone()).or_insert(Directory { id, ..Directory::default() });
+        directory.replaces.clone_from(&expected.replaces);
         let written = lines.entry(path.clone()).or_default();
         if directory.lines != *written {
             return Err(format!(

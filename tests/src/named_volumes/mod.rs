@@ -6,8 +6,10 @@
 //! volume must be usable again. `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
 
 mod host;
+mod replacements;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use master::logic::{
@@ -122,6 +124,14 @@ impl Cluster {
             caller: Default::default(),
             subscription,
         });
+    }
+
+    fn restore(&mut self) {
+        self.registry = self.backup.clone();
+        self.registry.volumes.unlisted = None;
+        Arc::make_mut(&mut self.registry.grants)
+            .mark_restored(1 + self.now.micros().unsigned_abs() / 1_000_000);
+        self.elect();
     }
 
     fn connect(&mut self, index: usize) {
@@ -254,9 +264,7 @@ impl Cluster {
             3 => self.backup = self.registry.clone(),
             4 => {
                 self.repair()?;
-                self.registry = self.backup.clone();
-                self.registry.volumes.unlisted = None;
-                self.elect();
+                self.restore();
             }
             5 => {
                 if let Some(path) = self.hosts[index].delete_volume() {
@@ -319,4 +327,49 @@ fn no_task_starts_on_an_empty_or_stale_volume() {
 #[test]
 fn a_volume_starts_empty_if_agents_ignore_its_id() {
     assert!((0..200).any(|seed| Cluster::new(seed, false).run().is_err_and(|why| why.contains("has 0 of"))));
+}
+
+/// A cluster that has written a line to `/v0`.
+fn with_volume(seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(seed, true);
+    cluster.elect();
+    assert!(can_write(&mut cluster, 0));
+    cluster
+}
+
+fn can_write(cluster: &mut Cluster, volume: usize) -> bool {
+    cluster.settle().unwrap();
+    let before = cluster.lines.clone();
+    cluster.launch(volume, true);
+    cluster.settle().unwrap();
+    cluster.lines != before
+}
+
+#[test]
+fn volume_deleted_after_the_backup_is_not_created_again_by_a_restore() {
+    for seed in 0..12 {
+        let is_recreated = seed % 2 == 1;
+        let mut cluster = with_volume(seed);
+        cluster.backup = cluster.registry.clone();
+        cluster.hosts.iter_mut().find_map(Host::delete_volume).unwrap();
+        cluster.lines.clear();
+        assert!(!is_recreated || can_write(&mut cluster, 0));
+        for start in [Cluster::restore, Cluster::elect] {
+            start(&mut cluster);
+            cluster.settle().unwrap();
+            (0..4).for_each(|_| cluster.pass(6));
+            assert_eq!(can_write(&mut cluster, 0), is_recreated, "seed {seed}");
+        }
+        cluster.repair().unwrap();
+        assert!(can_write(&mut cluster, 0), "seed {seed}");
+    }
+}
+
+#[test]
+fn upgrade_delays_new_volumes_only_until_all_agents_have_reported() {
+    let mut cluster = with_volume(0);
+    cluster.registry.volumes = Default::default();
+    cluster.elect();
+    assert!(cluster.master.volumes.map.context.unlisted.is_some());
+    assert!(can_write(&mut cluster, 1));
 }

@@ -79,11 +79,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Hosts whose agents belong to the cluster, also if the master hasn't heard of them yet.
+    /// Hosts whose agents belong to the cluster, also if the master hasn't heard of them yet. Those that stay
+    /// away for the ping timeouts count as unreachable.
     fn members(&self) -> impl Iterator<Item = &Host> {
-        self.hosts
-            .iter()
-            .filter(|host| host.id.as_ref().is_some_and(|id| self.registry.admitted.contains_key(id)))
+        let is_overdue = self.now.since(self.master.elected).as_secs() >= 75;
+        self.hosts.iter().filter(move |host| {
+            host.id.as_ref().is_some_and(|id| {
+                self.registry.admitted.contains_key(id)
+                    && !(is_overdue && self.master.agents.recovered().contains(id))
+            })
+        })
     }
 
     fn consumed(&self, role: &Role, name: &str) -> f64 {

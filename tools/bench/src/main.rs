@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod allocator;
+mod build;
 mod cluster;
 mod console;
 mod container;
@@ -32,6 +33,7 @@ mod stack;
 mod stalls;
 mod throughput;
 mod update;
+mod volume_backups;
 mod volumes;
 
 use std::process::ExitCode;
@@ -62,7 +64,9 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("marathon", marathon::run),
     ("jobs", jobs::run),
     ("stack", stack::run),
+    ("build", build::run),
     ("volumes", volumes::run),
+    ("volume_backups", volume_backups::run),
     ("names", names::run),
     ("gateway", gateway::run),
     ("console", console::run),

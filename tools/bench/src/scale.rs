@@ -296,6 +296,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
             incarnation,
             runs_executors: true,
             enforces_policies: true,
+            pulls_from_servers: true,
             ..Default::default()
         };
         return from_agent::Body::Register(register);
@@ -316,6 +317,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
         frameworks: vec![framework()],
         runs_executors: true,
         enforces_policies: true,
+        pulls_from_servers: true,
         launch_ids: (0..tasks.len()).map(|i| launch_id(number, i)).collect(),
         ..Default::default()
     })

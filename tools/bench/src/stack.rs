@@ -1,27 +1,119 @@
-//! Benchmark of `tepui apply` with an unchanged Compose project of 200 services, each with a mounted file.
-//!
-//! The cluster is that of `tepui dev`, in its own network namespace. The services have no instances, which planning
-//! doesn't read.
+//! Benchmarks of Compose projects: `up`, an edit and `down` beside Docker Compose, and the planning of a large project.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
-use std::time::Instant;
+use std::process::Command;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use integration::FreshHost;
+use integration::docker::{self, Docker};
 use integration::network::Network;
 
-use crate::cluster::{Process, run_command, sibling, wait_until};
-use crate::figures::{Figures, percentile};
+use crate::cluster::{Process, Registry, busybox_layout, run_command, sibling, timed, wait_until};
+use crate::figures::{Figures, millis, percentile};
 
 const SERVICES: usize = 200;
 const ROUNDS: usize = 5;
+/// The compared project has four tiers of five services. Each service depends on one in the tier before.
+const COMPARED_SERVICES: usize = 20;
+const TIER: usize = 5;
+
+/// A timed command.
+struct Step {
+    name: &'static str,
+    arguments: &'static [&'static str],
+    /// The value of a variable of the last service.
+    edit: &'static str,
+    /// The highest acceptable ratio to Docker Compose's time.
+    bound: Option<f64>,
+}
+
+const STEPS: [Step; 4] = [
+    Step { name: "up -d", arguments: &["up", "-d"], edit: "1", bound: Some(0.3) },
+    Step { name: "up -d, unchanged", arguments: &["up", "-d"], edit: "1", bound: None },
+    Step { name: "up -d, one edited", arguments: &["up", "-d"], edit: "2", bound: Some(0.5) },
+    Step { name: "down", arguments: &["down"], edit: "2", bound: Some(0.3) },
+];
 
 pub fn run(figures: &mut Figures) -> Result<()> {
+    plan_large_project(figures)?;
+    if docker::is_installed() {
+        return compare(figures);
+    }
+    figures.note("Docker Compose", "skipped: it is not installed");
+    Ok(())
+}
+
+/// Docker and `tepui server --agent` take turns on one host. The first round pulls the image and doesn't count.
+fn compare(figures: &mut Figures) -> Result<()> {
+    let network = Network::with_hosts(1);
+    let mut host = FreshHost::boot(network.host(0), "bench");
+    let dir = &host.path("");
+    let registry = Registry::start(dir)?;
+    let project = dir.join("tiers");
+    write_tiers(&project, &registry.push(&busybox_layout(dir)?, "busybox")?)?;
+    let docker = Docker::start(&host.network, &[]);
+    let binary = sibling("tepui")?;
+    let tepui = |name: &str| {
+        let mut command = Command::new(&binary);
+        command.arg(name).env("HOME", dir).env_remove("XDG_CONFIG_HOME").env_remove("TEPUI_CONTEXT");
+        command
+    };
+    let flags = format!("--agent --ip={} '--resources=cpus:8;mem:8192'", host.network.ip);
+    let server = host.start(&format!("'{}' server {flags}", binary.display()));
+    wait_until("the login", || {
+        let printed = server.stdout();
+        let token = printed.split_whitespace().find(|word| word.starts_with("--join=tepui-user@"));
+        token.is_some_and(|token| run_command(tepui("login").arg(token)).is_ok())
+    })?;
+    wait_until("the agent", || run_command(tepui("run").args(["--", "true"])).is_ok())?;
+
+    let mut times: [[Vec<Duration>; 2]; STEPS.len()] = Default::default();
+    for _ in 0..=ROUNDS {
+        for side in 0..2 {
+            for (step, times) in STEPS.iter().zip(&mut times) {
+                let mut compose = if side == 0 { tepui("compose") } else { docker.compose() };
+                compose.args(step.arguments).env("EDIT", step.edit).current_dir(&project);
+                times[side].push(timed(&mut compose)?);
+            }
+        }
+    }
+    for (step, times) in STEPS.iter().zip(times) {
+        let [ours, theirs] = times.map(|times| percentile(&times[1..], 50));
+        let what = format!("{COMPARED_SERVICES} services, {}", step.name);
+        figures.note(&what, &format!("{}; Docker Compose: {}", millis(ours), millis(theirs)));
+        if let Some(bound) = step.bound {
+            figures.at_most(&format!("{what} / Docker Compose"), ours.div_duration_f64(theirs), "", bound);
+        }
+    }
+    Ok(())
+}
+
+fn write_tiers(dir: &Path, image: &str) -> Result<()> {
+    fs::create_dir(dir)?;
+    let mut text = "services:\n".to_owned();
+    for number in 0..COMPARED_SERVICES {
+        let dependency = number.checked_sub(TIER).map(|other| format!("s{other}")).unwrap_or_default();
+        let variable = if number + 1 == COMPARED_SERVICES { "EDIT" } else { "" };
+        // Without an init, `sleep` would ignore SIGTERM under Docker.
+        writeln!(
+            text,
+            "  s{number}: {{image: '{image}', init: true, restart: always, mem_limit: 32m, command: /bin/sleep 999, \
+             depends_on: [{dependency}], environment: [{variable}]}}"
+        )?;
+    }
+    Ok(fs::write(dir.join("compose.yaml"), text)?)
+}
+
+/// Applies an unchanged project in which each service mounts a file. It has no instances, which planning doesn't read.
+fn plan_large_project(figures: &mut Figures) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     let project = dir.path().join("shop");
-    write_project(&project)?;
     let network = Network::with_hosts(1);
+    let registry = Registry::start(dir.path())?;
+    write_project(&project, &registry.push(&busybox_layout(dir.path())?, "busybox")?)?;
     let binary = sibling("tepui")?;
     let tepui = || network.host(0).command(&binary);
     let mut dev = tepui();
@@ -47,7 +139,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     Ok(())
 }
 
-fn write_project(dir: &Path) -> Result<()> {
+fn write_project(dir: &Path, image: &str) -> Result<()> {
     fs::create_dir(dir)?;
     let mut text = "services:\n".to_owned();
     for number in 0..SERVICES {
@@ -57,7 +149,7 @@ fn write_project(dir: &Path) -> Result<()> {
         writeln!(
             text,
             "  s{number}:
-    image: example.org/service:{number}
+    image: '{image}'
     environment: {{NUMBER: '{number}', HOME: /srv}}
     volumes: ['./{number}.conf:/etc/service.conf:ro']
     healthcheck: {{test: [CMD, check]}}

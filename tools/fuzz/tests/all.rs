@@ -50,7 +50,8 @@ fn run_random_inputs(name: &str) {
     let target = TARGETS.iter().find(|target| target.name == name).expect("a target");
     let seeds: Vec<Vec<u8>> = seeds::of(name).into_iter().map(|(_, bytes)| bytes).collect();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time after 1970");
-    let mut random = SeededRng::new(now.subsec_nanos().into());
+    let seed = std::env::var("FUZZ_SEED").ok().map(|seed| seed.parse().expect("FUZZ_SEED is a number"));
+    let mut random = SeededRng::new(seed.unwrap_or(u64::from(now.subsec_nanos())));
     let (started, mut inputs) = (Instant::now(), 0);
     while started.elapsed() < RANDOM_TEST_TIME {
         TestedInput(target, mutation::mutate_seed(&mut random, &seeds, target.max_length)).run();

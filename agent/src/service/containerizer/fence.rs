@@ -11,6 +11,9 @@ use super::outcome::failed;
 use crate::logic::LaunchFailure;
 use crate::service::Confinement;
 
+/// The default one.
+const GATEWAY_PORT: u16 = 8000;
+
 /// The fence of a container's transfers; none if they may reach everything.
 pub(super) async fn of(
     network: &NetworkManager,
@@ -53,7 +56,12 @@ fn check(restrictions: Restrictions<'_>, server: SocketAddr, is_blocked: bool) -
     // The cluster's addresses are known only for IPv4.
     let place =
         if server.is_ipv4() { " in the cluster" } else { ", an IPv6 address that may be in the cluster" };
-    restrictions.require(Rule::ClusterAccess, format_args!("the download connects to {server}{place}"))
+    let hint = if server.port() == GATEWAY_PORT {
+        " (an image that was pushed to the gateway is named tepui.internal/PATH/NAME)"
+    } else {
+        ""
+    };
+    restrictions.require(Rule::ClusterAccess, format_args!("the download connects to {server}{place}{hint}"))
 }
 
 #[cfg(test)]

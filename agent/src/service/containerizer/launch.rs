@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use model::secrets::FileMode;
-use runtime::{LaunchError, Network, Runtime};
+use model::services::STACK_LABEL;
+use runtime::{LaunchError, Network, Runtime, Volume, VolumeSource};
 
 use super::keeper::KeeperConnection;
 use super::outcome::{blocking, failed, failure_of, invalid};
 use super::start::{Prepared, Start};
 use super::volumes::Mounts;
-use super::{policy, spec};
+use super::{declared, parameters, policy, process, spec};
 use crate::cdi::Edits;
 use crate::config::Config;
 use crate::logic::{Event, LaunchFailure};
@@ -22,12 +23,26 @@ pub(super) async fn launch(
     mounts: Mounts,
     edits: Edits,
 ) -> Result<KeeperConnection, LaunchFailure> {
+    let enforces_nnp = config.enforces_nnp;
+    let allows_privileged = config.privileges.allow_privileged;
     let mut config = policy::config_for(config, &start.confinement);
     // Like the operator's variables, those of devices override the image's, but not the task's.
     for (name, value) in edits.env {
         config.to_mut().environment.entry(name).or_insert(value);
     }
+    let mut labels = start.task.labels.iter().flat_map(|all| &all.labels);
+    let is_service =
+        process::is_docker(start.task.container.as_ref()) && labels.any(|label| label.key == STACK_LABEL);
+    if is_service && start.confinement.may_be_host_root() && start.confinement.restrictions().is_none() {
+        config.to_mut().use_docker_privileges();
+    }
     let mut spec = spec::spec(&config, &start.launch, prepared).map_err(invalid)?;
+    if spec.rootfs.is_image() && start.confinement.may_be_host_root() {
+        spec.isolation.no_new_privileges &=
+            !parameters::options(&start.task).map_err(invalid)?.allows_new_privileges;
+    }
+    // Only the operator's own `--allow_privileged` makes an exception.
+    spec.isolation.no_new_privileges |= enforces_nnp && !(allows_privileged && spec.exposes_host);
     policy::confine(&mut spec, &start.confinement).map_err(invalid)?;
     if let Network::Attached(_) = prepared.network {
         // Mesos: a container with its own network has its id as the default host name.
@@ -35,9 +50,18 @@ pub(super) async fn launch(
     }
     spec.device_edits = edits.devices;
     spec.volumes = mounts.volumes;
+    if is_service {
+        spec.volumes.iter_mut().for_each(seal_project_directory);
+    }
     spec.owned_volumes = mounts.owned;
+    spec.owned_files = mounts.copied;
+    spec.owned_trees = mounts.owned_trees;
     spec.data_volumes = mounts.managed;
     spec.secret_modes = FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
+    // Mesos writes the output of checks to the task's log, and Docker doesn't.
+    spec.captures_check_output = is_service;
+    declared::apply(&config, &start.task, prepared.image.map(|(image, _)| image), &mut spec)
+        .map_err(invalid)?;
     start.reports.send(Event::ContainerPrepared { container: start.container().clone() });
     let handle = blocking(move || runtime.launch(&spec)).await?.map_err(|error| match error {
         LaunchError::Failed { failure, .. } => failure_of(&failure),
@@ -45,4 +69,15 @@ pub(super) async fn launch(
     })?;
     KeeperConnection::new(handle.into_stream())
         .map_err(|error| failed(format!("Failed to connect to the container's keeper: {error}")))
+}
+
+/// A read-only directory of a Compose project is a tmpfs with secret files in it. Its mode marks it, since earlier
+/// versions refuse the option `ro`.
+fn seal_project_directory(volume: &mut Volume) {
+    if let VolumeSource::Memory(directory) = &mut volume.source
+        && directory.mode == 0o555
+    {
+        directory.mode = 0o755;
+        volume.read_only = true;
+    }
 }

@@ -6,6 +6,7 @@
 mod checks;
 mod command;
 mod container;
+mod declared;
 mod devices;
 mod dirs;
 mod environment;
@@ -30,6 +31,7 @@ mod process;
 mod provisioner;
 mod pulls;
 mod removals;
+mod resolution;
 mod sandbox;
 mod spec;
 mod start;
@@ -104,7 +106,7 @@ impl RuntimeContainerizer {
         let provisioner = Arc::new(Provisioner::new(images, &config, paths.clone(), metrics.clone()));
         let steps = Steps {
             network: network::manager(runtime.clone(), &config, &paths, &policy)?,
-            team_disks: Arc::new(TeamDisks::new(&config, provisioner.clone())),
+            team_disks: Arc::new(TeamDisks::new(&config, provisioner.clone(), runtime.clone())),
             provisioner,
             fetcher: FileFetcher::new(&config, paths.clone(), metrics.clone()),
             devices: Arc::new(DeviceManager {

@@ -50,7 +50,13 @@ pub(super) fn add_to_spec(
     spec.sysctls = options.sysctls;
     spec.stop_signal = options.stop_signal;
     spec.oom_score_adj = options.oom_score_adj;
-    let names = options.names;
+    let mut names = options.names;
+    if network::has_resolver(&spec.isolation.network) {
+        // Its resolv.conf has these settings already.
+        names.servers.clear();
+        names.search.clear();
+        names.options.clear();
+    }
     let gateway = prepared.gateway.map_or(config.endpoint().ip(), IpAddr::V4);
     let own = prepared.address.unwrap_or(Ipv4Addr::LOCALHOST.into());
     let hosts = names.hosts.into_iter();

@@ -79,8 +79,12 @@ pub(super) fn check_isolators(
 
 /// The agent's configuration as it applies to a container. Flags can narrow a policy, but never widen it.
 pub(super) fn config_for<'a>(config: &'a Config, confinement: &Confinement) -> Cow<'a, Config> {
-    let Some(restrictions) = confinement.restrictions() else { return Cow::Borrowed(config) };
-    let mut config = config.clone();
+    let mut widened = Cow::Borrowed(config);
+    if confinement.may_be_host_root() && config.user_namespace.is_none() {
+        config.host_access.iter().for_each(|access| access.allow(widened.to_mut()));
+    }
+    let Some(restrictions) = confinement.restrictions() else { return widened };
+    let mut config = widened.into_owned();
     if !restrictions.allows(Rule::HostUsers) {
         config.user_namespace = Some(config.user_ids);
     }

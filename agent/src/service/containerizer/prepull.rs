@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use model::image_pull::MAX_PULLS;
+use model::image_pull::{MAX_PULLS, Resolution};
 use security::access::Path;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -12,7 +12,8 @@ use wire::link::{FromAgent, ImageStatus, PullImage};
 
 use super::fence;
 use super::image::WantedImage;
-use super::outcome::{failed, invalid};
+use super::outcome::{blocking, failed, invalid};
+use super::provisioner::check_cpu;
 use super::pulls::PullProgress;
 use super::steps::Steps;
 use crate::logic::LaunchFailure;
@@ -66,41 +67,49 @@ impl Prepuller {
                 () = report_progress(id, &progress, &outbox) => return,
             };
             let present = pulled.is_ok();
+            let resolution =
+                pulled.as_ref().ok().and_then(|found| serde_json::to_string(found.as_ref()?).ok());
             let failure = pulled.err().map(|failure| failure.message);
             // If the link has closed, the master asks again on the next one.
             if let Some(outbox) = outbox.upgrade() {
-                let _ = outbox.send(ImageStatus { present, failure, ..status(id, &progress) }.into()).await;
+                let _ = outbox
+                    .send(ImageStatus { present, failure, resolution, ..status(id, &progress) }.into())
+                    .await;
             }
         });
     }
 }
 
-/// Pulls and leases an image.
+/// Pulls and leases an image, or only resolves its name.
 async fn pull(
     steps: Arc<Steps>,
     policy: AgentPolicy,
     request: PullImage,
     progress: Arc<PullProgress>,
-) -> Result<(), LaunchFailure> {
-    let PullImage { image: name, force, config, path, .. } = request;
+) -> Result<Option<Resolution>, LaunchFailure> {
+    let PullImage { image: name, force, config, path, resolve_only, prefer_stored, .. } = request;
     let confinement = policy.confinement(&[Path::parse(&path).map_err(invalid)?], None).map_err(failed)?;
     let secret = config.map(|value| String::from_utf8(value.data.to_vec())).transpose();
     let secret = secret.map_err(|_| invalid("The image's config is not valid UTF-8"))?;
     let fence = fence::of(&steps.network, &confinement).await?;
+    let wanted = WantedImage { name: name.clone(), force, secret };
+    if resolve_only {
+        return steps.provisioner.resolve(&confinement, &wanted, fence, prefer_stored).await.map(Some);
+    }
     let team = bounded_team(&confinement.path, confinement.restrictions());
     if let Some(team) = &team {
         steps.team_disks.track(team.clone(), None);
     }
-    let wanted = WantedImage { name, force, secret };
     let image = steps.provisioner.pull_image(&confinement, wanted, fence, progress).await?;
+    let image = blocking(move || check_cpu(&name, &image).map(|()| image)).await??;
     let Some(team) = team else {
         steps.provisioner.inventory.lease(image);
-        return Ok(());
+        return Ok(None);
     };
     if !steps.provisioner.inventory.lease_for_team(image, steps.team_disks.room(&team), team) {
         steps.provisioner.collect(0.0).await;
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Reports each change of the progress; never returns.
@@ -118,7 +127,7 @@ async fn report_progress(id: u64, progress: &PullProgress, outbox: &mpsc::WeakSe
 
 fn status(id: u64, progress: &PullProgress) -> ImageStatus {
     let (done, total) = progress.bytes();
-    ImageStatus { id, done, total, source: progress.source_host(), present: false, failure: None }
+    ImageStatus { id, done, total, source: progress.source_host(), ..ImageStatus::default() }
 }
 
 /// Sends a status, unless the link is closed or its queue is full.

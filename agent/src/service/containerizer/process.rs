@@ -7,16 +7,14 @@
 use std::path::PathBuf;
 
 use images::ImageConfig;
-use model::user::of_task;
 use runtime::WindowSize;
 use runtime::protocol::JoinRequest;
 use wire::v1;
 use wire::v1::container_info::{DockerInfo, MesosInfo, Type};
 
 use super::command::{self, Command};
-use super::parameters;
 use crate::config::Config;
-use crate::logic::{Launch, Program};
+use crate::logic::Program;
 
 /// The process of a command that runs in this container. `image` has the defaults for it, and `cwd` is its own working
 /// directory.
@@ -91,30 +89,6 @@ pub(crate) fn join_request(
 /// The request as this agent may fulfil it. Mesos: `--no-switch_user` holds for all processes.
 pub(super) fn permitted(config: &Config, request: JoinRequest) -> JoinRequest {
     JoinRequest { user: request.user.filter(|_| config.switch_user), ..request }
-}
-
-/// The user of a container's first process; none for the agent's own user.
-///
-/// Mesos: the command's user, else the framework's; the image's is ignored. Containers of type DOCKER prefer the image's
-/// to the framework's, as Docker does. An empty name means no user, never root.
-pub(super) fn first_user(
-    config: &Config,
-    launch: &Launch,
-    image: Option<&ImageConfig>,
-) -> Result<Option<String>, String> {
-    if !config.switch_user {
-        return Ok(None);
-    }
-    let task = parameters::apply(&launch.task())?;
-    let own = task.command.as_ref().and_then(|command| command.user.as_deref());
-    let as_docker = config.images.use_user || is_docker(task.container.as_ref());
-    let image = image.filter(|_| as_docker && !config.images.ignore_runtime);
-    let user = of_task(own, of_task(image.and_then(|image| image.user.as_deref()), &launch.framework.user));
-    if user.is_empty() {
-        return Err("No user to run the task as: set user in its CommandInfo or in FrameworkInfo".to_owned());
-    }
-    // Root needs no name: an image may have no user named root.
-    Ok((user != "root").then(|| user.to_owned()))
 }
 
 /// Whether a container has the type DOCKER.

@@ -9,6 +9,10 @@ use std::time::{Duration, Instant};
 use images::{
     DockerConfig, Fence, Image, ImageConfig, ImageName, ImageStore, PrunePolicy, PullError, PullOptions,
 };
+use model::cluster_images::Repository;
+use model::image_pull::Resolution;
+use model::problems::{Problem, Subject};
+use model::project_files::SINGLE_FILE;
 use model::{ContainerId, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
 use security::access::Rule;
@@ -19,6 +23,7 @@ use super::image::{ImageVolume, WantedImage, WantedImages};
 use super::inventory::Inventory;
 use super::outcome::{SharedMetrics, blocking, failed, invalid};
 use super::pulls::{PullProgress, Pulls};
+use super::resolution;
 use super::start::Start;
 use crate::config::{Config, ImageCollection, Images};
 use crate::containerizer::{ImageCache, ImagePull, Pending};
@@ -96,10 +101,17 @@ impl Provisioner {
             for (number, (volume, image)) in wanted.volumes.into_iter().zip(&mut images).enumerate() {
                 let ImageVolume { image: WantedImage { name, .. }, target, read_only } = volume;
                 let directory = own.paths.image_volumes(&container).join(number.to_string());
-                let source = VolumeSource::Image(own.snapshot(&name, &image, &directory)?);
+                let files = own.snapshot(&name, &image, &directory)?;
+                let has_file =
+                    |layer: &PathBuf| layer.join(SINGLE_FILE).symlink_metadata().is_ok_and(|it| it.is_file());
+                let source = match super::volumes::layers_of(&files).iter().any(has_file) {
+                    true => VolumeSource::ImageFile(files, SINGLE_FILE.into()),
+                    false => VolumeSource::Image(files),
+                };
                 provisioned.volumes.push(Volume { target, source, read_only });
             }
             if let Some((wanted, image)) = wanted.root.zip(images.next()) {
+                check_cpu(&wanted.name, &image)?;
                 let rootfs = own.snapshot(&wanted.name, &image, &own.paths.rootfs(&container))?;
                 provisioned.root = Some((image.config, rootfs));
             }
@@ -129,16 +141,7 @@ impl Provisioner {
         fence: Option<Fence>,
         progress: Arc<PullProgress>,
     ) -> Result<Image, LaunchFailure> {
-        let name = self.store.name(&wanted.name).map_err(|error| invalid(error_chain(&error)))?;
-        let excluded_dirs = confinement.restrictions().map(|_| self.agent_dirs.clone()).unwrap_or_default();
-        self.check_local_image(confinement, &name, &excluded_dirs).map_err(invalid)?;
-        let secret = wanted.secret.as_deref().map(DockerConfig::parse).transpose().map_err(|error| {
-            // Not in the task's status: the error may contain a part of the secret.
-            tracing::debug!("{}", error_chain(&error));
-            invalid("The image's config is not a valid Docker config.json")
-        })?;
-        let options = PullOptions { force: wanted.force, secret, fence, excluded_dirs };
-
+        let (name, options) = self.pull_options(confinement, &wanted, fence)?;
         let began = Instant::now();
         let image = self.pull_or_make_room(&name, options, progress).await;
         lock(&self.metrics).record_pull(self.created.elapsed(), began.elapsed());
@@ -146,6 +149,46 @@ impl Provisioner {
             let message = format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error));
             LaunchFailure { kind: LaunchFailureKind::Pull, message }
         })
+    }
+
+    /// Resolves a name under the rules of a pull.
+    pub(super) async fn resolve(
+        &self,
+        confinement: &Confinement,
+        wanted: &WantedImage,
+        fence: Option<Fence>,
+        prefer_stored: bool,
+    ) -> Result<Resolution, LaunchFailure> {
+        let (name, options) = self.pull_options(confinement, wanted, fence)?;
+        Ok(resolution::of(&wanted.name, self.store.resolve(name, options, prefer_stored).await))
+    }
+
+    fn pull_options(
+        &self,
+        confinement: &Confinement,
+        wanted: &WantedImage,
+        fence: Option<Fence>,
+    ) -> Result<(ImageName, PullOptions), LaunchFailure> {
+        let name = self.store.name(&wanted.name).map_err(|error| invalid(error_chain(&error)))?;
+        let mut owner = 0;
+        // The agent's certificate opens all images of the servers, and so does its store.
+        if let ImageName::Registry(own) = &name
+            && own.registry == images::CLUSTER_REGISTRY
+        {
+            let repository = own.repository.parse::<Repository>().map_err(invalid)?;
+            repository.check_use(confinement.path.as_str()).map_err(invalid)?;
+            // The stored image may be that of an earlier team with this name.
+            owner = confinement.team_deleted_at(&repository.top_level());
+        }
+        let excluded_dirs = confinement.restrictions().map(|_| self.agent_dirs.clone()).unwrap_or_default();
+        self.check_local_image(confinement, &name, &excluded_dirs).map_err(invalid)?;
+        let secret = wanted.secret.as_deref().map(DockerConfig::parse).transpose().map_err(|error| {
+            // Not in the task's status: the error may contain a part of the secret.
+            tracing::debug!("{}", error_chain(&error));
+            invalid("The image's config is not a valid Docker config.json")
+        })?;
+        let options = PullOptions { force: wanted.force, secret, fence, excluded_dirs, owner };
+        Ok((name, options))
     }
 
     /// Pulls an image. If the disk is too full for it, garbage collection runs at once, and the pull is repeated.
@@ -182,6 +225,9 @@ impl Provisioner {
         })?;
         // From now on the container keeps the image in the store.
         self.inventory.release(&image.name);
+        if let Ok(tag) = self.store.name(model::image_pull::unpinned(name)) {
+            self.inventory.release(&tag);
+        }
         Ok(if snapshot.lower.is_empty() {
             Rootfs::Directory(snapshot.upper)
         } else {
@@ -276,9 +322,12 @@ impl Provisioner {
             keep: self.inventory.leased_for_teams(),
             ..PrunePolicy::default()
         };
-        if let Err(why) = self.prune_with(&[], policy).await {
-            tracing::warn!("can't remove unused images: {why}");
-        }
+        let problem = self.prune_with(&[], policy).await.err().map(|why| {
+            let cause = format!("can't remove unused images: {why}");
+            let remedy = "repair the image store before its disk fills up; the agent keeps trying";
+            Problem::warning("image_gc_failed", Subject::this_host(), cause, remedy)
+        });
+        serving::problems::set("garbage collection of images", problem);
     }
 }
 
@@ -291,6 +340,17 @@ impl ImageCache for Provisioner {
     fn pulls(&self) -> Vec<ImagePull> {
         self.pulls.list()
     }
+}
+
+/// Requires that this host can run the image's programs. Blocks.
+pub(super) fn check_cpu(name: &str, image: &Image) -> Result<(), LaunchFailure> {
+    image.check_cpu().map_err(|error| LaunchFailure {
+        kind: LaunchFailureKind::Pull,
+        message: format!(
+            "Can't run '{}': {error}; build it for that platform",
+            model::image_pull::unpinned(name)
+        ),
+    })
 }
 
 fn remove_snapshot(store: &ImageStore, directory: &Path) -> Result<(), String> {

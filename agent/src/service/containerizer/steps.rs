@@ -18,13 +18,14 @@ use super::keeper::KeeperConnection;
 use super::outcome::{SharedMetrics, blocking, failed, invalid, killed};
 use super::provisioner::{Provisioned, Provisioner};
 use super::start::{Prepared, Start};
-use super::{dirs, fence, launch, network, policy, process, sandbox, spec, volumes};
+use super::{declared, dirs, fence, launch, network, policy, sandbox, spec, volumes};
 use crate::config::Config;
 use crate::logic::{LaunchFailure, Program};
 use crate::service::disk::TeamDisks;
 use crate::service::executors::ExecutorTokens;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
+use crate::service::transfers::gate;
 use crate::sync::lock;
 
 /// The steps in their order. As in Mesos, the sandbox is created before the image is pulled, so that users find it
@@ -103,7 +104,8 @@ impl Steps {
                 .map_err(failed)?;
         }
         WantedImages::of(&start.task).map_err(invalid)?;
-        devices::check(&self.config.devices, start).map_err(invalid)?;
+        devices::check(&policy::config_for(&self.config, &start.confinement).devices, start)
+            .map_err(invalid)?;
         volumes::check(start).map_err(invalid)?;
         self.network
             .check(&network::request(&self.config, start))
@@ -142,6 +144,10 @@ impl Steps {
         };
 
         begin(Step::Volumes)?;
+        let _not_copied = tokio::select! {
+            guard = gate::launch(volumes::names(start)) => guard,
+            failure = start.killed() => return Err(failure),
+        };
         let mut mounts = volumes::Mounts::default();
         if volumes::has_any(start) {
             let has_image = image.is_some();
@@ -150,18 +156,22 @@ impl Steps {
             };
             mounts = self.blocking(start, resolve).await?;
         }
+        mounts.volumes.extend(image_volumes);
         let named = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;
         if !named.is_empty() {
             let layers = image.as_ref().map(|(_, rootfs)| volumes::layers_of(rootfs)).unwrap_or_default();
-            let add = move |steps: &Steps, start: &Start| named.add_to(mounts, &steps.paths, start, &layers);
+            let declared =
+                declared::volumes(&self.config, &start.task, image.as_ref().map(|(config, _)| config));
+            let add = move |steps: &Steps, start: &Start| {
+                named.add_to(mounts, &steps.paths, start, &layers, &declared)
+            };
             mounts = self.blocking(start, add).await?;
         }
-        mounts.volumes.extend(image_volumes);
 
         begin(Step::Fetch)?;
         if !start.uris().is_empty() {
             let image_config = image.as_ref().map(|(config, _)| config);
-            let user = process::first_user(&self.config, &start.launch, image_config).map_err(invalid)?;
+            let user = declared::first_user(&self.config, &start.launch, image_config).map_err(invalid)?;
             self.fetcher
                 .fetch(start, &sandbox, user, fence::of(&self.network, &start.confinement).await?)
                 .await?;
@@ -220,6 +230,10 @@ impl Steps {
         }
         for (step, name) in UNDO_ORDER.into_iter().filter(|(step, _)| *step <= last) {
             if let Err(why) = self.undo_step(step, container) {
+                // Its processes are gone, so its volumes must not stay in use until the retry.
+                if matches!(step, Step::Network | Step::Fetch) {
+                    let _ = self.undo_step(Step::Volumes, container);
+                }
                 return tracing::warn!(%container, step = name, "can't clean up after a container: {why}");
             }
             tracing::debug!(%container, step = name, "undone");

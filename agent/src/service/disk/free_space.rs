@@ -103,6 +103,11 @@ pub(super) fn spare_space(limit: MinFreeDisk, path: &Path) -> Option<Space> {
     Some(Space { total, spare })
 }
 
+/// The bytes that can be written before a disk counts as full.
+pub(crate) fn spare_bytes(limit: MinFreeDisk, path: &Path) -> u64 {
+    spare_space(limit, path).map_or(0, |space| space.spare)
+}
+
 /// The space that pulls leave free. It is above the limit and its hysteresis, so a pull never makes the disk count as full.
 pub(crate) fn pull_reserve(config: &Config) -> Option<DiskReserve> {
     let limit = config.min_free_disk;

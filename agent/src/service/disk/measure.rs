@@ -44,7 +44,7 @@ fn measure_up_to(directory: &Path, depth: usize, entries: usize) -> Result<u64, 
 }
 
 /// Like [`measure`], for any number of files, each of which counts as at least [`INODE_BYTES`].
-pub(super) fn measure_with_inodes(directory: &Path) -> Result<u64, MeasureError> {
+pub(crate) fn measure_with_inodes(directory: &Path) -> Result<u64, MeasureError> {
     sum_blocks(directory, MAX_DEPTH, usize::MAX, INODE_BYTES / 512)
 }
 

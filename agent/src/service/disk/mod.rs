@@ -6,6 +6,7 @@
 
 mod free_space;
 mod measure;
+mod missing_volumes;
 mod teams;
 
 use std::collections::BTreeMap;
@@ -24,8 +25,9 @@ use crate::service::volume_dirs::VolumeDir;
 use crate::sync::lock;
 use measure::MeasureError;
 
-pub(crate) use free_space::{is_short_of_space, pull_reserve, watch_free_space};
-pub(crate) use measure::measure;
+pub(crate) use free_space::{is_short_of_space, pull_reserve, spare_bytes, watch_free_space};
+pub(crate) use measure::{measure, measure_with_inodes};
+pub(crate) use missing_volumes::watch_persistent_volumes;
 pub(crate) use teams::{DISK_REMEDY, TeamDisks, bounded_team};
 
 /// The latest disk usage of each running container, in bytes.

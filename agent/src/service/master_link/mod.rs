@@ -362,6 +362,7 @@ impl MasterLink {
         }
         request.metadata_mut().insert(link::HEARTBEATS, AsciiMetadataValue::from_static("1"));
         if self.options.prepuller.is_some() {
+            request.metadata_mut().insert(link::IMAGE_DIGESTS, AsciiMetadataValue::from_static("1"));
             request.metadata_mut().insert(link::IMAGE_PULLS, AsciiMetadataValue::from_static("1"));
         }
         if self.options.tracker.is_some() {

@@ -5,6 +5,10 @@
 //! <work_dir>/volumes/named/<path>/data   what tasks mount; missing until the first use
 //! <work_dir>/volumes/named/<path>/id     the id by which the master knows this copy
 //! <work_dir>/volumes/named/<path>/used   marks that `data` has existed, so that its absence is a loss
+//! <work_dir>/volumes/named/<path>/copied the files that came from a Compose project
+//! <work_dir>/volumes/named/<path>/forced those that may replace what containers have written
+//! <work_dir>/volumes/named/<path>/sealed refuses launches while it moves to another agent
+//! <work_dir>/volumes/named/<path>/replaces the ids of the copies that restores and moves have replaced by this one
 //! <work_dir>/volumes/deleted/<id>        tells the master that a volume was deleted, not lost
 //! <work_dir>/volumes/users/<container>   the paths of a container's volumes, one on each line
 //! ```
@@ -12,7 +16,12 @@
 //! The id stays with the data, so a volume outlives the agent's id and checkpoints. The first content is built
 //! elsewhere and renamed into place: no task sees a part of it, even after a crash.
 
+mod large_project;
+mod project;
+mod project_records;
+mod replace;
 mod reports;
+mod tree;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -39,6 +48,8 @@ use super::trash::Trash;
 use super::volume_dirs::{DESTROYED, VOLUME_MODE};
 use crate::sync::lock;
 
+pub(crate) use project::ProjectFile;
+pub(crate) use project_records::{PROJECT_RECORDS, project_records};
 pub(crate) use reports::VolumeReports;
 
 /// Maximum number of volumes of one top-level path on an agent.
@@ -55,7 +66,9 @@ static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::defau
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NamedVolumeError {
-    #[error("This agent has no volume {0}")]
+    #[error(
+        "This agent has no volume {0}; if another command has just moved it, `tepui volume list` shows where"
+    )]
     Missing(VolumePath),
     #[error(
         "The volume {0} is missing on this agent, or another directory has taken its place; mount its disk, or start \
@@ -66,11 +79,18 @@ pub(crate) enum NamedVolumeError {
     Exists(VolumePath),
     #[error("The volume {0} is in use; stop its tasks first")]
     InUse(VolumePath),
+    #[error("The volume {0} is being moved; if that was interrupted, repeat the command")]
+    Sealed(VolumePath),
     #[error(
         "The volume {0} can't be created: this agent has the maximum of {MAX_VOLUMES} named volumes for its top-level \
          path; delete some with `tepui volume delete`"
     )]
     TooMany(VolumePath),
+    #[error(
+        "The disk is too full to move the volume {0} to the trash; free some space, or erase it permanently with \
+         `tepui volume delete {0} --force`"
+    )]
+    NoRoom(VolumePath),
     #[error("Failed to copy the image's files into the volume {0}")]
     Seed(VolumePath, #[source] SnapshotError),
     #[error(transparent)]
@@ -84,6 +104,8 @@ pub(crate) struct Claim {
     pub(crate) creates: bool,
     /// The volume as the launch names it. An older master and custom executors name none.
     pub(crate) expected: Option<ExpectedVolume>,
+    /// Whether it is refused while another container has it.
+    pub(crate) is_exclusive: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -185,10 +207,13 @@ impl NamedVolumes {
                 None => self.write_id(&path, None).unwrap_or_default(),
             };
             let containers = u32::try_from(containers).unwrap_or(u32::MAX);
-            Some(HeldVolume { path: path.to_string(), id, bytes: None, containers })
+            let replaces = self.read_replaced(&path);
+            let is_sealed = self.is_sealed(&path);
+            Some(HeldVolume { path: path.to_string(), id, bytes: None, containers, replaces, is_sealed })
         };
-        let volumes =
-            self.list()?.into_iter().filter(|(path, _)| self.verify(path)).filter_map(held).collect();
+        let all = self.list()?;
+        self.report_seals(all.keys());
+        let volumes = all.into_iter().filter(|(path, _)| self.verify(path)).filter_map(held).collect();
         let trash = Trash::new(&self.paths).list();
         let ids = entries(&self.deleted())?
             .into_iter()
@@ -214,7 +239,8 @@ impl NamedVolumes {
     fn check(&self, claim: &Claim) -> Result<(), NamedVolumeError> {
         let exists = self.verify(&claim.path);
         match &claim.expected {
-            Some(ExpectedVolume { id, is_new: false })
+            _ if self.is_sealed(&claim.path) => Err(NamedVolumeError::Sealed(claim.path.clone())),
+            Some(ExpectedVolume { id, is_new: false, .. })
                 if !exists || id.is_some() && *id != self.read_id(&claim.path)? =>
             {
                 Err(NamedVolumeError::Lost(claim.path.clone()))
@@ -236,16 +262,21 @@ impl NamedVolumes {
         self.create_locked(path, None)
     }
 
-    fn create_locked(&self, path: &VolumePath, id: Option<&str>) -> Result<(), NamedVolumeError> {
-        let directory = self.directory(path);
-        if self.verify(path) {
-            return Ok(());
-        }
+    fn check_count(&self, path: &VolumePath) -> Result<(), NamedVolumeError> {
         let is_sibling =
             |other: &&VolumePath| other.role().split('/').next() == path.role().split('/').next();
         if self.all()?.iter().filter(is_sibling).count() >= MAX_VOLUMES {
             return Err(NamedVolumeError::TooMany(path.clone()));
         }
+        Ok(())
+    }
+
+    fn create_locked(&self, path: &VolumePath, id: Option<&str>) -> Result<(), NamedVolumeError> {
+        let directory = self.directory(path);
+        if self.verify(path) {
+            return Ok(());
+        }
+        self.check_count(path)?;
         let mut directories = Directories::default();
         directories.make(&directory)?;
         self.write_id(path, id)?;
@@ -258,11 +289,19 @@ impl NamedVolumes {
     pub(crate) fn claim(&self, container: &ContainerId, claims: &[Claim]) -> Result<(), NamedVolumeError> {
         let _guard = lock_for_change();
         claims.iter().try_for_each(|claim| self.check(claim))?;
+        for claim in claims.iter().filter(|claim| claim.is_exclusive) {
+            if self.list()?.get(&claim.path).is_some_and(|users| *users > 0) {
+                return Err(NamedVolumeError::InUse(claim.path.clone()));
+            }
+        }
         for claim in claims {
             self.create_locked(
                 &claim.path,
                 claim.expected.as_ref().and_then(|expected| expected.id.as_deref()),
             )?;
+            if let Some(expected) = &claim.expected {
+                self.write_replaced(&claim.path, &expected.replaces)?;
+            }
         }
         let mut lines: Vec<&str> = claims.iter().map(|claim| claim.path.relative()).collect();
         lines.sort_unstable();
@@ -305,14 +344,38 @@ impl NamedVolumes {
         Ok(fs::canonicalize(&data).map_err(|error| failed("find", &data, error))?)
     }
 
-    /// Moves an unused volume to the trash, where it stays with its team.
-    pub(crate) fn delete(&self, path: &VolumePath, team: Option<TeamId>) -> Result<(), NamedVolumeError> {
+    /// Creates a directory in an [opened](Self::open) volume unless something is there. Returns whether it is new.
+    pub(crate) fn add_directory(&self, path: &VolumePath, inner: &Path) -> Result<bool, NamedVolumeError> {
+        let data = self.directory(path).join("data");
+        let added = tree::Tree::open(&data).and_then(|tree| match tree.directory(inner, false) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                tree.directory(inner, true).map(|_| true)
+            }
+            _ => Ok(false),
+        });
+        Ok(added.map_err(|error| failed("create", &data.join(inner), error))?)
+    }
+
+    /// Moves an unused volume to the trash, where it stays with its team. With `may_erase`, a full disk erases it.
+    pub(crate) fn delete(
+        &self,
+        path: &VolumePath,
+        team: Option<TeamId>,
+        may_erase: bool,
+    ) -> Result<(), NamedVolumeError> {
         let _guard = lock_for_change();
         match self.list()?.get(path) {
             None => Err(NamedVolumeError::Missing(path.clone())),
             Some(0) => {
                 let id = self.read_id(path)?;
-                Trash::new(&self.paths).add_named(path, &self.directory(path), team)?;
+                match Trash::new(&self.paths).add_named(path, &self.directory(path), team, may_erase) {
+                    Err(CheckpointError::Io { source, .. })
+                        if source.kind() == io::ErrorKind::StorageFull =>
+                    {
+                        return Err(NamedVolumeError::NoRoom(path.clone()));
+                    }
+                    moved => moved?,
+                }
                 if let Some(Err(error)) = id.map(|id| self.note_deletion(&id)) {
                     tracing::warn!(volume = %path, "the master will list a deleted volume as missing: {}", error.chain());
                 }
@@ -330,6 +393,7 @@ impl NamedVolumes {
             return Err(NamedVolumeError::Exists(path.clone()));
         }
         let is_restored = Trash::new(&self.paths).move_out(id, &directory)?;
+        self.unseal(path)?;
         if let Some(own) = self.read_id(path)? {
             remove_tree(&self.deleted().join(own))?;
         }
@@ -408,23 +472,30 @@ mod tests {
         let volumes = NamedVolumes::new(&paths);
         let path: VolumePath = "/data".parse().unwrap();
         let claim = |container: &str, creates| {
-            volumes
-                .claim(&ContainerId::new(container), &[Claim { path: path.clone(), creates, expected: None }])
+            volumes.claim(
+                &ContainerId::new(container),
+                &[Claim { path: path.clone(), creates, expected: None, is_exclusive: false }],
+            )
         };
         assert!(matches!(claim("a", false), Err(NamedVolumeError::Missing(_))));
         claim("a", true).unwrap();
         claim("b", false).unwrap();
+        let exclusive = Claim { path: path.clone(), creates: false, expected: None, is_exclusive: true };
+        assert!(matches!(
+            volumes.claim(&ContainerId::new("c"), &[exclusive]),
+            Err(NamedVolumeError::InUse(_))
+        ));
         let data = volumes.open(&path, write("kept")).unwrap();
         for container in ["a", "b"] {
-            assert!(matches!(volumes.delete(&path, None), Err(NamedVolumeError::InUse(_))));
+            assert!(matches!(volumes.delete(&path, None, false), Err(NamedVolumeError::InUse(_))));
             volumes.release(&ContainerId::new(container)).unwrap();
         }
-        volumes.delete(&path, None).unwrap();
+        volumes.delete(&path, None, false).unwrap();
         assert!(volumes.list().unwrap().is_empty());
         let entry = Trash::new(&paths).list().remove(0);
         volumes.create(&path).unwrap();
         assert!(matches!(volumes.restore(&entry.id, &path), Err(NamedVolumeError::Exists(_))));
-        volumes.delete(&path, None).unwrap();
+        volumes.delete(&path, None, false).unwrap();
         assert!(volumes.restore(&entry.id, &path).unwrap());
         assert_eq!(fs::read_to_string(data.join("file")).unwrap(), "kept");
     }
@@ -436,8 +507,12 @@ mod tests {
         let path: VolumePath = "/data".parse().unwrap();
         let container = ContainerId::new("a");
         let claim = |is_new| {
-            let expected = Some(ExpectedVolume { id: Some("0123456789ab".to_owned()), is_new });
-            volumes.claim(&container, &[Claim { path: path.clone(), creates: true, expected }])
+            let expected =
+                Some(ExpectedVolume { id: Some("0123456789ab".to_owned()), is_new, replaces: Vec::new() });
+            volumes.claim(
+                &container,
+                &[Claim { path: path.clone(), creates: true, expected, is_exclusive: false }],
+            )
         };
         assert!(matches!(claim(false), Err(NamedVolumeError::Lost(_))));
         claim(true).unwrap();
@@ -449,7 +524,7 @@ mod tests {
         claim(true).unwrap();
         claim(false).unwrap();
         volumes.release(&container).unwrap();
-        volumes.delete(&path, None).unwrap();
+        volumes.delete(&path, None, false).unwrap();
         // An empty mount point, or the volume of an earlier version.
         fs::create_dir(volumes.directory(&path)).unwrap();
         assert!(matches!(claim(false), Err(NamedVolumeError::Lost(_))));

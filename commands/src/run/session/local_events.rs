@@ -104,7 +104,14 @@ impl Run {
         let only = placement.only.as_ref().map(|_| format!("; the task's named volumes are on {placement}"));
         let only = only.unwrap_or_default();
         let why = offers::explain_shortage(&agents, &self.options.task.base.resources, &self.options.role);
-        let why = why.map(|why| why + &only);
+        let is_down = agents.is_empty() && placement.only.is_some();
+        let why = why.map(|why| {
+            if is_down {
+                format!("no agent offers the task's named volumes: {placement} is down")
+            } else {
+                why + &only
+            }
+        });
         let roles: RoleQuotas = master.get("/roles").await.unwrap_or_default();
         let quota = offers::explain_quota(&roles, &self.options.task.base.resources, &self.options.role);
         match why {
@@ -118,10 +125,15 @@ impl Run {
                 self.note_once(&format!("waiting for resources: {}", quota.text));
             }
             None if since.elapsed() > Duration::from_secs(5) => {
-                let holders = offers::describe_holders(&master.frameworks().await.unwrap_or_default());
-                self.note_once(&format!(
-                    "waiting for resources: every agent that is large enough is in use{holders}{only}"
-                ));
+                let cause = match offers::explain_absence(&agents) {
+                    Some(cause) => cause,
+                    None => {
+                        let holders =
+                            offers::describe_holders(&master.frameworks().await.unwrap_or_default());
+                        format!("every agent that is large enough is in use{holders}")
+                    }
+                };
+                self.note_once(&format!("waiting for resources: {cause}{only}"));
             }
             None => {}
         }

@@ -46,12 +46,14 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
         applied = team::apply_policy(&mut options, &*detector) => applied.map_err(failed)?,
         exit_code = signals.next() => return Ok(exit_code),
     }
-    let first_user = match options.task.base.user.clone().or_else(user::of_caller) {
-        Some(name) => name,
-        None => user::of_apps(&options.http).await,
-    };
+    let first_user =
+        match options.task.base.user.clone().or_else(|| user::of_caller().filter(|_| !options.is_service)) {
+            Some(name) => name,
+            None => user::of_apps(&options.http).await,
+        };
     let mut run = Run::start(options.clone(), detector.clone(), first_user);
-    run.may_change_user = options.task.base.user.is_none() && options.task.base.image.is_some();
+    run.may_change_user =
+        options.task.base.user.is_none() && options.task.base.image.is_some() && !options.is_service;
     let mut outcome = run.follow(&mut signals).await.map_err(failed)?;
     if let Some(user) = run.next_user.take() {
         run.leave().await;

@@ -52,7 +52,7 @@ impl Run {
         let limit = self.options.reconnect_timeout.as_secs();
         let affected = match self.phase {
             Phase::WaitingForOffer(_) => "",
-            Phase::Launched(_) => "; the task is not affected",
+            Phase::Launched(_) => "; that alone doesn't stop the task",
         };
         self.note(&format!(
             "lost the master at {} ({why}){affected}; trying again for {limit} s",

@@ -101,6 +101,7 @@ impl Run {
         let placement = self.placement();
         let usable = offers
             .iter()
+            .filter(|offer| options.hostname.as_ref().is_none_or(|name| *name == offer.hostname))
             .filter(|offer| placement.as_ref().is_ok_and(|one| one.allows(&offer.agent_id.value)));
         let chosen = offers::choose(usable, &options.task.base.resources, &options.ports, &mut random);
         let chosen = chosen.filter(|_| needs_offer);

@@ -81,6 +81,10 @@ impl State {
                 self.on_subscribed(now, framework, out);
             }
             Event::Volumes(update) => {
+                let before = update.paths.keys().flat_map(|path| self.volumes.map.copies(path));
+                if before.chain(update.paths.values().flatten()).any(|copy| !copy.taken_over_by.is_empty()) {
+                    self.dirty.extend(self.jobs.keys().cloned());
+                }
                 self.volumes.apply(*update);
                 if self.waiting.values().any(|waiting| waiting.mismatch == Some(offers::Mismatch::Volumes)) {
                     self.offer_demand.increase();
@@ -131,6 +135,7 @@ impl State {
             jobs: self.jobs.clone(),
             waiting: self.waiting.clone(),
             survivors: self.survivors.clone(),
+            restore_point: self.restore_point,
             volumes: self.volumes.map.clone(),
         }
     }
@@ -168,7 +173,7 @@ impl State {
         let next = job.next_run(now, due);
         let delay = next.and_then(|(run, _)| self.delayed_until(now, run));
         let wakeup = self.job_wakeup(now, due, &job).into_iter().chain(delay).min();
-        let may_launch = next.is_some() && delay.is_none();
+        let may_launch = next.is_some() && delay.is_none() && !self.is_held(name, &job);
         let priority = job.spec.high_priority;
         if job.record.history_length != known.record.history_length {
             self.save(now, name, job, out);

@@ -38,6 +38,7 @@ impl State {
                 }
                 let id = self.new_id();
                 job.record.requested.push_back(RequestedRun { id, at: now, arguments });
+                self.confirm(&mut job);
                 self.change(now, &name, job, out);
             }
             Request::MarkSuccess(name) => {
@@ -77,6 +78,9 @@ impl State {
             self.continue_series(now, &mut job, spec, disabled);
         } else {
             self.begin_series(now, &mut job, spec, disabled, is_new);
+        }
+        if is_new || !self.is_held(name, &job) {
+            self.confirm(&mut job);
         }
         counters.apply(&mut job.record);
         let old_config = job.record.config;

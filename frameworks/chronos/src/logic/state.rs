@@ -207,6 +207,9 @@ pub struct Job {
     /// The number of its definition.
     pub config: u64,
     pub disabled: bool,
+    /// The epoch of the last restore after which a user has submitted or run the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmed_after: Option<u64>,
     pub series: u64,
     /// The cursor: all runs of the series before this one have been launched or reported as missed.
     pub next: u64,
@@ -339,5 +342,6 @@ pub struct View {
     pub jobs: CowMap<JobName, JobState>,
     pub waiting: CowMap<JobName, Waiting>,
     pub(super) survivors: Survivors,
+    pub(super) restore_point: Option<scheduling::RestorePoint>,
     pub volumes: model::volumes::VolumeMap,
 }

@@ -1,13 +1,16 @@
 //! Survivors: running tasks that were launched between a backup and its restore, and so have no record. Each becomes a
 //! run of its job as soon as that exists, so that the job neither repeats nor overlaps it.
+//!
+//! A restored job whose named volume another workload has taken over is held until a user runs it, or removes that mount.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::JobName;
 use model::problems::{Problem, Subject};
+use model::volumes::VolumeMap;
 use model::{CowMap, TaskId};
-use scheduling::TaskFacts;
+use scheduling::{RestorePoint, TaskFacts};
 
 use super::effect::Effect;
 use super::spec::Trigger;
@@ -35,6 +38,18 @@ impl Survivor {
 }
 
 impl JobState {
+    /// The volume and the workload because of which the job is held.
+    fn hold(
+        &self,
+        name: &JobName,
+        role: &str,
+        point: Option<RestorePoint>,
+        map: &VolumeMap,
+    ) -> Option<(String, String)> {
+        point.filter(|point| self.record.confirmed_after != Some(point.epoch))?;
+        RestorePoint::takeover(map, &super::named_volumes::demand(map, role, name, &self.spec))
+    }
+
     /// Marks the scheduled run of this time as launched, if it is still to come.
     fn claim_run(&mut self, due: Time) -> Option<RunId> {
         let Trigger::Schedule(schedule) = &self.spec.trigger else { return None };
@@ -88,6 +103,15 @@ impl State {
         }
     }
 
+    pub(super) fn is_held(&self, name: &JobName, job: &JobState) -> bool {
+        job.hold(name, self.settings.role_of(&job.spec), self.restore_point, &self.volumes.map).is_some()
+    }
+
+    /// Notes that a user still wants a job, which ends its hold.
+    pub(super) fn confirm(&self, job: &mut JobState) {
+        job.record.confirmed_after = self.restore_point.map(|point| point.epoch);
+    }
+
     /// Until when a run waits, because an agent that isn't back yet may have it.
     pub(super) fn delayed_until(&self, now: Time, run: RunId) -> Option<Time> {
         self.survivors_expected_until.filter(|until| now < *until && matches!(run, RunId::Due { .. }))
@@ -95,6 +119,20 @@ impl State {
 }
 
 impl View {
+    fn hold_problem(&self, name: &JobName, job: &JobState) -> Option<Problem> {
+        let (volume, user) =
+            job.hold(name, self.settings.role_of(&job.spec), self.restore_point, &self.volumes)?;
+        let cause = format!(
+            "is held, because {user} has used its volume {volume} since the restored backup was taken"
+        );
+        let remedy =
+            format!("if it was replaced, run `tepui job delete {name}`; `tepui job run {name}` resumes it");
+        Some(
+            Problem::critical("job_held", Subject::new("job", name), cause, remedy)
+                .owned_by(job.spec.path(name)),
+        )
+    }
+
     pub(super) fn survivor_problems(&self, _: Time) -> Vec<Problem> {
         let problem = |(task, survivor): (&TaskId, &Arc<Survivor>)| {
             let cause = "a run continues unmanaged, because the restored backup lacks the job";
@@ -102,6 +140,8 @@ impl View {
                 format!("create the job again with `tepui job create`, or run `tepui task kill {task}`");
             Problem::warning("unknown_tasks", Subject::new("job", &survivor.job), cause, remedy)
         };
-        self.survivors.iter().map(problem).collect()
+        let enabled = self.jobs.iter().filter(|(_, job)| !job.record.disabled);
+        let held = enabled.filter_map(|(name, job)| self.hold_problem(name, job));
+        self.survivors.iter().map(problem).chain(held).collect()
     }
 }

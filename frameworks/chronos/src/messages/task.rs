@@ -1,6 +1,7 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
 use model::secrets::{SecretTarget, SecretUse};
+use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
 use scheduling::milli::decimal;
 use scheduling::{has_port_variables, task_labels};
 use sdk::launch::{Command, CommandTask, TaskDescription};
@@ -45,7 +46,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         options,
         container: own.map(|own| container(own, &launch.resources.ports(), for_agent)),
         labels: task_labels(
-            &modes.chain(launch.volume_label.clone()).collect(),
+            &modes.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect(),
             &launch.spec.path(&launch.job),
         ),
         ..TaskDescription::default()
@@ -53,6 +54,12 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let mut info = described.into_task_info(&(&launch.agent.id).into(), &launch.resources);
     task.secrets.iter().for_each(|secret| secret_use(secret).add_to(&mut info));
     info
+}
+
+/// The labels by which the job of a stack finds its services.
+fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
+    let copy = |key: &str| Some((key.to_owned(), launch.spec.about.labels.get(key)?.clone()));
+    [STACK_LABEL, model::project_files::COPIED_LABEL, EXTERNAL_NETWORK_LABEL].map(copy).into_iter().flatten()
 }
 
 fn secret_use(secret: &JobSecret) -> SecretUse {

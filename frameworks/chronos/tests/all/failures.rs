@@ -223,6 +223,7 @@ fn run_that_is_newer_than_a_restored_backup_is_adopted_and_not_repeated() {
         resources: newer.resources,
         ports: Vec::new(),
         volumes: Vec::new(),
+        images: Vec::new(),
         since: None,
     };
     let status = scheduling::read_status(&Default::default());

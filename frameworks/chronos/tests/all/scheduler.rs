@@ -192,6 +192,7 @@ impl Scheduler {
             agent: Some(AgentId::new("S1")),
             state,
             is_agent_gone,
+            is_interrupted: false,
             facts: None,
             healthy: None,
             message: String::new(),

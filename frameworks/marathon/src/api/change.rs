@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::schema::{
     Adjustment, Cluster, Definition, GroupDefinition, read_adjustment, read_app, read_group, read_pod,
 };
-use super::{Refusal, merge};
+use super::{Refusal, merge, pins};
 use crate::logic::spec::Count;
 use crate::logic::{AppChange, AppState, Change, DeploymentId, Goal, Group, PathId, Target, Version, View};
 
@@ -30,7 +30,8 @@ fn seen(view: &View, id: &PathId) -> Option<Version> {
     view.run_spec(id).map(|(_, goal)| goal.version)
 }
 
-fn one(view: &View, id: &PathId, target: Option<Target>) -> Change {
+fn one(view: &View, id: &PathId, mut target: Option<Target>) -> Change {
+    target.iter_mut().for_each(|target| pins::inherit(view, id, &mut target.spec));
     let change = AppChange { seen: seen(view, id), target };
     Change { apps: [(id.clone(), change)].into(), ..Change::default() }
 }
@@ -63,7 +64,7 @@ pub fn update_app(
         let (spec, count) = view.past_app(id, version).ok_or_else(|| Refusal::no_app(id, Some(version)))?;
         return Ok(one(view, id, Some(Target { spec: (*spec).clone(), count, restart: false })));
     }
-    let definition = match (view.goal_json(id, goal), body) {
+    let mut definition = match (view.goal_json(id, goal), body) {
         (Value::Object(mut old), Value::Object(new)) => {
             let mut new = new.clone();
             if update.partial && goal.spec.has_overlay_networks() && cluster.team_network(id).is_some() {
@@ -74,6 +75,11 @@ pub fn update_app(
         }
         _ => read_named(body, id, cluster)?,
     };
+    let is_count = |(key, value): (&String, &Value)| key == "id" || key == "instances" || value.is_null();
+    if merge::is_given(body.get("instances")) && body.as_object().is_some_and(|all| all.iter().all(is_count))
+    {
+        definition.spec.pins = goal.spec.pins.clone();
+    }
     Ok(one(view, id, target(definition)))
 }
 
@@ -196,6 +202,7 @@ pub fn update_pod(view: &View, cluster: &Cluster, id: &PathId, body: &Value) -> 
         && let Ok(mut plain) = read_pod(body, &Cluster { grants: Default::default(), ..cluster.clone() })
     {
         plain.spec.role = plain.spec.role.filter(own_role);
+        plain.spec.pins = goal.spec.pins.clone();
         if plain.spec == *goal.spec {
             definition = plain;
         }
@@ -352,7 +359,8 @@ fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
         let is_kept = target.spec.is_pod() || stays(path);
         is_kept.then_some(target)
     });
-    for app in apps.into_iter().flatten() {
+    for mut app in apps.into_iter().flatten() {
+        pins::inherit(view, &app.id, &mut app.spec);
         let seen = seen(view, &app.id);
         change.apps.insert(app.id.clone(), AppChange { seen, target: target(app) });
     }

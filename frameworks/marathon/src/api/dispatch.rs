@@ -101,6 +101,7 @@ impl Api {
 
             ("GET", Route::Overview) => Ok(request.overview()),
             ("GET", Route::Problems) => Ok(request.problems(self.stray_volumes(request).await)),
+            ("GET", Route::Stack) => Ok(request.stack_status().await),
             ("GET", Route::Addresses) => self.addresses(request).await,
             ("GET", Route::Queue) => Ok(request.queue()),
             ("DELETE", Route::Delay(id)) => request.reset_delay(id).await,

@@ -157,7 +157,8 @@ impl Api {
         let body = request.json()?;
         let view = request.view();
         let dry_run = self.dry_run(request, &view, &|view, cluster| update(view, cluster, &body)).await?;
-        let ignored = self.ignored(&dry_run.after, names, &body, std::slice::from_ref(id));
+        let mut ignored = self.ignored(&dry_run.after, names, &body, std::slice::from_ref(id));
+        ignored.extend(request.image_warnings_of(id));
         let mut result = dry_run.of_app(&view, request.now, id, ignored);
         if let (Value::Object(result), Value::Object(summary)) = (&mut result, dry_run.summary()) {
             result.extend(summary);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::StatusCode;
 use model::overview::Networks;
 use sdk::http::HttpRequest;
+use security::access::Action;
 
 use super::Refusal;
 use super::schema::{Cluster, KnownNetworks};
@@ -67,9 +68,18 @@ impl Api {
     ) -> Result<Change, Refusal> {
         let cluster = Cluster { grants: request.grants.clone(), ..self.cluster.clone() };
         let mut change = make(view, &cluster)?;
+        let newer = Box::pin(request.await_volume_reports(view, &change)).await;
+        let mut lookups = super::pins::lookups(view, &mut change, request.parameters.is_set("pull", false))?;
         self.admit(request, &mut change).await?;
+        // Agents resolve names with the credentials of the app's path.
+        lookups.retain(|one| request.require(Action::EditApp, &one.order.app).is_ok());
+        Box::pin(request.pin_images(view, &lookups, &mut change)).await?;
+        if !lookups.is_empty() {
+            // A new digest makes a change of what was none.
+            self.admit(request, &mut change).await?;
+        }
         self.check_claims(request, view, &change).await?;
-        self.check_successors(view, &change, &planned.secrets).await?;
+        self.check_successors(newer.as_deref().unwrap_or(view), &change, &planned.secrets).await?;
         if !uses_overlay_networks(view, &change) {
             return Ok(change);
         }

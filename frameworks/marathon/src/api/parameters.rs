@@ -77,6 +77,7 @@ fn with(mut embed: Embed, text: &str) -> Embed {
         "failures" => {
             (embed.tasks, embed.deployments, embed.last_task_failure) = (true, true, true);
         }
+        "resolvedImages" => embed.images = true,
         "taskStats" => embed.task_stats = true,
         "readiness" => embed.readiness = true,
         _ => {}

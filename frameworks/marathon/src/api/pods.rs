@@ -96,7 +96,7 @@ impl ApiRequest {
     pub(super) fn pod_version(&self, id: &PathId, version: &str) -> Result<Response, Refusal> {
         let version: Version = version.parse().map_err(|error| Refusal::new(404, format!("{error}")))?;
         let pod = self.view().past_pod_json(id, version);
-        Ok(ok(&pod.ok_or_else(|| Refusal::no_pod(id, Some(version)))?))
+        Ok(self.past_version(id, version, pod.ok_or_else(|| Refusal::no_pod(id, Some(version)))?))
     }
 
     pub(super) async fn remove_pod(&self, id: &PathId) -> Result<Accepted, Refusal> {

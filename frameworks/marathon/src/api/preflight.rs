@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::secrets::SecretPath;
+use model::volumes::Obstacle;
 use model::{AgentId, Resource, Resources};
 use scheduling::reservation::label;
 use security::access::{AccessRecord, Path};
@@ -25,6 +26,31 @@ use crate::logic::{
 use crate::service::quotas;
 
 const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a change waits for agents to report their volumes. Clients give up after 10 s.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(7);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl ApiRequest {
+    /// Waits while a change needs a new volume, and agents have yet to report theirs after an upgrade or a restore.
+    /// Returns the view with their reports if it has waited.
+    pub(super) async fn await_volume_reports(&self, view: &View, change: &Change) -> Option<Arc<View>> {
+        let lacks_reports = |view: &View| {
+            change.apps.iter().any(|(id, app)| {
+                app.target.as_ref().zip(view.run_spec(id)).is_some_and(|(target, (_, goal))| {
+                    kills_first(target)
+                        && matches!(view.bound_agents(id, goal, target), Err(Obstacle::Unlisted { .. }))
+                })
+            })
+        };
+        let deadline = tokio::time::Instant::now() + REPORT_TIMEOUT;
+        let mut newer: Option<Arc<View>> = None;
+        while lacks_reports(newer.as_deref().unwrap_or(view)) && tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            newer = Some(self.view());
+        }
+        newer
+    }
+}
 
 /// A registered agent, as the master describes it.
 pub(super) struct AgentState {

@@ -153,6 +153,7 @@ impl From<RequestError> for Refusal {
             RequestError::WrongRole { role, group } => {
                 Refusal::rule("/role", format!("'{role}' is not the role of all apps in the group {group}"))
             }
+            RequestError::Held(why) => Refusal::rule("/", why),
             RequestError::Resident { path, rule } => Refusal::rule(&path, rule),
             RequestError::VolumesChanged { is_pod } => {
                 // Marathon's messages.

@@ -1,6 +1,7 @@
 //! The HTTP server of the API: finds the route and the leader of each request, and has helpers for responses.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
 use api::ErrorCode;
 use axum::Router;
@@ -12,7 +13,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, StatusCode, Uri};
 use model::Timestamp;
-use scheduling::{ApiContext, RequestTarget, metrics, subject_of, with_body};
+use scheduling::{ApiContext, MasterClient, RequestTarget, metrics, subject_of, with_body, with_warnings};
 use security::access::{AccessRecord, Rights};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -25,7 +26,7 @@ use super::parameters::Parameters;
 use super::permissions::visible;
 use super::routes::Route;
 use super::schema::{Cluster, read_body};
-use crate::logic::{self, Accepted, Change, RequestError, View};
+use crate::logic::{self, Accepted, Change, PathId, RequestError, View};
 use crate::service::{Config, LeaderHandle};
 
 /// Response header with the id of the deployment that a request started.
@@ -55,6 +56,9 @@ pub(super) struct ApiRequest {
     pub grants: Arc<AccessRecord>,
     pub leader: LeaderHandle,
     pub now: Timestamp,
+    pub master: MasterClient,
+    /// About the images of apps. They become headers of the response.
+    pub warnings: Arc<Mutex<BTreeSet<(PathId, String)>>>,
 }
 
 impl Api {
@@ -97,10 +101,11 @@ impl Api {
             self.context.permissions.admit(subject, check).await?;
             return response;
         }
+        let is_proxied = request.headers().contains_key("x-forwarded-for");
         let leader = match self.context.leadership.request_target().await {
             Some(RequestTarget::Local(leader)) => leader,
-            // Marathon: event streams are not forwarded.
-            Some(RequestTarget::Remote(leader)) if route == Route::Events => {
+            // Marathon: event streams are not forwarded. But the clients of a gateway can't reach the leader's port.
+            Some(RequestTarget::Remote(leader)) if route == Route::Events && !is_proxied => {
                 let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
                 let location = format!("{}://{}{path}", self.config.service.scheme(), leader.shown());
                 return Ok(with_location(StatusCode::FOUND.into_response(), &location));
@@ -115,10 +120,25 @@ impl Api {
         let parameters = Parameters::parse(head.uri.query().unwrap_or_default());
         let (method, uri, headers, now) = (head.method, head.uri, head.headers, self.clock.now());
         let grants = self.context.permissions.current_grants();
-        let request =
-            ApiRequest { method, uri, headers, parameters, body, client, rights, grants, leader, now };
+        let request = ApiRequest {
+            method,
+            uri,
+            headers,
+            parameters,
+            body,
+            client,
+            rights,
+            grants,
+            leader,
+            now,
+            master: self.context.master.clone(),
+            warnings: Arc::default(),
+        };
         request.check_path(&route)?;
-        self.handle_on_leader(request, route).await
+        let warnings = if request.is_dry_run() { Arc::default() } else { request.warnings.clone() };
+        let response = self.handle_on_leader(request, route).await?;
+        let texts = warnings.lock().map(|all| all.iter().map(|(id, text)| format!("{id}: {text}")).collect());
+        Ok(with_warnings(response, texts.unwrap_or_default()))
     }
 }
 

@@ -132,6 +132,7 @@ impl Api {
             let mut ignored =
                 self.ignored_fields(&dry_run.after, names, definition, std::slice::from_ref(&id));
             ignored.extend(about_claims.get(&id).into_iter().flatten().cloned());
+            ignored.extend(request.image_warnings_of(&id));
             let mut item = dry_run.of_app(&view, request.now, &id, ignored);
             item["isNew"] = view.run_spec(&id).is_none().into();
             item["id"] = json!(id);

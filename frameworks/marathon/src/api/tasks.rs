@@ -148,6 +148,10 @@ impl ApiRequest {
             true => Request::Wipe(instances),
             false => Request::Kill { instances, scale, force },
         };
+        if let Request::Kill { instances, scale: false, .. } | Request::Wipe(instances) = &request {
+            self.check_request(&request)?;
+            let _ = Box::pin(self.follow_moved_tags(instances)).await;
+        }
         let accepted = self.submit(request).await?;
         Ok(if scale { deployment(StatusCode::OK, &accepted) } else { ok(killed) })
     }

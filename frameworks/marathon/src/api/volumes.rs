@@ -49,8 +49,10 @@ impl Api {
             let spec = &app.record.desired.as_ref().or(app.record.active.as_ref())?.spec;
             let names: Vec<&String> = spec.persistent_volumes().map(|(name, _)| name).collect();
             let role = view.settings.role_of(spec);
-            spec.is_resident()
-                .then(|| json!({"id": id, "role": role, "names": names, "volumes": view.volumes(id)}))
+            spec.is_resident().then(|| {
+                let (volumes, replaced) = (view.volumes(id), view.replaced_volumes(id));
+                json!({"id": id, "role": role, "names": names, "volumes": volumes, "replaced": replaced})
+            })
         });
         // This includes the reservations of deleted apps.
         let whole = request.leader.event_loop.view();

@@ -1,7 +1,8 @@
 //! Rebuilds the instance record of a survivor from what the master knows about its tasks. From then on updates, drains
 //! and the API treat it like any other instance.
 //!
-//! Its definition is lost, and the app's stands in for it. The checks of that one may not fit, so none is run.
+//! Its definition is lost, and the app's stands in for it. The health checks of that one may not fit, so each counts
+//! only once it has passed, or the agent has reported on it.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +31,7 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> Option<()> {
         let facts = survivor.facts.as_ref()?;
+        self.follow_survivor(&id.app, facts, out);
         let goal = self.apps.get(&id.app)?.record.active.clone()?;
         // A definition from after the restore replaces the instance.
         let config = goal.config.min(ConfigId::from_millis(self.restore_point?.backup_millis));
@@ -55,6 +57,7 @@ impl State {
             delegated_check: None,
             reservation: None,
             adopted: true,
+            replica: facts.volumes.iter().find_map(|volume| model::replicas::replica_of(volume)),
         };
         if goal.spec.is_resident() {
             let (reservation, mut stored) = self.reservation_among(now, id, &goal, facts)?;
@@ -109,8 +112,8 @@ impl State {
 }
 
 /// The definition that stands in for that of an adopted instance.
-pub(super) fn without_checks(spec: &Spec) -> SharedSpec {
-    SharedSpec::new(Spec { health_checks: Vec::new(), readiness_checks: Vec::new(), ..spec.clone() })
+pub(super) fn without_readiness_checks(spec: &Spec) -> SharedSpec {
+    SharedSpec::new(Spec { readiness_checks: Vec::new(), ..spec.clone() })
 }
 
 /// A survivor's host ports in the order of a definition. They are listed once for each protocol.

@@ -22,12 +22,19 @@ pub(super) struct Spread {
     wanted: Option<u32>,
     by_constraint: Vec<BTreeMap<String, u32>>,
     by_agent: BTreeMap<model::AgentId, u32>,
+    /// Those of `by_agent` that have an earlier config.
+    outdated: BTreeMap<model::AgentId, u32>,
 }
 
 impl Spread {
     pub(super) fn empty(goal: &Goal) -> Spread {
         let by_constraint = vec![BTreeMap::new(); goal.spec.constraints.len()];
-        Spread { wanted: goal.count.number(), by_constraint, by_agent: BTreeMap::new() }
+        Spread {
+            wanted: goal.count.number(),
+            by_constraint,
+            by_agent: BTreeMap::new(),
+            outdated: BTreeMap::new(),
+        }
     }
 
     /// Counts the instances that have a record, also stopping and unreachable ones. Marathon: instances of an earlier
@@ -48,7 +55,11 @@ impl Spread {
         }
         for (_, instance) in instances_of(instances, id) {
             let record = &instance.record;
-            if (app.any_config || record.config == goal.config) && !instance.is_leaving {
+            let is_current = app.any_config || record.config == goal.config;
+            if !is_current && !instance.is_leaving {
+                *spread.outdated.entry(record.agent.id.clone()).or_default() += 1;
+            }
+            if is_current && !instance.is_leaving {
                 spread.add(&goal.spec, &record.agent, !record.is_stopping());
             } else {
                 spread.add_to_agent(&record.agent);
@@ -108,6 +119,11 @@ impl Spread {
 
     pub(super) fn on_agent(&self, agent: &Agent) -> u32 {
         self.by_agent.get(&agent.id).copied().unwrap_or_default()
+    }
+
+    /// Like [`Spread::on_agent`], without the instances that an update is about to replace.
+    pub(super) fn current_on(&self, agent: &Agent) -> u32 {
+        self.on_agent(agent) - self.outdated.get(&agent.id).copied().unwrap_or_default()
     }
 
     /// How many instances have the same values as this agent in the fields of GROUP_BY constraints.

@@ -56,7 +56,9 @@ impl State {
         self.add_new_groups(&apps, &mut groups);
         let version = self.last_version.next(now);
         let (mut goals, mut assigned) = (Goals::new(), BTreeSet::new());
+        let mut restarted = Vec::new();
         for (app, AppChange { target, .. }) in apps {
+            let is_restart = target.as_ref().is_some_and(|target| target.restart);
             let goal = target
                 .map(|target| self.new_goal(&app, target, version, &groups, &mut assigned))
                 .transpose()?;
@@ -64,12 +66,18 @@ impl State {
                 check_change(&self.settings, old, &new.spec, force)?;
             }
             if self.differs(&app, goal.as_ref()) {
+                if is_restart {
+                    restarted.push(app.clone());
+                } else if let Some(goal) = &goal {
+                    self.check_hold(&app, goal)?;
+                }
                 goals.insert(app, goal);
             }
         }
         self.check_paths(&goals, &groups)?;
         self.check_cycles(&goals, &groups)?;
         self.check_locks(goals.keys(), force)?;
+        restarted.iter().for_each(|app| self.release_hold(app, out));
         let deleted: Vec<PathId> =
             goals.iter().filter(|(_, goal)| goal.is_none()).map(|(id, _)| id.clone()).collect();
         // A re-created app doesn't inherit the data of the deleted one.
@@ -177,16 +185,31 @@ impl State {
         for conflict in conflicts {
             self.progress.remove(&conflict);
             let Some(replaced) = self.deployments.remove(&conflict) else { continue };
-            apps.extend(replaced.apps.iter().cloned());
+            for app in &*replaced.apps {
+                if replaced.unfinished.contains(app) || !self.is_compose_service(app) {
+                    apps.insert(app.clone());
+                } else if let Some(state) = self.apps.get_mut(app) {
+                    // This service's update is over, so no later rollback may undo it.
+                    state.record.rollout = None;
+                    self.store_app(app, out);
+                    self.dirty.insert(app.clone());
+                }
+            }
             unfinished.extend(replaced.unfinished.keys().cloned());
             self.publish_end(now, &replaced, Err(reason.clone()), out);
         }
         let mut before: Goals = apps.iter().map(|app| (app.clone(), self.desired(app).cloned())).collect();
         for (app, goal) in goals {
             if unfinished.contains(&app) {
+                if goal.as_ref().is_some_and(|new| new.config == version) {
+                    self.end_trial_early(&app);
+                }
                 self.mark_unfinished(&app);
             }
-            if let Some(state) = self.apps.get_mut(&app).filter(|state| state.is_crash_looping(now))
+            if let Some(state) = self
+                .apps
+                .get_mut(&app)
+                .filter(|state| state.is_crash_looping(now) || state.record.exits.failed() > 0)
                 && state.record.desired.as_ref().map(|old| old.config) != goal.as_ref().map(|new| new.config)
             {
                 state.record_failure();
@@ -259,6 +282,7 @@ impl State {
             );
             app.record.versions.truncate(MAX_VERSIONS);
         }
+        app.record.rolled_back = None;
         let previous = std::mem::replace(&mut app.record.desired, goal.clone());
         self.count_service_ports(previous.as_ref(), goal.as_ref());
         if let Some(role) = goal.as_ref().and_then(|goal| goal.spec.role.as_ref()) {

@@ -22,6 +22,8 @@ pub struct Launch {
     pub resources: Resources,
     /// Whether the app's top-level group gives its own role to its apps.
     pub enforces_role: bool,
+    /// Whether the app is to have more than one instance.
+    pub has_peers: bool,
     /// The oldest version of the app that is still known.
     pub first_version: Version,
     /// The label by which the master checks the placement, if there are named volumes.
@@ -56,6 +58,8 @@ pub enum RequestError {
         /// The group, which is also the name of its role.
         group: String,
     },
+    /// An app is held since a restore. The text has the cause and the remedy.
+    Held(String),
     /// The change is incompatible with the reservations of a resident app.
     Resident {
         /// The field of the definition.

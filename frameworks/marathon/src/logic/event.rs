@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{DeploymentId, InstanceId, PathId, Version};
-use model::image_pull::PullResponse;
+use model::image_pull::{ImageInfo, PullResponse};
 pub use scheduling::{Agent, InverseOffer, NetworkAddresses, Offer, Status};
 
 use super::health::CheckResponse;
@@ -36,6 +36,8 @@ pub enum CheckEvent {
     Quotas(Arc<Quotas>),
     /// The master's response to an order to pull an image.
     Pull(Box<PullOrder>, PullResponse),
+    /// The image that an instance runs, for a tag without a digest.
+    Resolved(Box<PullOrder>, Box<ImageInfo>),
 }
 
 #[derive(Clone, Debug)]

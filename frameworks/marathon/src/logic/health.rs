@@ -62,14 +62,21 @@ impl CheckState {
     }
 
     /// Marathon: failures in the grace period count neither then nor later, until a check has passed.
-    fn fail(&mut self, now: Timestamp, why: String, check: &HealthCheck, in_grace_period: bool) {
+    fn fail(
+        &mut self,
+        now: Timestamp,
+        why: String,
+        check: &HealthCheck,
+        retries: u32,
+        in_grace_period: bool,
+    ) {
         (self.last_failure, self.last_failure_cause) = (Some(now), Some(why));
         if in_grace_period && self.first_success.is_none() {
             return;
         }
         self.failures += 1;
         let kills = check.max_consecutive_failures > 0;
-        let most = if kills { check.max_consecutive_failures } else { DEFAULT_MAX_FAILURES };
+        let most = if kills { check.max_consecutive_failures } else { retries };
         if self.failures >= most {
             self.health = if kills { Health::Unhealthy } else { Health::Failing };
         }
@@ -87,6 +94,9 @@ impl State {
     ) {
         let Some(instance) = self.instances.get_mut(id) else { return };
         let Some(definition) = instance.spec.health_checks.get(check).cloned() else { return };
+        if result.is_err() && instance.is_unproven(check) && !instance.is_checked_by_agent(check) {
+            return;
+        }
         let (before, was_alive) = (instance.health(), instance.is_alive());
         instance.take_result(now, check, result);
         let failed = instance.checks.get(check).is_some_and(|check| check.failures > 0);
@@ -172,12 +182,18 @@ impl InstanceState {
         self.spec.has_port_of(check) && !container.is_some_and(|name| self.record.finished.contains(name))
     }
 
+    /// Whether a check may be one that an adopted instance was not launched with.
+    fn is_unproven(&self, index: usize) -> bool {
+        let is_recorded = self.record.healthy.is_some() && self.spec.health_checks.len() == 1;
+        self.record.adopted && !is_recorded && !self.checks.get(index).is_some_and(CheckState::has_result)
+    }
+
     /// The worst health of all checks.
     pub fn health(&self) -> Health {
         let made =
             self.spec.health_checks.iter().enumerate().filter(|(_, check)| self.is_check_active(check));
         let known = |i| self.checks.get(i).map_or(Health::Unknown, |check: &CheckState| check.health);
-        made.map(|(i, _)| known(i)).min().unwrap_or(Health::Healthy)
+        made.filter(|(i, _)| !self.is_unproven(*i)).map(|(i, _)| known(i)).min().unwrap_or(Health::Healthy)
     }
 
     /// Whether all last checks passed. None without checks, or before their first results.
@@ -206,7 +222,10 @@ impl InstanceState {
         let in_grace_period = now < start + Duration::from_secs(definition.grace_period_seconds);
         match result {
             Ok(()) => state.pass(now),
-            Err(why) => state.fail(now, why, definition, in_grace_period),
+            Err(why) => {
+                let retries = self.spec.options().health_retries.unwrap_or(DEFAULT_MAX_FAILURES);
+                state.fail(now, why, definition, retries, in_grace_period);
+            }
         }
     }
 

@@ -64,8 +64,13 @@ impl State {
     /// stop other instances.
     pub(super) fn stop(&mut self, now: Timestamp, id: &InstanceId, out: &mut Vec<Effect>) {
         let default = self.settings.drain_delay;
+        let needs_drain = self.needs_drain(id);
         let Some(instance) = self.instances.get_mut(id) else { return };
-        let delay = if instance.may_have_clients() { instance.drain_delay(default) } else { Duration::ZERO };
+        let delay = if needs_drain { instance.drain_delay(default) } else { Duration::ZERO };
+        if !delay.is_zero() && instance.spec.is_balanced_service() {
+            let agent = instance.record.agent.id.clone();
+            out.push(Effect::ReportReadiness { task: id.task_id_of(None), agent, is_ready: false });
+        }
         instance.record.stopping = Some(Version::default().next(now + delay));
         instance.save(id, out);
         let message = match delay.as_secs() {
@@ -78,6 +83,21 @@ impl State {
             self.timers.insert((now + delay, Timer::Kill(id.clone())));
         }
         self.kill_if_due(now, id, out);
+    }
+
+    /// Whether an instance may have clients to wait for. Those of a Compose service need another instance to go to.
+    fn needs_drain(&self, id: &InstanceId) -> bool {
+        let Some(instance) = self.instances.get(id).filter(|instance| instance.is_serving()) else {
+            return false;
+        };
+        if !instance.spec.is_balanced_service() {
+            return !instance.record.ports.is_empty();
+        }
+        let stays = self.desired(&id.app).is_some_and(|goal| goal.count.number() != Some(0));
+        let mut others =
+            super::state::instances_of(&self.instances, &id.app).filter(|(other, _)| *other != id);
+        instance.spec.options().drain_delay.is_some()
+            || stays && others.any(|(_, other)| other.record.stopping.is_none() && other.is_serving())
     }
 
     /// Sends a KILL to an instance whose drain time is over. Each later status sends another KILL, since the last one
@@ -100,19 +120,15 @@ impl State {
 }
 
 impl InstanceState {
-    /// Whether the instance may have open connections: it has ports, it runs, and its checks don't fail.
-    fn may_have_clients(&self) -> bool {
+    /// Whether the instance runs, and its checks don't fail.
+    fn is_serving(&self) -> bool {
         let may_serve = match self.health() {
             Health::Healthy => true,
             Health::Unknown => self.health_unobserved,
             Health::Failing | Health::Unhealthy => false,
         };
         let is_complete = !self.has_lost_task();
-        may_serve
-            && !self.is_unreachable()
-            && is_complete
-            && self.has_started()
-            && !self.record.ports.is_empty()
+        may_serve && !self.is_unreachable() && is_complete && self.has_started()
     }
 
     /// Marks its running tasks as being killed. Returns the notices for load balancers.

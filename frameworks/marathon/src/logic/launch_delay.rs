@@ -8,7 +8,7 @@ use model::{Milli, Timestamp};
 
 use super::spec::Spec;
 use super::state::State;
-use super::{Accepted, RequestError};
+use super::{Accepted, Effect, RequestError};
 
 /// If a task ran for this long before it failed, the delay starts again at its first value.
 const RESET_AFTER: Duration = Duration::from_secs(60);
@@ -49,11 +49,20 @@ fn seconds(number: Milli) -> Duration {
 }
 
 impl State {
-    /// Resets the delay of an app, or of all apps in a group.
-    pub(super) fn reset_delay(&mut self, id: &PathId) -> Result<Accepted, RequestError> {
+    /// Resets the delay of an app, or of all apps in a group. Finished instances of that one app are launched again.
+    pub(super) fn reset_delay(
+        &mut self,
+        id: &PathId,
+        out: &mut Vec<Effect>,
+    ) -> Result<Accepted, RequestError> {
+        if self.apps.get_mut(id).is_some_and(|app| app.record.rolled_back.take().is_some()) {
+            self.store_app(id, out);
+        }
         let own = self.apps.get(id).map(|app| (id, app));
-        let waiting =
-            own.into_iter().chain(self.apps.range(id.below())).filter(|(_, app)| app.missing.is_some());
+        let waiting = own
+            .into_iter()
+            .chain(self.apps.range(id.below()))
+            .filter(|(own, app)| app.missing.is_some() || *own == id && app.record.exits.finished() > 0);
         let waiting: Vec<PathId> = waiting.map(|(id, _)| id.clone()).collect();
         if waiting.is_empty() {
             return Err(RequestError::NotQueued(id.clone()));
@@ -63,6 +72,9 @@ impl State {
         for id in &waiting {
             if let Some(app) = self.apps.get_mut(id) {
                 app.backoff = LaunchDelay::default();
+                if !std::mem::take(&mut app.record.exits).is_empty() {
+                    self.store_app(id, out);
+                }
             }
         }
         self.dirty.extend(waiting);

@@ -17,10 +17,12 @@ mod dependencies;
 mod deploy;
 mod effect;
 mod event;
+mod exits;
 mod failing_agents;
 mod health;
 mod instance_tasks;
 mod kill;
+mod late_pins;
 mod launch_delay;
 mod moves;
 mod named_volumes;
@@ -36,6 +38,7 @@ mod quota_spread;
 mod readiness_gate;
 mod reconcile;
 pub mod records;
+mod replicas;
 mod reservations;
 mod reserved_offers;
 mod resident_changes;
@@ -128,6 +131,7 @@ impl State {
             restore_point: None,
             survivors: Default::default(),
             dirty: Default::default(),
+            published_ports: Default::default(),
             session: 0,
             last_full_reconciliation: Timestamp::ZERO,
             offer_demand: Default::default(),
@@ -178,6 +182,7 @@ impl State {
                 self.report_readiness(&instance, out);
             }
             Event::Check(CheckEvent::Quotas(quotas)) => self.quotas = quotas,
+            Event::Check(CheckEvent::Resolved(order, image)) => self.on_resolved(&order, *image, out),
             Event::Check(CheckEvent::Pull(order, response)) => {
                 self.on_pull_response(now, &order, response, out);
             }
@@ -199,6 +204,10 @@ impl State {
     /// The second half of a step: reconciles each dirty app and advances its deployment.
     pub fn reconcile_dirty(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         while let Some(app) = self.dirty.pop_first() {
+            self.published_ports.update(
+                &app,
+                self.apps.get(&app).and_then(|it| it.record.desired.as_ref()).map(|goal| &*goal.spec),
+            );
             self.settle_survivors(now, &app, out);
             self.reconcile_app(now, &app, out);
             self.advance_deployment(now, &app, out);
@@ -263,7 +272,7 @@ impl State {
             Request::AdoptVolumes(adoption) => self.adopt_volumes(now, *adoption, out),
             Request::Cancel(id) => self.cancel(now, id, "It was cancelled", out),
             Request::RollBack(id) => self.roll_back(now, id, Rollback::Requested, "It was rolled back", out),
-            Request::ResetDelay(app) => self.reset_delay(&app),
+            Request::ResetDelay(app) => self.reset_delay(&app, out),
         }
     }
 }

@@ -13,7 +13,7 @@ use model::{AgentId, OfferId, Timestamp};
 use super::constraints::Spread;
 use super::event::{InverseOffer, Offer};
 use super::place::mismatch;
-use super::plan::{Availability, InstanceView, capacity_bounds};
+use super::plan::{Availability, InstanceView, update_bounds};
 use super::spec::{Count, Spec};
 use super::state::{App, Goal, State, Timer};
 
@@ -40,7 +40,7 @@ impl Moves {
 
 /// Whether an instance must stop before its replacement starts.
 pub(super) fn stops_first(spec: &Spec, count: u32) -> bool {
-    let (_, ceiling) = capacity_bounds(count, &spec.upgrade_strategy);
+    let (_, ceiling) = update_bounds(count, spec);
     ceiling <= count
         || spec.has_chosen_addresses()
         || spec.is_single_instance()
@@ -134,7 +134,7 @@ impl State {
         let is_steady = is_steady && !views.iter().enumerate().any(is_starting);
         let others = views.iter().enumerate().filter(|(i, _)| i != first);
         let serving = others.filter(|(_, view)| view.availability == Availability::Serving).count();
-        let (floor, _) = capacity_bounds(count, &goal.spec.upgrade_strategy);
+        let (floor, _) = update_bounds(count, &goal.spec);
         if !is_steady || serving < floor as usize {
             return;
         }
@@ -151,7 +151,7 @@ impl State {
     /// Whether a recent offer fits another instance of an app.
     fn has_room(&self, now: Timestamp, id: &PathId, app: &App, goal: &Goal) -> bool {
         let spread = Spread::new(&self.instances, &self.reservations, id, app, goal);
-        let places = self.volumes.places(&self.settings, id, goal);
+        let places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal);
         let mut recent = self.last_offers.values().filter(|last| now.since(last.at) <= MAX_OFFER_AGE);
         recent.any(|last| {
             last.kept_for_gpus(&self.settings, &goal.spec).is_none()

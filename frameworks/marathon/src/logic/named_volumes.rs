@@ -5,15 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::PathId;
+use api::{InstanceId, PathId};
+use model::replicas::for_replica;
 use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeUpdate, named_in_parameters};
 use model::{AgentId, CowMap, Timestamp};
 use scheduling::container::Parameter;
 use scheduling::{Agent, ExternalVolume, KnownVolumes};
 
 use super::records::RecordChange;
+use super::replicas::free_replicas;
 use super::spec::{Constraint, Operator, SharedSpec, Spec};
-use super::state::{Goal, Settings, State, View};
+use super::state::{AppState, Goal, Instance, InstanceState, Settings, State, View};
 use super::{Effect, Target};
 
 /// Stored record of the hosts where an app has used each of its named volumes, by the volume's path.
@@ -33,10 +35,24 @@ pub(super) struct VolumePlaces {
     pub absent: Option<String>,
     /// The hosts of the volumes without a record, because the master is older or has lost its registry.
     pub last_hosts: VolumeHosts,
+    /// The replica that these fields describe.
+    replica: u32,
+    /// The places of further replicas that wait for a launch.
+    others: Vec<VolumePlaces>,
 }
 
 impl VolumePlaces {
     pub fn allows(&self, agent: &Agent) -> bool {
+        self.replica_on(agent).is_some()
+    }
+
+    /// The replica to launch on an agent. One whose volumes are there goes first.
+    pub fn replica_on(&self, agent: &Agent) -> Option<u32> {
+        let possible = std::iter::once(self).chain(&self.others).filter(|one| one.allows_own(agent));
+        possible.min_by_key(|one| !one.is_bound()).map(|one| one.replica)
+    }
+
+    fn allows_own(&self, agent: &Agent) -> bool {
         self.absent.is_none()
             && self.placement.as_ref().is_ok_and(|placement| placement.allows(agent.id.as_str()))
             && self.last_hosts.values().all(|hosts| hosts.contains(&agent.host))
@@ -97,10 +113,13 @@ impl NamedVolumes {
         self.known.map.demand(id.as_str(), settings.role_of(spec), &volumes, Terms::default())
     }
 
-    pub fn demand(&self, settings: &Settings, id: &PathId, goal: &Goal) -> Demand {
+    pub fn demand(&self, settings: &Settings, id: &PathId, goal: &Goal, replica: u32) -> Demand {
         let mut demand = self.resolve(settings, id, &goal.spec);
+        demand.mounts =
+            demand.mounts.iter().map(|(path, creates)| (for_replica(path, replica), *creates)).collect();
         let Some(count) = goal.count.number().filter(|_| !demand.mounts.is_empty()) else { return demand };
-        demand.terms.copies = Some(hosts_needed(&goal.spec, count));
+        demand.terms.copies =
+            Some(if goal.spec.has_replica_volumes() { 1 } else { hosts_needed(&goal.spec, count) });
         demand.terms.never_guesses = true;
         let map = &self.known.map;
         let mut last = self.usable_last_hosts(id, &goal.spec, &demand);
@@ -128,14 +147,37 @@ impl NamedVolumes {
         last
     }
 
-    pub fn places(&self, settings: &Settings, id: &PathId, goal: &Goal) -> VolumePlaces {
-        let demand = self.demand(settings, id, goal);
+    /// Where the next instance of an app may run.
+    pub fn places(
+        &self,
+        settings: &Settings,
+        apps: &CowMap<PathId, AppState>,
+        instances: &CowMap<InstanceId, InstanceState>,
+        id: &PathId,
+        goal: &Goal,
+    ) -> VolumePlaces {
+        let mut free = free_replicas(apps, instances, id, goal).into_iter().flatten();
+        let first = self.places_of(settings, id, goal, free.next().unwrap_or(1));
+        VolumePlaces {
+            others: free.map(|replica| self.places_of(settings, id, goal, replica)).collect(),
+            ..first
+        }
+    }
+
+    fn places_of(&self, settings: &Settings, id: &PathId, goal: &Goal, replica: u32) -> VolumePlaces {
+        let demand = self.demand(settings, id, goal, replica);
         let mut last_hosts = self.usable_last_hosts(id, &goal.spec, &demand);
         last_hosts.retain(|path, _| !self.known.is_tracked || self.known.map.copies(path).is_empty());
         let mut required = demand.mounts.iter().filter(|(_, creates)| self.known.is_tracked && !**creates);
         let absent =
             required.find(|(path, _)| self.known.map.copies(path).is_empty()).map(|(path, _)| path.clone());
-        VolumePlaces { absent, placement: self.known.map.place(&demand), last_hosts }
+        VolumePlaces {
+            absent,
+            placement: self.known.map.place(&demand),
+            last_hosts,
+            replica,
+            others: Vec::new(),
+        }
     }
 }
 
@@ -153,7 +195,8 @@ impl View {
         if !agents.is_empty() {
             let next =
                 Goal { spec: SharedSpec::new(target.spec.clone()), count: target.count, ..goal.clone() };
-            let only = self.volumes.places(&self.settings, id, &next).placement?.only.unwrap_or_default();
+            let only =
+                self.volumes.places_of(&self.settings, id, &next, 1).placement?.only.unwrap_or_default();
             agents.retain(|agent| only.contains_key(agent.as_str()));
         }
         Ok(agents)
@@ -177,7 +220,11 @@ impl State {
                 self.volumes.last_hosts.insert(id.clone(), record);
             }
         }
+        let has_takeover = update.paths.values().flatten().any(|copy| !copy.taken_over_by.is_empty());
         self.volumes.known.apply(update);
+        if has_takeover {
+            self.hold_displaced_apps(out);
+        }
         // An offer that was declined may fit now.
         if self.pending.iter().any(|(id, launch)| !self.volume_paths(id, &launch.goal.spec).is_empty()) {
             self.offer_demand.requests.increase();
@@ -190,13 +237,13 @@ impl State {
         now: Timestamp,
         id: &PathId,
         goal: &Goal,
-        agent: &Agent,
+        instance: &Instance,
         out: &mut Vec<Effect>,
     ) -> Option<(String, String)> {
-        let demand = self.volumes.demand(&self.settings, id, goal);
+        let demand = self.volumes.demand(&self.settings, id, goal, instance.replica.unwrap_or(1));
         let label = demand.label()?;
         let known = &mut self.volumes.known;
-        known.assume(now, &demand, agent);
+        known.assume(now, &demand, &instance.agent);
         let before = self.volumes.last_hosts.get(id).cloned().unwrap_or_default();
         let mut record = VolumeHosts::clone(&before);
         for path in demand.mounts.keys().filter(|path| demand.terms.copies.is_some() && demand.mounts[*path])

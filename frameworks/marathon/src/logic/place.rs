@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::replicas::replica_of;
 use model::resources::{Amount, Ranges};
 use model::{Milli, Resource, Resources, Timestamp};
 use scheduling::reservation::Operation;
@@ -176,12 +177,13 @@ impl Candidate {
         &mut self,
         spec: &Spec,
         settings: &Settings,
+        published: &ports::PublishedPorts,
         random: &mut model::random::SeededRng,
     ) -> Option<(Resources, Vec<u16>)> {
         let accepted = accepted(&self.offer.resources, spec, settings);
         let from = accepted.as_ref().unwrap_or(&self.offer.resources);
         let preferred = settings.random_ports.as_ref();
-        let ports = ports::choose(spec, &Amounts::of(from).ports, preferred, random)?;
+        let ports = ports::choose(spec, &published.avoid(spec, Amounts::of(from).ports), preferred, random)?;
         let given = pick_resources(from, spec, &ports)?;
         self.take(&given)?;
         Some((given, ports))
@@ -225,14 +227,14 @@ impl Patience {
     fn skips(&self, spec: &Spec, spread: &Spread, agent: &Agent) -> bool {
         self.search
             .as_ref()
-            .map_or(spread.on_agent(agent) >= self.share, |one| one.skips(spec, spread, agent))
+            .map_or(spread.current_on(agent) >= self.share, |one| one.skips(spec, spread, agent))
     }
 }
 
 /// The best offer has the smallest rank: fewest repeated failures of launches there, fewest instances with the same
-/// GROUP_BY values, fewest instances on the agent, fewest failures, fewest images to pull, most free CPUs. A single
-/// failure must not bring all instances to one agent.
-type Rank = (u32, u32, Reverse<Milli>, u32, u32, usize, Reverse<Milli>, usize);
+/// GROUP_BY values, fewest instances on the agent (current ones, then all), fewest failures, fewest images to pull, most
+/// free CPUs. A single failure must not bring all instances to one agent.
+type Rank = (u32, u32, Reverse<Milli>, [u32; 2], u32, usize, Reverse<Milli>, usize);
 
 impl State {
     pub(super) fn on_offers(&mut self, now: Timestamp, offers: Vec<Offer>, out: &mut Vec<Effect>) {
@@ -339,7 +341,7 @@ impl State {
         // A choice that depends on the values of all agents must compare all offers.
         let limit =
             if spec.constraints.is_empty() { MAX_CANDIDATES.max(launch.count as usize) } else { count };
-        let mut places = self.volumes.places(&settings, id, &goal);
+        let mut places = self.volumes.places(&settings, &self.apps, &self.instances, id, &goal);
         let order = (round.start..round.start + count).map(|i| i % count);
         let offers: &mut [Candidate] = &mut round.candidates;
         // Agents with the images are compared in addition to others, since they may have instances already.
@@ -377,16 +379,19 @@ impl State {
             if spec.is_resident() {
                 let Some(()) = self.reserve(now, id, &goal, &mut offers[i], out) else { continue };
             } else {
-                let Some((resources, ports)) = offers[i].allocate(spec, &settings, &mut self.random) else {
+                let Some((resources, ports)) =
+                    offers[i].allocate(spec, &settings, &self.published_ports, &mut self.random)
+                else {
                     continue;
                 };
-                let (instance, reservation) = (self.new_instance_id(id), None);
-                let given = Allocation { resources, ports, addresses, reservation };
+                let replica = self.next_replica(id, &goal, &offers[i].offer.agent);
+                let instance = self.new_instance_id(id, replica);
+                let given = Allocation { resources, ports, addresses, reservation: None };
                 let launched = self.launch(now, instance, &goal, &offers[i].offer, given, out);
                 offers[i].launches.push(launched);
             }
             spread.add(spec, &offers[i].offer.agent, true);
-            places = self.volumes.places(&settings, id, &goal);
+            places = self.volumes.places(&settings, &self.apps, &self.instances, id, &goal);
             launch.count -= 1;
             best.push(Reverse(rank(&spread, offers, i)));
         }
@@ -409,10 +414,12 @@ impl State {
         // Don't wait for an agent where launches fail.
         let has_failed = offered().any(|agent| self.failing_agents.failures(agent, id, *config) > 0);
         // A resident instance stays where it is placed, so even a single one waits. So does the last instance of a role
-        // that may have a quota limit, since its offers come one by one.
-        let waits = launch.count > 1 || spec.is_resident() || self.settings.role_of(spec) != "*";
+        // that may have a quota limit, since its offers come one by one, and each step of a rolling update.
+        let is_step = spec.constraints.is_empty() && self.deployment_of(id).is_some();
+        let waits = launch.count > 1 || is_step || spec.is_resident() || self.settings.role_of(spec) != "*";
         // Named volumes keep instances together.
-        let spreads = !has_failed && self.volume_paths(id, spec).is_empty();
+        let spreads =
+            !has_failed && self.volume_paths(id, spec).iter().all(|path| replica_of(path).is_some());
         let vacated = self.pulls.apps.get(id).into_iter().flat_map(|pulls| pulls.vacated.values());
         let mut free =
             vacated.filter(|agent| spread.on_agent(agent) == 0 && spread.mismatch(spec, agent).is_none());
@@ -423,9 +430,13 @@ impl State {
         }
     }
 
-    /// The id ends with the leader's epoch, so that two leaders never create the same one.
-    pub(super) fn new_instance_id(&mut self, app: &PathId) -> InstanceId {
+    /// The id ends with the leader's epoch, so that two leaders never create the same one. That of a replica begins
+    /// with its number, so that lists by id agree with the host names and volumes.
+    pub(super) fn new_instance_id(&mut self, app: &PathId, replica: Option<u32>) -> InstanceId {
         let mut uuid = self.random.uuid();
+        if let Some(number) = replica {
+            uuid[0] = u8::try_from(number).unwrap_or(u8::MAX);
+        }
         uuid[12..].copy_from_slice(&self.epoch.to_be_bytes()[4..]);
         InstanceId { app: app.clone(), uuid: Uuid::from_bytes(uuid) }
     }
@@ -457,9 +468,10 @@ impl State {
             chosen_addresses: addresses,
             delegated_check: spec.delegated_check(),
             adopted: false,
+            replica: self.next_replica(app, goal, &offer.agent),
             reservation,
         };
-        let volume_label = self.use_volumes(now, app, goal, &offer.agent, out);
+        let volume_label = self.use_volumes(now, app, goal, &record, out);
         out.push(Effect::Store(RecordChange::Instance(id.clone(), Some(Box::new(record.clone())))));
         self.dirty.insert(app.clone());
         let mut instance = InstanceState::new(record.clone(), spec.clone(), self.session, false);
@@ -476,6 +488,7 @@ impl State {
             spec,
             resources,
             enforces_role,
+            has_peers: goal.count.number() != Some(1),
             first_version,
             volume_label,
             settings: self.settings.clone(),
@@ -496,7 +509,7 @@ fn rank(spec: &Spec, spread: &Spread, offers: &[Candidate], i: usize, failures: 
         repeated,
         shared,
         Reverse(cpus),
-        spread.on_agent(agent),
+        [spread.current_on(agent), spread.on_agent(agent)],
         failures,
         lacked,
         Reverse(offers[i].free.cpus),

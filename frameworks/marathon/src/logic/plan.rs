@@ -63,8 +63,23 @@ pub struct PlanGoal<'a> {
 
 impl PlanGoal<'_> {
     fn capacity_bounds(&self) -> (u32, u32) {
-        let (floor, most) = capacity_bounds(self.count, &self.spec.upgrade_strategy);
+        let (floor, most) = update_bounds(self.count, self.spec);
         if self.in_place { (floor.min(self.count.saturating_sub(1)), self.count) } else { (floor, most) }
+    }
+}
+
+/// Like [`capacity_bounds`], but a batch size in the labels comes first. Unlike a share, it stays right after scaling.
+pub fn update_bounds(count: u32, spec: &Spec) -> (u32, u32) {
+    let options = spec.options();
+    let batch = match options.update_parallelism {
+        None => return capacity_bounds(count, &spec.upgrade_strategy),
+        Some(0) => count,
+        Some(batch) => batch.min(count),
+    };
+    if options.stops_first.unwrap_or(count <= 1) {
+        (count - batch, count)
+    } else {
+        (count, count.saturating_add(batch))
     }
 }
 

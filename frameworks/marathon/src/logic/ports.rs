@@ -1,9 +1,12 @@
 //! Allocates ports of hosts.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use api::PathId;
 use model::random::SeededRng;
 use model::resources::Ranges;
+use model::services::{PUBLISH_LABEL, Publication};
 
 use super::spec::{PodContainer, Spec, exposes};
 
@@ -56,6 +59,32 @@ pub(super) fn fit(spec: &Spec, free: &Ranges) -> bool {
     let (fixed, any) = (fixed_ports(spec), |port: &PortRequest| *port == PortRequest::Any);
     let needed = number_of(&fixed) + spec.host_ports().filter(any).count() as u64;
     free.contains(&fixed) && (needed == 0 || number_of(free) >= needed)
+}
+
+/// The ports that apps publish. Agents hold them, but may still offer them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PublishedPorts(BTreeMap<PathId, Ranges>);
+
+impl PublishedPorts {
+    pub(super) fn update(&mut self, app: &PathId, spec: Option<&Spec>) {
+        let labels =
+            spec.into_iter().flat_map(Spec::port_mappings).filter_map(|one| one.labels.get(PUBLISH_LABEL));
+        let ports =
+            labels.filter_map(|text| Publication::parse(text)).map(|one| (one.port.into(), one.port.into()));
+        let ports = Ranges::from_pairs(ports.collect());
+        if ports.is_empty() {
+            self.0.remove(app);
+        } else {
+            self.0.insert(app.clone(), ports);
+        }
+    }
+
+    /// The offered ports without these, if the rest suffices. Otherwise the launch fails, and its status says why.
+    pub(super) fn avoid(&self, spec: &Spec, offered: Ranges) -> Ranges {
+        let mut rest = offered.clone();
+        self.0.values().for_each(|ports| rest.subtract(ports));
+        if fit(spec, &rest) { rest } else { offered }
+    }
 }
 
 /// Chooses the ports of an instance: 0 for definitions that need none. Other ports are random, so that a freed port
@@ -125,6 +154,19 @@ mod tests {
         let chosen = choose(spec, &free, None, &mut SeededRng::new(1));
         assert_eq!(chosen.is_some(), fit(spec, &free));
         chosen
+    }
+
+    #[test]
+    fn published_ports_are_not_chosen_as_host_ports() {
+        let labels = [(PUBLISH_LABEL.to_owned(), "31000".to_owned())].into();
+        let port_mappings = Some(vec![PortMapping { labels, ..PortMapping::default() }]);
+        let spec =
+            Spec { container: Some(Container { port_mappings, ..Container::default() }), ..Spec::default() };
+        let mut published = PublishedPorts::default();
+        for (deployed, first) in [(Some(&spec), 31_001), (None, 31_000)] {
+            published.update(&PathId::new("/web"), deployed);
+            assert_eq!(published.avoid(&spec, Ranges::one(31_000, 31_001)), Ranges::one(first, 31_001));
+        }
     }
 
     #[test]

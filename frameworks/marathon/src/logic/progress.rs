@@ -9,8 +9,11 @@ use model::Timestamp;
 
 use super::notice::NoticeKind;
 use super::spec::Count;
-use super::state::{AppState, Deployment, Goal, State};
-use super::{Effect, LaunchDelay};
+use super::state::{AppState, Deployment, Goal, Phase, State, instances_of};
+use super::{Effect, Health, LaunchDelay};
+
+/// Lists the dependencies of a Compose service that need only run, not be healthy.
+const STARTED_LABEL: &str = "tepui.stack.after-start";
 
 /// The steps of a deployment, as the API shows them. The logic itself doesn't need steps.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -98,8 +101,25 @@ impl State {
             self.release_unless_blocked(id, app, out);
         } else if self.apps.get(app).is_some_and(|app| app.converged) {
             self.finish_app(now, id, app, out);
+        } else if self.has_started(app, false) {
+            for waiting in self.unblocked_apps(id, app) {
+                self.release_unless_blocked(id, &waiting, out);
+            }
         }
         self.break_cycle(id, out);
+    }
+
+    /// Whether all instances of a Compose service are new and run. Its dependents don't wait for their trial.
+    fn has_started(&self, id: &PathId, needs_health: bool) -> bool {
+        let Some(goal) = self.desired(id).filter(|goal| goal.spec.is_compose_service()) else { return false };
+        let mut count = 0;
+        let are_ready = instances_of(&self.instances, id).all(|(_, instance)| {
+            count += 1;
+            instance.record.config == goal.config
+                && instance.phase == Phase::Running
+                && (!needs_health || instance.health() == Health::Healthy)
+        });
+        are_ready && goal.count == Count::Number(count)
     }
 
     /// Marks an app as finished, permanently. If all apps had to be healthy at the same moment, a deployment might
@@ -228,9 +248,12 @@ impl State {
     /// An unfinished app or group of the same deployment that this app depends on. Deleted apps depend on nothing.
     fn missing_dependency(&self, id: DeploymentId, app: &PathId) -> Option<PathId> {
         let unfinished = &self.deployments.get(&id)?.unfinished;
-        self.desired(app)?;
+        let started = self.desired(app)?.spec.labels.get(STARTED_LABEL);
+        let needs_health =
+            |path: &PathId| started.is_none_or(|ids| ids.split(',').all(|id| id != path.as_str()));
         let is_missing = |path: &PathId| {
             !path.contains(app)
+                && !self.has_started(path, needs_health(path))
                 && (unfinished.contains(path) || unfinished.range(path.below()).next().is_some())
         };
         self.dependencies_of(app).into_iter().find(is_missing)
@@ -255,6 +278,10 @@ impl State {
         if config(&app.record.active) != config(&app.record.desired) {
             app.backoff = LaunchDelay::default();
             app.restarts = super::Restarts::default();
+        }
+        let target = |goal: &Option<Goal>| goal.as_ref().map(|goal| (goal.config, goal.count));
+        if target(&app.record.active) != target(&app.record.desired) {
+            app.record.exits = Default::default();
         }
         (app.record.active, app.record.any_config) = (app.record.desired.clone(), any_config);
         app.converged = false;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{InstanceId, PathId, Version};
-use model::image_pull::{AgentPull, PullResponse, PullState};
+use model::image_pull::{AgentPull, PullResponse, PullState, is_tag};
 use model::{AgentId, CowMap, TaskState, Timestamp};
 
 use super::Effect;
@@ -47,7 +47,7 @@ pub(super) struct AppPulls {
     pub vacated: BTreeMap<AgentId, Arc<Agent>>,
 }
 
-/// One image on the agents of the old instances that have another one.
+/// One image on the agents of the old instances.
 #[derive(Clone, Debug)]
 pub(super) struct ImagePull {
     pub image: WantedImage,
@@ -178,7 +178,8 @@ impl State {
                 }
                 let record = &instance.record;
                 let old = old_images.entry(record.config).or_insert_with(|| instance.spec.registry_images());
-                if !pull.image.force && old.contains(&pull.image) {
+                // A digest is checked even if the agent has it: its credentials or its signature may be void by now.
+                if !pull.image.force && is_tag(&pull.image.name) && old.contains(&pull.image) {
                     continue;
                 }
                 let on = agents.entry(record.agent.id.clone()).or_insert_with(|| {

@@ -31,13 +31,13 @@ pub(super) struct AgentSearch {
 impl AgentSearch {
     /// Whether the next instance should wait for another agent than this one.
     pub(super) fn skips(&self, spec: &Spec, spread: &Spread, agent: &Agent) -> bool {
-        let (sharing, own) = (spread.sharing(spec, agent), spread.on_agent(agent));
+        let (sharing, own) = (spread.sharing(spec, agent), spread.current_on(agent));
         if self.is_exploring {
             return sharing > 0 || own > 0;
         }
         let is_better = |other: &Arc<Agent>| {
             let others = spread.sharing(spec, other);
-            let has_fewer = others == sharing && own >= self.share && spread.on_agent(other) < own;
+            let has_fewer = others == sharing && own >= self.share && spread.current_on(other) < own;
             (others < sharing || has_fewer) && spread.mismatch(spec, other).is_none()
         };
         self.agents.iter().any(is_better)

@@ -15,6 +15,7 @@ use super::state::{
     App, AppState, ConfigId, InstanceState, PendingLaunch, Phase, Rollout, State, Timer, instances_of,
 };
 use super::task_ends::TaskEnd;
+use super::trial::Trial;
 use super::{Effect, RecordChange};
 
 /// The state of launching instances is requested every 30 s. If no status has arrived for this long, the master doesn't
@@ -25,6 +26,7 @@ impl State {
     /// Kills instances, and sets the pending launches.
     pub(super) fn reconcile_app(&mut self, now: Timestamp, id: &PathId, out: &mut Vec<Effect>) {
         self.check_reservations(now, id, out);
+        self.stop_surplus_replicas(now, id, out);
         let Some(app) = self.apps.get(id).cloned() else { return };
         let goal = app.record.active.as_ref();
         let no_spec = Spec::default();
@@ -39,7 +41,7 @@ impl State {
         self.plan_pulls(now, id, count, &ids, &mut views);
         let old_stops_first =
             in_place || spec.has_chosen_addresses() || spec.is_resident() || spec.has_exclusive_volume();
-        let own = self.count_to_keep(id, count, &ids, &views);
+        let own = self.count_to_keep(id, count, &ids, &views).saturating_sub(app.record.exits.finished());
         let mut plan = plan(PlanGoal { count: own, spec, in_place: old_stops_first }, &views);
         // Before the first offer the number of agents is unknown.
         plan.converged &= !in_place || count > 0 || !self.last_offers.is_empty();
@@ -55,6 +57,7 @@ impl State {
         self.timers.extend(wakeup.map(|when| (when, Timer::ReconcileApp(id.clone()))));
         let possible = self.limit_to_places(id, spec, count, plan.launch);
         let possible = self.limit_to_gaps(now, id, possible);
+        let possible = self.limit_to_replicas(id, goal, possible);
         let may_launch = possible > 0 && until <= now && !self.cluster_ends;
         let mut possible = if may_launch { possible } else { 0 };
         match goal.filter(|goal| goal.spec.is_resident()) {
@@ -99,7 +102,7 @@ impl State {
     ) -> (Vec<InstanceId>, Vec<InstanceView>, Option<Timestamp>) {
         let on_all_agents = app.record.active.as_ref().is_some_and(|goal| goal.count == Count::All);
         let in_deployment = app.record.rollout.is_some() || self.moves.apps.contains(id);
-        let mut trial = self.trial(id, app);
+        let mut trial = Trial::of(&self.settings, &self.instances, id, app);
         let (mut ids, mut views, mut wakeup) = (Vec::new(), Vec::new(), None);
         let mut groups: BTreeMap<&str, usize> = BTreeMap::new();
         for (id, instance) in instances_of(&self.instances, id) {

@@ -16,7 +16,7 @@ use super::amounts::{Amounts, whole};
 use super::event::{Offer, Status};
 use super::place::{Allocation, Candidate, pick_resources};
 use super::ports::{self, PortRequest};
-use super::reservations::{Reservation, ReservationId, Stage};
+use super::reservations::{Reservation, ReservationId, Stage, reservations_of};
 use super::resize::volume_sizes;
 use super::restore::DiskRoots;
 use super::spec::{DiskType, Operator, PersistentVolume, Spec};
@@ -162,8 +162,22 @@ impl State {
             {
                 // The master failed before the agent had the operations.
                 self.update_reservation(&id, out, |record| record.lost = true);
+            } else if offered.is_none() && self.was_superseded(&id, record) {
+                self.update_reservation(&id, out, |record| record.lost = true);
             }
         }
+    }
+
+    /// Whether only a restored backup knows a reservation, and the app has since had a newer one that was given up with
+    /// its agent. If its volumes are gone too, the app starts over, as it would have without the restore.
+    fn was_superseded(&self, id: &ReservationId, record: &Reservation) -> bool {
+        let Some(point) = self.restore_point else { return false };
+        let is_successor = |one: &Reservation| {
+            one.lost && one.stage == Stage::Used && one.created.millis() > point.backup_millis
+        };
+        record.created.millis() <= point.backup_millis
+            && self.precedes_restore(&record.instance_id(id))
+            && reservations_of(&self.reservations, &id.app).any(|(_, one)| is_successor(one))
     }
 
     /// Updates a reservation whose resources appear in an offer.
@@ -208,6 +222,7 @@ impl State {
                 agent: None,
                 state: TaskState::Gone,
                 is_agent_gone: true,
+                is_interrupted: false,
                 facts: None,
                 healthy: None,
                 message: "Its host has registered as another agent".to_owned(),
@@ -315,7 +330,7 @@ impl State {
         offer.operations.extend((!surplus.is_empty()).then_some(Operation::Unreserve(surplus)));
         self.reservations.get_mut(id)?.growth = None;
         resources.add(&volumes);
-        let instance = self.new_instance_id(&id.app);
+        let instance = self.new_instance_id(&id.app, None);
         // Stored first: an instance must not have a record that its reservation doesn't name.
         self.update_reservation(id, out, |record| {
             (record.instance, record.config, record.ports) = (instance.uuid, goal.config, ports.clone());
@@ -340,11 +355,16 @@ impl State {
         let spec = &*goal.spec;
         let mut free = offer.offer.resources.unreserved();
         let preferred = self.settings.random_ports.as_ref();
-        let ports = ports::choose(spec, &Amounts::of(&free).ports, preferred, &mut self.random)?;
+        let ports = ports::choose(
+            spec,
+            &self.published_ports.avoid(spec, Amounts::of(&free).ports),
+            preferred,
+            &mut self.random,
+        )?;
         let resources = pick_resources(&free, spec, &ports)?;
         free.subtract_up_to(&resources);
         let disks = pick_disks(&free, spec)?;
-        let id = self.new_instance_id(app);
+        let id = self.new_instance_id(app, None);
         self.send_reserve(&id, resources, disks, offer)?;
         let record =
             Reservation::requested(now, &id, goal, offer.offer.agent.clone(), offer.offer.role.clone());

@@ -25,6 +25,8 @@ const MAX_ENDED: usize = 5;
 pub struct Restarts {
     /// Number of instances that have failed.
     pub count: u32,
+    /// Whether the last of them had started.
+    pub(super) has_exited: bool,
     /// The number of them since the app was last stable, and the time of the first.
     series: u32,
     series_began: Timestamp,
@@ -80,6 +82,7 @@ impl AppState {
             && restarts.has_repeated
             && restarts.series >= LOOP_FAILURES
             && !self.is_suspended()
+            && self.record.exits.failed() == 0
     }
 
     /// The last instances that have terminated, newest first.
@@ -113,6 +116,7 @@ impl State {
         }
         if is_failure && app.record.is_up_to_date(record.config) {
             app.restarts.add(now, record.launched, app.backoff.until);
+            app.restarts.has_exited = record.started.is_some();
         }
         let ended = EndedInstance {
             tasks,
@@ -127,10 +131,13 @@ impl State {
         app.ended.insert(0, Arc::new(ended));
     }
 
-    /// Stores the last instance of a suspended app, whose output is all that a later leader can show.
+    /// Stores the last instance of a suspended or finished app, whose output is all that a later leader can show.
     pub(super) fn store_last_instance(&mut self, id: &InstanceId, out: &mut Vec<Effect>) {
         let is_last = instances_of(&self.instances, &id.app).next().is_none();
-        if let Some(app) = self.apps.get_mut(&id.app).filter(|app| is_last && app.is_suspended())
+        if let Some(app) = self
+            .apps
+            .get_mut(&id.app)
+            .filter(|app| is_last && app.is_suspended() || app.record.exits.finished() > 0)
             && let Some(last) = app.ended.first()
         {
             app.record.last_instance = Some(Box::new((**last).clone()));

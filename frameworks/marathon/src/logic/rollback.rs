@@ -94,13 +94,17 @@ impl State {
             deployment.unfinished.keys().find_map(|app| Some((app, self.limit_of(app).filter(is_over)?)));
         if let Some((app, limit)) = late {
             let reason = format!("{app} was not finished in time");
-            self.give_up(now, id, limit, &reason, out);
+            let app = app.clone();
+            self.give_up(now, &app, limit, &reason, out);
         }
     }
 
     /// Counts a failed launch, and aborts the app's deployment if there were too many.
     pub(super) fn count_failure(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
         let Some(id) = self.deployment_of(app) else { return };
+        if self.is_compose_service(app) && self.goal_before_update(app).is_none() {
+            return;
+        }
         let Some(progress) = self.progress.get_mut(&id) else { return };
         let failures = progress.failures.entry(app.clone()).or_default();
         *failures += 1;
@@ -109,8 +113,43 @@ impl State {
             self.limit_of(app).filter(|limit| limit.failures.is_some_and(|most| failures > most))
         {
             let reason = format!("{failures} launches of {app} failed");
-            self.give_up(now, id, limit, &reason, out);
+            self.give_up(now, app, limit, &reason, out);
         }
+    }
+
+    pub(super) fn is_compose_service(&self, app: &PathId) -> bool {
+        self.desired(app).is_some_and(|goal| goal.spec.is_compose_service())
+    }
+
+    /// The goal that a running update replaces. Swarm: `failure_action` isn't about first starts and scaling, and ends
+    /// with the service's own update.
+    fn goal_before_update(&self, app: &PathId) -> Option<&Goal> {
+        let rollout = self.rollout(app)?;
+        let config = self.desired(app)?.config;
+        let is_running = self.deployments.get(&rollout.deployment)?.unfinished.contains(app);
+        rollout
+            .previous
+            .as_ref()
+            .filter(|old| is_running && old.config != config && old.count != Count::Number(0))
+    }
+
+    /// Swarm: only the failed service returns. The others go on, since a database may have upgraded its files.
+    fn roll_back_service(&mut self, now: Timestamp, id: &PathId, reason: &str, out: &mut Vec<Effect>) {
+        let Some(earlier) = self.goal_before_update(id).cloned() else { return };
+        let version = self.last_version.next(now);
+        let goals = Goals::from([(id.clone(), Some(Goal { version, ..earlier }))]);
+        let new = NewDeployment { reason: reason.to_owned(), ..NewDeployment::of(version, goals) };
+        self.start_deployment(now, new, out);
+        let Some(app) = self.apps.get_mut(id) else { return };
+        let record = &mut app.record;
+        let failure = record.versions.get(1).and_then(|failed| failed.failure.clone());
+        // An exit with 0 isn't recorded as a failure.
+        let exit = app.ended.first().filter(|_| record.exits.finished() > 0).map(|last| last.message.clone());
+        record.rolled_back = Some(failure.or(exit).unwrap_or_else(|| reason.to_owned()));
+        if let Some(rollout) = &mut record.rollout {
+            rollout.limit = None;
+        }
+        self.store_app(id, out);
     }
 
     fn limit_of(&self, app: &PathId) -> Option<RolloutLimit> {
@@ -125,11 +164,15 @@ impl State {
     fn give_up(
         &mut self,
         now: Timestamp,
-        id: DeploymentId,
+        failed: &PathId,
         limit: RolloutLimit,
         reason: &str,
         out: &mut Vec<Effect>,
     ) {
+        let Some(id) = self.deployment_of(failed) else { return };
+        if limit.roll_back && self.is_compose_service(failed) {
+            return self.roll_back_service(now, failed, reason, out);
+        }
         // New apps have no earlier goal. They stay, with their last failures.
         let mut apps = self.deployments.get(&id).into_iter().flat_map(|deployment| deployment.apps.iter());
         let returns = limit.roll_back && apps.any(|app| self.has_earlier_goal(app));

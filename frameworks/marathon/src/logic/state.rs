@@ -16,6 +16,7 @@ use super::addresses::HeldAddresses;
 use super::amounts::AgentSize;
 use super::demand::OfferDemand;
 use super::event::{Agent, Limits, NetworkAddresses, Offer};
+use super::exits::Exits;
 use super::failing_agents::FailingAgents;
 use super::health::{CheckResponse, CheckState};
 use super::instance_tasks::InstanceTask;
@@ -116,9 +117,14 @@ pub struct App {
     pub rollout: Option<Rollout>,
     /// Its last versions, the newest first.
     pub versions: Vec<PastGoal>,
-    /// The instance that terminated last when the app was last suspended.
+    /// The instance that terminated last when the app was last suspended, or that finished last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_instance: Option<Box<EndedInstance>>,
+    #[serde(skip_serializing_if = "Exits::is_empty")]
+    pub exits: Exits,
+    /// Why the last update of a Compose service was rolled back. The next change or a reset of its delay clears it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rolled_back: Option<String>,
 }
 
 impl App {
@@ -246,6 +252,9 @@ pub struct Instance {
     /// It is newer than a restored backup, so its real definition is unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
+    /// Its number among the instances of a Compose service, from 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<u32>,
 }
 
 impl Instance {
@@ -457,6 +466,7 @@ pub struct State {
     pub(super) restore_point: Option<RestorePoint>,
     pub(super) survivors: Survivors,
     pub(super) dirty: BTreeSet<PathId>,
+    pub(super) published_ports: super::ports::PublishedPorts,
     /// Number of the session with the master.
     pub(super) session: u64,
     /// When the state of all tasks was last requested from the master.

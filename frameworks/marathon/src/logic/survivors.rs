@@ -1,23 +1,23 @@
 //! Survivors: running tasks that were launched between a backup and its restore, and so have no instance record.
 //!
 //! Each becomes an instance as soon as its app exists (see `adoption`). Until then it runs unmanaged. An app of the
-//! backup whose named volume a survivor of another app uses was probably replaced by that app. It is held: it launches
-//! nothing until a user changes or restarts it.
+//! backup whose named volume another app, job or task uses was probably replaced by that one. It is held: it launches
+//! nothing until a user restarts it, or takes that volume out of its definition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{InstanceId, PathId};
 use model::{AgentId, CowMap, TaskId, Timestamp};
-use scheduling::TaskFacts;
+use scheduling::{RestorePoint, TaskFacts};
 use serde::{Deserialize, Serialize};
 
 use super::event::{NetworkAddresses, Status};
 use super::plan::InstanceView;
 use super::spec::Count;
-use super::state::{Phase, State, Timer, instances_of};
+use super::state::{Goal, Phase, State, Timer, instances_of};
 use super::tasks::last_version;
-use super::{Effect, RecordChange};
+use super::{Effect, RecordChange, RequestError};
 
 #[derive(Clone, Debug)]
 pub(super) struct Survivor {
@@ -31,8 +31,21 @@ pub(super) struct Survivor {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Hold {
     pub volume: String,
-    /// The app that has used the volume since the backup.
+    /// The workload that has used the volume since the backup.
     pub user: PathId,
+}
+
+impl Hold {
+    pub(super) fn cause(&self) -> String {
+        let Hold { volume, user } = self;
+        format!("is held, because {user} has used its volume {volume} since the restored backup was taken")
+    }
+
+    pub(super) fn remedy(app: &PathId) -> String {
+        format!(
+            "if it was replaced, run `tepui app delete {app}`; `tepui app restart {app}` starts it on that volume"
+        )
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -86,7 +99,7 @@ impl State {
     }
 
     /// Whether an app is as the restored backup has it.
-    fn is_as_restored(&self, app: &PathId) -> bool {
+    pub(super) fn is_as_restored(&self, app: &PathId) -> bool {
         let versions = self.restore_point.zip(self.apps.get(app));
         versions.is_some_and(|(point, app)| last_version(&app.record).millis() <= point.backup_millis)
     }
@@ -144,11 +157,53 @@ impl State {
         }
         let former: Vec<PathId> = self.apps.keys().filter(|app| has_mounted(app)).cloned().collect();
         for app in former {
-            let hold = Hold { volume: volume.to_owned(), user: user.clone() };
-            out.push(Effect::Store(RecordChange::Hold(app.clone(), Some(hold.clone()))));
-            self.survivors.holds.insert(app.clone(), hold);
-            self.set_pending(&app, None);
-            self.dirty.insert(app);
+            self.hold_app(app, Hold { volume: volume.to_owned(), user: user.clone() }, out);
+        }
+    }
+
+    /// Holds the restored apps on whose volumes the master has found other writers, such as jobs.
+    pub(super) fn hold_displaced_apps(&mut self, out: &mut Vec<Effect>) {
+        let displaced = |app: &PathId| {
+            let goal = self.desired(app)?;
+            if goal.count == Count::Number(0) || !goal.spec.has_exclusive_volume() {
+                return None;
+            }
+            let demand = self.volumes.demand(&self.settings, app, goal, 1);
+            let (volume, user) = RestorePoint::takeover(&self.volumes.known.map, &demand)?;
+            Some((app.clone(), Hold { volume, user: PathId::new(user.as_str()) }))
+        };
+        let restored =
+            self.apps.keys().filter(|app| self.is_as_restored(app) && !self.survivors.holds.contains(*app));
+        for (app, hold) in restored.filter_map(displaced).collect::<Vec<_>>() {
+            self.hold_app(app, hold, out);
+        }
+    }
+
+    fn hold_app(&mut self, app: PathId, hold: Hold, out: &mut Vec<Effect>) {
+        out.push(Effect::Store(RecordChange::Hold(app.clone(), Some(hold.clone()))));
+        self.survivors.holds.insert(app.clone(), hold);
+        self.set_pending(&app, None);
+        self.dirty.insert(app);
+    }
+
+    /// The hold of an app, if a goal would still write to its volume.
+    fn hold_on(&self, app: &PathId, goal: &Goal) -> Option<&Hold> {
+        let hold: &Hold = self.survivors.holds.get(app)?;
+        let mounts = self.volumes.demand(&self.settings, app, goal, 1).mounts;
+        (goal.spec.has_exclusive_volume() && mounts.contains_key(&hold.volume)).then_some(hold)
+    }
+
+    /// Rejects an update whose instances could not start because of a hold.
+    pub(super) fn check_hold(&self, app: &PathId, goal: &Goal) -> Result<(), RequestError> {
+        let Some(hold) = self.hold_on(app, goal).filter(|_| goal.count != Count::Number(0)) else {
+            return Ok(());
+        };
+        Err(RequestError::Held(format!("{app} {}; {}", hold.cause(), Hold::remedy(app))))
+    }
+
+    pub(super) fn release_hold(&mut self, app: &PathId, out: &mut Vec<Effect>) {
+        if self.survivors.holds.remove(app).is_some() {
+            out.push(Effect::Store(RecordChange::Hold(app.clone(), None)));
         }
     }
 
@@ -157,9 +212,10 @@ impl State {
         if self.survivors.holds.contains(app) {
             // An app that has run all along was not replaced.
             let runs = instances_of(&self.instances, app).any(|(_, one)| one.phase == Phase::Running);
-            if runs || !self.is_as_restored(app) {
-                self.survivors.holds.remove(app);
-                out.push(Effect::Store(RecordChange::Hold(app.clone(), None)));
+            let applies = self.is_as_restored(app)
+                || self.desired(app).is_some_and(|goal| self.hold_on(app, goal).is_some());
+            if runs || !applies {
+                self.release_hold(app, out);
             }
         }
         let Some(tasks) = self.survivors.tasks.get(app).cloned() else { return };

@@ -31,6 +31,10 @@ impl State {
     ) {
         let Some(instance) = self.instances.get(id).cloned() else { return };
         let is_over = instance.tasks.iter().all(|task| task.has_ended());
+        // Stored before the instance is removed, or the next leader might launch it again.
+        let is_final = (is_over || status.state != TaskState::Finished)
+            && !status.is_interrupted
+            && self.record_exit(now, id, &instance, status.state, out);
         if is_over {
             self.instances.remove(id);
             self.release_addresses(id, &instance.record);
@@ -66,10 +70,18 @@ impl State {
             }
             return;
         }
-        self.note_failure(now, id, &instance, end, failed, out);
+        if is_final && status.state == TaskState::Finished {
+            self.note_end(now, id, &instance, &end, false);
+        } else {
+            self.note_failure(now, id, &instance, end, failed, out);
+        }
+        if is_final {
+            self.store_last_instance(id, out);
+        }
         let app = self.apps.get(&id.app);
         let is_current = app.is_some_and(|app| app.record.is_up_to_date(instance.record.config));
-        if is_unhealthy && is_current && !instance.was_healthy() {
+        let has_quit = is_final && status.state == TaskState::Finished && instance.spec.is_server();
+        if is_current && (has_quit || is_unhealthy && !instance.was_healthy()) {
             self.count_failure(now, &id.app, out);
         }
         if !is_over {

@@ -324,7 +324,7 @@ pub(super) fn tasks_and_agent<'a>(
 
 impl InstanceState {
     pub(super) fn new(record: Instance, spec: SharedSpec, session: u64, unobserved: bool) -> InstanceState {
-        let spec = if record.adopted { super::adoption::without_checks(&spec) } else { spec };
+        let spec = if record.adopted { super::adoption::without_readiness_checks(&spec) } else { spec };
         InstanceState {
             last_status: record.launched.time(),
             tasks: InstanceTask::all(&record, &spec, session),

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::PathId;
-use model::Timestamp;
+use api::{InstanceId, PathId};
+use model::{CowMap, Timestamp};
 
 use super::spec::Count;
-use super::state::{AppState, ConfigId, Goal, InstanceState, State, instances_of};
+use super::state::{AppState, ConfigId, Goal, InstanceState, Phase, Settings, State, instances_of};
 
 /// The longest trial of apps with health or readiness checks. Programs that crash after a few seconds pass these, too.
 const MAX_TRIAL_WITH_CHECKS: Duration = Duration::from_secs(5);
@@ -31,24 +31,27 @@ pub(super) struct Trial<'a> {
     default_delay: Duration,
 }
 
-impl State {
+impl<'a> Trial<'a> {
     /// `None` if no deployment changes the app.
-    pub(super) fn trial<'a>(&self, id: &PathId, app: &'a AppState) -> Option<Trial<'a>> {
+    pub(super) fn of(
+        settings: &Settings,
+        instances: &CowMap<InstanceId, InstanceState>,
+        id: &PathId,
+        app: &'a AppState,
+    ) -> Option<Trial<'a>> {
         let rollout = app.record.rollout.as_ref()?;
         // A new leader doesn't know yet which of them still run.
-        let started = instances_of(&self.instances, id).filter(|(_, instance)| instance.has_started());
+        let started = instances_of(instances, id).filter(|(_, instance)| instance.has_started());
         let oldest = started.min_by_key(|(_, instance)| instance.record.launched);
         Some(Trial {
             app,
             proven: rollout.proven(),
             oldest: oldest.map(|(_, instance)| instance.record.config),
             delays: BTreeMap::new(),
-            default_delay: self.settings.ready_delay,
+            default_delay: settings.ready_delay,
         })
     }
-}
 
-impl Trial<'_> {
     /// When a running instance begins to count as serving. First starts and scaling replace nothing, so they have no
     /// trial.
     pub(super) fn end(&mut self, instance: &InstanceState) -> Option<Timestamp> {
@@ -67,6 +70,31 @@ impl Trial<'_> {
         let failure = self.app.last_failure.as_ref().filter(|failure| failure.config == config);
         let from = failure.map_or(started, |failure| failure.at.max(started).min(started + MAX_EXTENSION));
         (!delay.is_zero()).then(|| from + delay)
+    }
+}
+
+impl State {
+    /// Before the next update, counts a goal as reached if only its instances run and none has failed. A rollback must
+    /// not skip it, since it may have migrated the data.
+    pub(super) fn end_trial_early(&mut self, id: &PathId) {
+        let Some(app) = self.apps.get_mut(id) else { return };
+        let Some(goal) = &app.record.active else { return };
+        let serves = |one: &InstanceState| {
+            one.record.config == goal.config
+                && one.phase == Phase::Running
+                && !one.record.awaits_readiness
+                && one.record.healthy.unwrap_or(one.spec.health_checks.is_empty())
+        };
+        let staying = || instances_of(&self.instances, id).filter(|(_, one)| !one.record.is_stopping());
+        let count = goal.count.number().unwrap_or(app.agents).max(1);
+        if staying().count() >= count as usize
+            && staying().all(|(_, one)| serves(one))
+            && app.last_failure.as_ref().is_none_or(|failure| failure.config != goal.config)
+            && let Some(rollout) = &mut app.record.rollout
+        {
+            rollout.previous = Some(goal.clone());
+            rollout.cancelled = false;
+        }
     }
 }
 

@@ -1,14 +1,21 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
-use model::endpoints::{INTERNAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use model::endpoints::{INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use model::replicas::for_replica;
+use model::services::{INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication, STACK_LABEL};
 use scheduling::container::{DockerSettings, container_info};
 use sdk::launch::labels;
 use wire::v1;
 use wire::v1::network_info::{IpAddress, PortMapping, Protocol};
 
 use super::environment::{Port, ports};
-use crate::logic::spec::{BRIDGE_NAME, ContainerType, IP_ADDRESS, Network, NetworkMode, exposes};
+use crate::logic::spec::{
+    BRIDGE_NAME, ContainerType, IP_ADDRESS, Network, NetworkMode, Spec, Volume, exposes,
+};
 use crate::logic::{Launch, PortRequest};
+
+/// Maximum length of a label in a host name.
+const MAX_HOSTNAME: usize = 63;
 
 /// The container without image and the SDK's options; `None` for an app without one.
 pub(super) fn container(
@@ -28,27 +35,66 @@ pub(super) fn container(
         DockerSettings { network, port_mappings, privileged: Some(docker.privileged), parameters }
     });
     let pull = container.docker.as_ref().is_some_and(|docker| docker.force_pull_image);
-    let volumes = container.volumes.iter().filter_map(|volume| volume.to_wire(pull)).collect();
+    let volumes = container.volumes.iter().filter_map(|volume| volume_to_wire(spec, volume, pull)).collect();
     Some(container_info(docker, volumes, networks(launch, container.r#type, ports)))
 }
 
+/// Gives a replica of a Compose service its own volumes, and its own host name unless the file sets one.
+pub(super) fn number_replica(container: &mut v1::ContainerInfo, launch: &Launch, replica: u32) {
+    for volume in container.volumes.iter_mut().filter_map(|one| one.source.as_mut()?.docker_volume.as_mut()) {
+        volume.name = for_replica(&volume.name, replica);
+    }
+    let service = launch.id.app.as_str().rsplit('/').next().unwrap_or_default();
+    // Among peers, the service's names must not lead to the replica itself.
+    if let Some(docker) = container.docker.as_mut().filter(|_| launch.has_peers) {
+        docker.parameters.retain(|parameter| parameter.key != "network-alias");
+    }
+    // Servers such as RabbitMQ find their data by the host name, so scaling doesn't rename a replica that has some.
+    let has_data = container.volumes.iter().any(|volume| volume.mode() == v1::volume::Mode::Rw);
+    if (replica > 1 || launch.has_peers && !has_data) && container.hostname() == service {
+        let suffix = format!("-{replica}");
+        container.hostname =
+            Some(service.chars().take(MAX_HOSTNAME - suffix.len()).chain(suffix.chars()).collect());
+    }
+}
+
+fn volume_to_wire(spec: &Spec, volume: &Volume, pull: bool) -> Option<v1::Volume> {
+    let Some(name) = &volume.image else { return volume.to_wire(pull) };
+    let (name, pull) = spec.launched_image(name, pull);
+    Volume { image: Some(name), ..volume.clone() }.to_wire(pull)
+}
+
 /// The labels that tell the agent which mapped ports are for ingress or VIPs: those without a `hostPort` are internal,
-/// and those with `hostPort` 0 are unpublished.
+/// and those with `hostPort` 0 are unpublished, like all dynamic ports of a stack. Those behind a port that only their
+/// own host publishes are local.
 pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
     let spec = &launch.spec;
     let mut internal = Vec::new();
     let mut unpublished = Vec::new();
+    let mut local = Vec::new();
     for (index, (port, request)) in ports(launch).iter().zip(spec.host_ports()).enumerate() {
         if !port.on_host || spec.is_on_host_network() {
             continue;
         }
-        if port.is_hidden {
+        let is_dynamic = request == PortRequest::Any;
+        // Marathon: in a bridge network, `hostPort` defaults to 0.
+        let is_backend = [PUBLISH_LABEL, INGRESS_ONLY_LABEL].iter().any(|key| port.labels.contains_key(*key));
+        if port.is_hidden || is_dynamic && is_backend {
             internal.push(port.number.to_string());
-        } else if request == PortRequest::Any && exposes(&spec.labels, port.labels, index) {
+            let published = port.labels.get(PUBLISH_LABEL).and_then(|text| Publication::parse(text));
+            local.extend(published.and_then(|published| published.address).map(|_| port.number.to_string()));
+        } else if is_dynamic
+            && (spec.labels.contains_key(STACK_LABEL) || exposes(&spec.labels, port.labels, index))
+        {
             unpublished.push(port.number.to_string());
         }
     }
-    let all = [(INTERNAL_PORTS_LABEL, internal), (UNPUBLISHED_PORTS_LABEL, unpublished)].into_iter();
+    let all = [
+        (INTERNAL_PORTS_LABEL, internal),
+        (UNPUBLISHED_PORTS_LABEL, unpublished),
+        (LOCAL_PORTS_LABEL, local),
+    ]
+    .into_iter();
     all.filter(|(_, ports)| !ports.is_empty()).map(|(key, ports)| (key.to_owned(), ports.join(","))).collect()
 }
 

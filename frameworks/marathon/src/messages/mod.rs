@@ -47,6 +47,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         chosen_addresses: BTreeMap::new(),
         delegated_check: spec.delegated_check(),
         adopted: false,
+        replica: None,
         reservation: None,
     };
     // The containers of a pod take their parts from this.
@@ -60,6 +61,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         spec: SharedSpec::new(spec.clone()),
         resources: scalars.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect(),
         enforces_role: false,
+        has_peers: false,
         first_version: Version::default(),
         settings: settings.clone(),
     })

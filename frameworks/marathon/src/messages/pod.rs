@@ -77,14 +77,15 @@ fn describe(
     own: Range<usize>,
 ) -> TaskDescription {
     let (spec, image) = (&launch.spec, container.image.as_ref());
+    let image = image.map(|image| spec.launched_image(&image.id, image.force_pull == Some(true)));
     let check = spec.check_of(&container.name);
     TaskDescription {
         base: CommandTask {
             id: launch.id.task_id_of(Some(&container.name)).as_str().to_owned(),
             name: container.name.clone(),
             command: command(container),
-            image: image.map(|image| image.id.clone()),
-            pull: image.is_some_and(|image| image.force_pull == Some(true)),
+            pull: image.as_ref().is_some_and(|(_, force)| *force),
+            image: image.map(|(name, _)| name),
             environment: container_variables(launch, container, ports).into_iter().collect(),
             user: container.user.clone().or_else(|| spec.user.clone()),
             limits: container.resource_limits.unwrap_or_default().to_wire(),

@@ -8,7 +8,7 @@ use wire::v1;
 use wire::v1::discovery_info::Visibility;
 use wire::v1::health_check::{HttpCheckInfo, TcpCheckInfo, Type as CheckType};
 
-use super::container::{container, port_labels};
+use super::container::{container, number_replica, port_labels};
 use super::environment::{Port, ports, variables};
 use crate::logic::Launch;
 use crate::logic::spec::{Fetch, HealthCheck, HealthProtocol, IpProtocol, Parameter};
@@ -16,6 +16,7 @@ use crate::logic::spec::{Fetch, HealthCheck, HealthProtocol, IpProtocol, Paramet
 pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let Launch { id, instance, spec, resources, .. } = launch;
     let (ports, docker) = (ports(launch), spec.docker());
+    let image = docker.map(|docker| launch.spec.launched_image(&docker.image, docker.force_pull_image));
     let parameters = docker.into_iter().flat_map(|docker| &docker.parameters);
     let (mut options, for_agent) = model::docker::split(parameters.map(Parameter::as_pair));
     let environment = variables(launch, std::mem::take(&mut options.env));
@@ -31,8 +32,8 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
                 None if docker.is_some() => Command::Arguments(spec.args.clone()),
                 None => Command::Program(spec.args.clone()),
             },
-            image: docker.map(|docker| docker.image.clone()),
-            pull: docker.is_some_and(|docker| docker.force_pull_image),
+            pull: image.as_ref().is_some_and(|(_, force)| *force),
+            image: image.map(|(name, _)| name),
             environment: environment.into_iter().collect(),
             user: spec.user.clone(),
             limits: spec.resource_limits.unwrap_or_default().to_wire(),
@@ -48,6 +49,9 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     };
     let mut task = task.into_task_info(&(&instance.agent.id).into(), resources);
     spec.secret_uses(None).iter().for_each(|secret| secret.add_to(&mut task));
+    if let Some((container, replica)) = task.container.as_mut().zip(instance.replica) {
+        number_replica(container, launch, replica);
+    }
     task
 }
 

@@ -6,6 +6,7 @@
 mod checker;
 mod claims;
 mod config;
+pub(crate) mod digests;
 mod effects;
 mod flags;
 mod host_names;
@@ -102,6 +103,7 @@ impl Service for MarathonService {
             declared: Default::default(),
         });
         parts.spawn(claims.clone().run());
+        parts.spawn(digests::run(event_loop.clone(), master.clone()));
         parts.spawn(pulls::run(event_loop.clone(), master.clone(), self.clock));
         parts.spawn(quotas::run(event_loop.clone(), master));
         Ok((LeaderHandle { event_loop, events, claims, since: self.clock.now() }, parts))

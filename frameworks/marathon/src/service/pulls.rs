@@ -16,6 +16,8 @@ use crate::logic::{CheckEvent, Event, PullOrder, State};
 /// Pause between two rounds of requests. After a slow round it is longer, up to the second value.
 const MIN_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// The pause after an app has begun to need images. It doubles, because many pulls end at once.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// The pause while no app needs images. Any value works.
 const IDLE_PAUSE: Duration = Duration::from_secs(3600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,6 +26,7 @@ const MAX_PARALLEL_REQUESTS: usize = 4;
 /// Polls until the term ends.
 pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient, clock: Clock) -> TermEnd {
     let mut views = event_loop.views();
+    let (mut least, mut last_begun) = (FIRST_PAUSE, 0);
     loop {
         let began = Instant::now();
         let view = event_loop.view();
@@ -31,6 +34,8 @@ pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient, clo
         let begun = view.pulls_begun();
         let has_pulls = view.has_pulls();
         drop(view);
+        least = if begun == last_begun { (2 * least).min(MIN_PAUSE) } else { FIRST_PAUSE };
+        last_begun = begun;
         let mut requests = JoinSet::new();
         for order in orders {
             if requests.len() >= MAX_PARALLEL_REQUESTS {
@@ -45,7 +50,7 @@ pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient, clo
             });
         }
         while requests.join_next().await.is_some() {}
-        let pause = if has_pulls { (4 * began.elapsed()).clamp(MIN_PAUSE, MAX_PAUSE) } else { IDLE_PAUSE };
+        let pause = if has_pulls { (4 * began.elapsed()).clamp(least, MAX_PAUSE) } else { IDLE_PAUSE };
         // A new app doesn't wait for the pause: the holders of its images should be known before offers arrive.
         if let Ok(Err(_)) = timeout(pause, views.wait_for(|view| view.pulls_begun() != begun)).await {
             return TermEnd::Lost("the event loop has stopped".to_owned());
@@ -53,15 +58,20 @@ pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient, clo
     }
 }
 
-/// Sends one order; `None` if it has to be repeated.
-async fn send(master: &MasterClient, order: &PullOrder) -> Option<PullResponse> {
-    let request = PullRequest {
+pub(super) fn request_of(order: &PullOrder) -> PullRequest {
+    PullRequest {
         image: order.image.name.clone(),
         force: order.image.force,
         secret: order.image.secret.clone(),
         path: order.app.to_string(),
         agents: order.agents.iter().map(ToString::to_string).collect(),
-    };
+        ..PullRequest::default()
+    }
+}
+
+/// Sends one order; `None` if it has to be repeated.
+async fn send(master: &MasterClient, order: &PullOrder) -> Option<PullResponse> {
+    let request = request_of(order);
     let post = HttpRequest::post(ROUTE, wire::media::JSON, json!(request).to_string().into());
     let response = master.send(post, REQUEST_TIMEOUT).await.ok()?;
     let state = match response.status {

@@ -96,6 +96,27 @@ fn first_offered_agent_does_not_get_all_instances() {
 }
 
 #[test]
+fn rolling_update_keeps_instances_on_different_agents() {
+    const SMALL: &str = "cpus:4;mem:8000;disk:8000;ports:[1000-2000]";
+    for offers in [[PLENTY, SMALL], [SMALL, PLENTY]] {
+        let mut scheduler = Scheduler::new();
+        let strategy = json!({"minimumHealthCapacity": 1, "maximumOverCapacity": 0.5});
+        scheduler.put("/web", json!({"cmd": "run 1", "instances": 2, "upgradeStrategy": strategy}));
+        for launch in scheduler.offer(&[PLENTY; 2]) {
+            scheduler.report(&launch.id, TaskState::Running);
+        }
+        scheduler.put("/web", json!({"cmd": "run 2"}));
+        let [first] = scheduler.offer(&offers).try_into().unwrap();
+        let old = kills(&scheduler.report(&first.id, TaskState::Running)).remove(0);
+        scheduler.report(&old, TaskState::Killed);
+        let same = scheduler.one_offer(usize::from(offers[1] == PLENTY), PLENTY);
+        assert!(launches(&scheduler.step(Event::Offers(vec![same]))).is_empty());
+        let [second] = scheduler.offer(&offers).try_into().unwrap();
+        assert_ne!(place(&scheduler, &first.id), place(&scheduler, &second.id));
+    }
+}
+
+#[test]
 fn new_agents_are_known_as_soon_as_an_app_gets_offers() {
     let mut scheduler = Scheduler::new();
     let knows_all = |scheduler: &Scheduler| scheduler.view().agents_known_at == scheduler.now;

@@ -152,3 +152,60 @@ fn unsupported_volume_drivers_options_and_paths_are_rejected() {
         assert!(matches!(named(&refusal)[..], [(_, error)] if error.contains(why)), "{}", refusal.body);
     }
 }
+
+/// The volume and the host name of an instance.
+fn identity(launch: &Launch) -> String {
+    let container = task_info(launch).container.unwrap();
+    format!("{} {}", named_source(&container.volumes[0]).unwrap().name, container.hostname())
+}
+
+#[test]
+fn replicas_of_a_service_keep_their_own_volumes_and_agents() {
+    let mut body = app(&json!({"name": "shop/anon.db_data.1"}));
+    body["labels"] = json!({"tepui.stack": "shop"});
+    body["container"]["docker"]["parameters"] = json!([{"key": "hostname", "value": "db"}]);
+    body["instances"] = json!(2);
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/shop/db", body);
+    let first = scheduler.offer(&SMALL_AND_LARGE);
+    assert_eq!(agents(&first), ["a0", "a1"]);
+    assert_eq!(
+        [identity(&first[0]), identity(&first[1])],
+        ["shop/anon.db_data.2 db-2", "shop/anon.db_data.1 db"]
+    );
+    for state in [TaskState::Running, TaskState::Gone] {
+        for launch in &first {
+            scheduler.report(&launch.id, state);
+        }
+    }
+    // The second replica doesn't wait for the agent of the first.
+    let mut scheduler = scheduler.fail_over(Duration::ZERO);
+    let [second] = scheduler.offer(&SMALL_AND_LARGE[..1]).try_into().unwrap();
+    assert_eq!(identity(&second), identity(&first[0]));
+    scheduler.report(&second.id, TaskState::Running);
+    scheduler.wait(5);
+    let [youngest] = scheduler.offer(&SMALL_AND_LARGE).try_into().unwrap();
+    assert_eq!((identity(&youngest), youngest.instance.agent.id.as_str()), (identity(&first[1]), "a1"));
+    scheduler.report(&youngest.id, TaskState::Running);
+    assert_eq!(kills(&scheduler.put("/shop/db", json!({"instances": 1}))), [second.id]);
+}
+
+#[test]
+fn only_a_single_instance_resolves_the_names_of_its_service_to_itself() {
+    let parameters = json!([{"key": "hostname", "value": "web"}, {"key": "network-alias", "value": "www"}]);
+    let container = json!({"type": "DOCKER", "docker": {"image": "web", "parameters": parameters}});
+    for (count, expected) in [(1, &["web 1"][..]), (4, &["web-1 0", "web-2 0", "web-3 0", "web-4 0"])] {
+        let mut scheduler = Scheduler::new();
+        scheduler.put(
+            "/shop/web",
+            json!({"container": container, "instances": count, "labels": {"tepui.stack": "shop"}}),
+        );
+        let describe = |launch: &Launch| {
+            let container = task_info(launch).container.unwrap();
+            format!("{} {}", container.hostname(), container.docker.as_ref().unwrap().parameters.len())
+        };
+        let mut launched = scheduler.run_all();
+        launched.sort_by_key(|launch| launch.id.to_string());
+        assert_eq!(launched.iter().map(describe).collect::<Vec<_>>(), expected);
+    }
+}

@@ -256,3 +256,24 @@ fn instances_that_never_became_healthy_count_as_failed_launches() {
     }
     assert_eq!(cmd(&scheduler, "/web").as_deref(), Some("run 1"));
 }
+
+#[test]
+fn the_rollback_of_a_service_skips_its_stops_and_restarts() {
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/web", json!({"cmd": "run 1", "labels": {"tepui.stack.format": "2"}}));
+    scheduler.finish_deployment();
+    let id = PathId::new("/web");
+    let first = scheduler.view().app(&id).unwrap().1.version;
+    let stop = json!({"instances": 0, "labels": {"tepui.stack.format": "2", "tepui.stack.stopped": "1"}});
+    for change in [json!({"cmd": "run 2"}), stop] {
+        scheduler.put("/web", change);
+        scheduler.finish_deployment();
+    }
+    for generation in ["1", "2"] {
+        let labels = json!({"tepui.stack.format": "2", "tepui.stack.generation": generation});
+        scheduler.put("/web", json!({"instances": 1, "labels": labels}));
+        assert_eq!(scheduler.view().rollback_version(&id), Some(first));
+        scheduler.finish_deployment();
+        assert_eq!(scheduler.view().rollback_version(&id), Some(first));
+    }
+}

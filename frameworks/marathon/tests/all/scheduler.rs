@@ -218,6 +218,7 @@ impl Scheduler {
             agent: agent.or_else(|| Some(AgentId::new("a0"))),
             state,
             is_agent_gone: false,
+            is_interrupted: false,
             facts: None,
             healthy: None,
             message: "as the test says".to_owned(),

@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
+use marathon::api::change::{Update, restart_app, update_app};
 use marathon::logic::{
-    Effect, Event, InstanceId, InverseOffer, Launch, PathId, Settings, Status, StoredState,
+    Effect, Event, InstanceId, InverseOffer, Launch, PathId, Request, RequestError, Settings, Status,
+    StoredState,
 };
 use marathon::messages::task_info;
+use model::volumes::{VolumeRecord, VolumeUpdate};
 use model::{OfferId, TaskState};
 use scheduling::{RestorePoint, TaskFacts};
 use serde_json::{Value, json};
 
-use crate::scheduler::{Scheduler, kills};
+use crate::resident::{self, Fixture};
+use crate::scheduler::{Scheduler, cluster, kills, launches};
 
 fn back_up(old: &Scheduler) -> StoredState {
     let point = RestorePoint { epoch: 100, backup_millis: old.now.micros() / 1000 };
@@ -38,6 +42,7 @@ fn announce(scheduler: &mut Scheduler, launch: &Launch) -> Vec<Effect> {
         resources: launch.resources.clone(),
         ports: task_info(launch).discovery.and_then(|info| info.ports).unwrap_or_default().ports,
         volumes: launch.spec.external_volumes().map(|_| "/data".to_owned()).collect(),
+        images: task_info(launch).container.and_then(|it| it.docker).map(|it| it.image).into_iter().collect(),
         since: Some(launch.instance.launched.time()),
     };
     let agent = Some(facts.agent.id.clone());
@@ -85,6 +90,22 @@ fn tasks_newer_than_the_backup_become_instances() {
 }
 
 #[test]
+fn restored_app_keeps_the_digest_that_was_pulled_after_the_backup() {
+    let digest = |digit: &str| format!("sha256:{}", digit.repeat(64));
+    let app = |digit| json!({"container": {"docker": {"image": "db"}}, "resolvedImages": {"db": {"digest": digest(digit)}}});
+    let mut old = Scheduler::new();
+    old.put("/db", app("3"));
+    old.run_all();
+    let backup = back_up(&old);
+    old.put("/db", app("4"));
+    let newer = old.run_all();
+    let mut scheduler = restore(&old, backup, &newer);
+    scheduler.wait(600);
+    scheduler.report(&newer[0].id, TaskState::Killed);
+    assert_eq!(scheduler.run_all()[0].spec.pins.images["db"].digest, digest("4"));
+}
+
+#[test]
 fn adopted_instance_leaves_a_drained_agent() {
     let (mut scheduler, newer) = restored_web(1);
     scheduler.wait(10);
@@ -129,7 +150,11 @@ fn named_volume_never_gets_a_second_writer() {
     let mut scheduler = scheduler.fail_over(Duration::from_secs(60));
     assert!(scheduler.run_all().is_empty());
     assert!(problems(&scheduler).contains(&"app_held /former".to_owned()));
-    scheduler.put("/former", json!({"cmd": "run 2"}));
+    let update = Update { partial: true, create: false };
+    let change = update_app(&scheduler.view(), &cluster(), &former.id.app, &json!({"cmd": "run 2"}), update);
+    assert!(matches!(scheduler.request(Request::Change(change.unwrap())).0, Err(RequestError::Held(_))));
+    let restart = restart_app(&scheduler.view(), &former.id.app).unwrap();
+    scheduler.request(Request::Change(restart)).0.unwrap();
     assert_eq!(scheduler.run_all().len(), 1);
 }
 
@@ -139,4 +164,61 @@ fn orphans_launched_after_the_restore_are_killed() {
     scheduler.put("/later", json!({"cmd": "run 4"}));
     let orphan = InstanceId { app: PathId::new("/deleted"), ..scheduler.run_all().remove(0).id };
     assert_eq!(kills(&scheduler.report(&orphan, TaskState::Running)), [orphan]);
+}
+
+#[test]
+fn app_is_held_if_a_job_has_taken_its_volume_over() {
+    for (writer, count) in [("/import", 0), ("/db", 1)] {
+        let mut old = Scheduler::new();
+        old.put("/db", database());
+        let agent = old.run_all().remove(0).instance.agent.clone();
+        let mut scheduler = restore(&old, back_up(&old), &[]);
+        let copy = VolumeRecord {
+            path: "/data".to_owned(),
+            agent_id: agent.id.to_string(),
+            host: agent.host.clone(),
+            taken_over_by: [writer.to_owned()].into(),
+            ..VolumeRecord::default()
+        };
+        let update =
+            VolumeUpdate { paths: [(copy.path.clone(), vec![copy])].into(), ..VolumeUpdate::default() };
+        scheduler.step(Event::Volumes(Box::new(update)));
+        scheduler.wait(10);
+        assert_eq!(scheduler.run_all().len(), count);
+        assert_eq!(problems(&scheduler).contains(&"app_held /db".to_owned()), count == 0);
+    }
+}
+
+#[test]
+fn health_check_of_an_adopted_instance_counts_once_it_has_passed() {
+    let mut old = Scheduler::new();
+    let check = json!({"protocol": "HTTP", "gracePeriodSeconds": 0, "maxConsecutiveFailures": 1});
+    old.put("/web", json!({"cmd": "run", "healthChecks": [check]}));
+    let backup = back_up(&old);
+    let newer = old.run_all();
+    let mut scheduler = restore(&old, backup, &newer);
+    scheduler.wait(10);
+    let id = &newer[0].id;
+    assert_eq!(kills(&scheduler.check(id, false)), []);
+    assert_eq!(kills(&scheduler.check(id, true)), []);
+    assert_eq!(kills(&scheduler.check(id, false)), std::slice::from_ref(id));
+}
+
+#[test]
+fn recreated_resident_app_starts_over_when_its_agent_is_removed() {
+    let (mut fixture, saved) = Fixture::running(2, 1);
+    fixture.scheduler.wait(1);
+    let backup = back_up(&fixture.scheduler);
+    let first = resident::agent(&saved[0]);
+    let effects = fixture.scheduler.delete("/db");
+    fixture.end(&effects);
+    fixture.run();
+    fixture.scheduler.wait(1);
+    fixture.scheduler.put("/db", resident::database());
+    fixture.offer(&[1 - first]);
+    let newer = launches(&fixture.offer(&[1 - first]));
+    fixture.scheduler = restore(&fixture.scheduler, backup, &newer);
+    fixture.scheduler.report(&newer[0].id, TaskState::GoneByOperator);
+    fixture.scheduler.wait(60);
+    assert_eq!((0..3).flat_map(|_| launches(&fixture.offer(&[first]))).count(), 1);
 }

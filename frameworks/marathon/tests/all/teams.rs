@@ -113,6 +113,8 @@ fn policy_violations_are_rejected_until_an_admin_allows_them() {
         json!({"container": {"docker": docker}})
     };
     let volumes = json!([{"hostPath": "/etc", "containerPath": "/host", "mode": "RO"}]);
+    let publish = |port: u16| json!({"containerPort": port, "labels": {"tepui.publish": port.to_string()}});
+    let ports: Vec<Value> = (7000..=7100).map(publish).collect();
     for (fields, rule) in [
         (json!({"cmd": "serve", "container": null}), Rule::NoImage),
         (json!({"networks": [{"mode": "host"}]}), Rule::HostNetwork),
@@ -124,6 +126,7 @@ fn policy_violations_are_rejected_until_an_admin_allows_them() {
         (json!({"container": {"docker": {"image": "web"}, "volumes": volumes}}), Rule::HostPaths),
         (json!({"fetch": [{"uri": "http://localhost/a"}]}), Rule::AgentLoopback),
         (json!({"mem": 0}), Rule::BeyondQuota),
+        (json!({"container": {"docker": {"image": "web"}, "portMappings": ports}}), Rule::BeyondQuota),
         (json!({"resourceLimits": {"mem": "unlimited"}}), Rule::BeyondQuota),
     ] {
         let mut fixture = Fixture::new();

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use api::fields::shortened;
 use model::Milli;
-use model::docker::{Parameters, RunOptions};
+use model::docker::Parameters;
 use model::secrets::FileMode;
 use serde_json::Value;
 
@@ -104,6 +104,11 @@ impl<'a> Field<'a> {
     /// Whether the value is missing or `null`.
     pub fn is_null(&self) -> bool {
         self.value.is_none_or(Value::is_null)
+    }
+
+    /// The value as it was sent.
+    pub fn raw(&self) -> Option<&'a Value> {
+        self.value
     }
 
     pub fn is_text(&self) -> bool {
@@ -340,7 +345,7 @@ impl<'a> Field<'a> {
     pub fn check_docker_option(&self, key: &str, value: &str) {
         if let Err(why) = Parameters::default().add(key, value) {
             self.refuse(&why.to_string());
-        } else if RunOptions::is_without_effect(key) {
+        } else if Parameters::is_without_effect(key) {
             self.ignore(&format!("'{}' has no effect without Docker", shortened(key)));
         }
     }

@@ -13,10 +13,13 @@ use super::retries::SLOW_FAILURE_COST;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum RegistryError {
     /// No connection, or it broke, and retries did not help.
-    #[error("cannot reach registry {registry} for {what}; {}", advice(registry, source))]
-    Unreachable { registry: String, what: String, source: Arc<reqwest::Error> },
+    #[error("cannot reach registry {registry} for {what}; {}", advice(registry, proxy.as_deref(), source))]
+    Unreachable { registry: String, what: String, proxy: Option<String>, source: Arc<reqwest::Error> },
+    /// No response in the short time that resolving a name may take.
+    #[error("registry {registry} did not respond in time")]
+    Silent { registry: String },
     /// 404 for a manifest.
-    #[error("registry {registry} has no image {repository}:{target}; check the name and the tag")]
+    #[error("registry {registry} has no image {repository}:{target}; {}", missing_advice(registry, target))]
     UnknownImage {
         registry: String,
         repository: String,
@@ -47,7 +50,7 @@ pub enum RegistryError {
         hint: String,
     },
     /// Any other status.
-    #[error("registry {registry} returned {status} for {what}{detail}")]
+    #[error("registry {registry} returned {status} for {what}{detail}{}", status_advice(*status))]
     Status {
         registry: String,
         what: String,
@@ -126,6 +129,8 @@ pub enum RegistryError {
     },
     #[error("cannot use {path} for registry {registry}: {why}")]
     Certificate { registry: String, path: PathBuf, why: String },
+    #[error("only the agents of `tepui server` and `tepui dev` can pull from tepui.internal")]
+    NoCluster,
     #[error("cannot set up HTTP for registry {registry}")]
     Client { registry: String, source: Arc<reqwest::Error> },
     #[error("registry {registry} and path {path:?} don't form a valid URL")]
@@ -153,9 +158,15 @@ impl RegistryError {
         match self {
             Self::Unreachable { source, .. } => tls_error(source).is_none() && self.cost().is_some(),
             Self::Status { status, .. } | Self::Token { status, .. } => *status == 429 || *status >= 500,
+            Self::Silent { .. } => true,
             Self::Mirrors { source, .. } => source.is_outage(),
             other => other.is_transport(),
         }
+    }
+
+    /// Whether there was no connection at all.
+    pub(crate) fn is_connect(&self) -> bool {
+        matches!(self, Self::Unreachable { source, .. } if source.is_connect())
     }
 
     /// How many retries the failure uses up; none if a retry would fail in the same way.
@@ -199,11 +210,27 @@ fn connection_cost(error: &reqwest::Error) -> Option<u32> {
     }
 }
 
+fn status_advice(status: u16) -> &'static str {
+    if status == 407 { "; that is a proxy's answer: check the user and password in HTTP_PROXY" } else { "" }
+}
+
+fn missing_advice(registry: &str, target: &str) -> &'static str {
+    if registry == super::CLUSTER_REGISTRY {
+        "it was deleted, pruned or never pushed; `tepui image list --cluster` shows the images, and `tepui apply` builds again"
+    } else if target.contains(':') {
+        "if it was deleted there, `tepui app restart --pull` or `tepui apply --pull` deploys the tag's current image"
+    } else {
+        "check the name and the tag"
+    }
+}
+
 /// Advice for an operator whose registry can't be reached.
-fn advice(registry: &str, error: &reqwest::Error) -> String {
+fn advice(registry: &str, proxy: Option<&str>, error: &reqwest::Error) -> String {
     use rustls::{AlertDescription, CertificateError};
     match causes(error).find_map(|cause| cause.downcast_ref()) {
-        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_))) => {
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::Other(_),
+        )) => {
             format!(
                 "this host doesn't trust the CA that signed its certificate: put the CA certificate into \
                  {CERTS_DIR}/{registry}/ca.crt, or name the file with --registry_ca_file"
@@ -220,8 +247,12 @@ fn advice(registry: &str, error: &reqwest::Error) -> String {
         )) => format!(
             "it may require a trusted client certificate: put client.cert and client.key into {CERTS_DIR}/{registry}"
         ),
-        _ => "check its address, that it runs, and (for one without TLS) that it is listed in --insecure_registries"
-            .to_owned(),
+        _ => {
+            let proxy =
+                proxy.map(|proxy| format!("check the proxy {proxy}, or add the registry to NO_PROXY; then "));
+            proxy.unwrap_or_default()
+                + "check its address, that it runs, and (for one without TLS) that it is listed in --insecure_registries"
+        }
     }
 }
 

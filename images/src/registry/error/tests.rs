@@ -22,7 +22,7 @@ async fn failed(url: &str, names: fn() -> NoAddress) -> RegistryError {
     let builder = reqwest::Client::builder().no_proxy().dns_resolver(FailingResolver(names));
     let client = builder.timeout(testkit::timeout_secs(60)).build().unwrap();
     let source = Arc::new(client.get(url).send().await.unwrap_err());
-    RegistryError::Unreachable { registry: "r".into(), what: "x".into(), source }
+    RegistryError::Unreachable { registry: "r".into(), what: "x".into(), proxy: None, source }
 }
 
 fn unknown() -> NoAddress {

@@ -1,5 +1,7 @@
 //! Pulls and image garbage collection on a small disk.
 
+use std::fs;
+
 use integration::images::{Layer, busybox};
 use integration::task::{shell, task_in};
 use integration::{Cluster, Options, Registry, eventually, needs};
@@ -44,7 +46,7 @@ fn pulls_keep_min_free_disk_and_evict_unused_images() {
 
 #[test]
 #[ignore = "needs root"]
-fn garbage_collection_removes_only_unused_images() {
+fn garbage_collection_removes_only_unused_images_and_reports_failures() {
     needs!("docker-registry", "skopeo", "nsenter", "unshare");
     let registry = Registry::start();
     let cluster = small_cluster(1.0);
@@ -57,4 +59,14 @@ fn garbage_collection_removes_only_unused_images() {
     scheduler.wait_for("short", "TASK_FINISHED");
     eventually("the unused image is removed", || (cluster.disk().used() < 16 * MB).then_some(()));
     assert_eq!(cluster.cli(&["exec", "user", "--", "head", "-c2", "/used"]).wait().expect(0).stdout, "xx");
+
+    let is_listed = || cluster.state("/overview/problems").to_string().contains("image_gc_failed");
+    let lock = cluster.disk().host_path(&cluster.work_dir().join("images/lock"));
+    // The agent may create the file again in between.
+    eventually("the store can't be locked", || {
+        fs::remove_file(&lock).and_then(|()| fs::create_dir(&lock)).ok()
+    });
+    eventually("the failure is listed", || is_listed().then_some(()));
+    fs::remove_dir(&lock).unwrap();
+    eventually("the problem is resolved", || (!is_listed()).then_some(()));
 }

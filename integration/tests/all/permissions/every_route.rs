@@ -97,6 +97,7 @@ fn refused_changes(shop: &Shop) -> Vec<(&'static str, &'static str, String)> {
     vec![
         ("POST", "/access", json!({"grant": grant}).to_string()),
         ("POST", "/access", json!({"team": {"name": "shop", "add": ["vera"]}}).to_string()),
+        ("POST", "/stacks", json!({"name": "shop", "lease": "a", "change": "acquire"}).to_string()),
         ("POST", "/claims", json!({"share": {"name": "host:a.example", "path": "/shop"}}).to_string()),
         ("POST", "/claims", json!({"release": {"name": "host:a.example", "path": "/shop"}}).to_string()),
         ("POST", "/volumes", json!({"forget": {"path": "/shop/a", "id": "a", "agent_id": "a"}}).to_string()),

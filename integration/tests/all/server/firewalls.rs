@@ -72,6 +72,16 @@ fn printed_commands_fix_a_firewall_and_internal_ports_stay_closed() {
     site.wait_until_healthy(Size { servers: 1, agents: 2 });
     eventually("the new agent reaches the port", || (other.try_run(&get(&internal)).code == 0).then_some(()));
 
+    // A denied backend is reported before any request fails.
+    agent.run(&format!("nft insert rule inet filter input tcp dport {internal} drop"));
+    follow_remedy(&site, "firewall_blocks_tasks", &agent);
+    // A denial of the container's port closes its public port, but not the one for ingress.
+    agent.run("nft 'add chain inet filter deny { type filter hook forward priority 1; }'");
+    agent.run("nft add rule inet filter deny tcp dport 80 drop");
+    site.wait_for(&get("31999"), |page| page.code != 0);
+    site.wait_for(&format!("curl -f -m 1 -H Host:web.example {leader}"), |page| page.code == 0);
+    agent.run("nft flush chain inet filter deny");
+
     stop(&server);
     // The agent repeats the servers' last answers, and resolves outside names itself.
     let stopped: u64 = agent.run("date +%s").parse().or_fail("the time");

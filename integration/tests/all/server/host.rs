@@ -38,6 +38,7 @@ fn root_runs_apps_without_a_login_and_uninstalls_them() {
     assert_ne!(server.network.container_leftovers(), "");
     assert!(server.run("tepui uninstall").contains("/var/lib/tepui/server"));
     assert_eq!(server.network.container_leftovers(), "");
+    assert_eq!(server.try_run("find /sys/fs/cgroup -maxdepth 2 -name $TEPUI_CGROUPS_ROOT").stdout, "");
     server.run("! curl -s localhost:9000 && ! ls -R /run/tepui && test -e /var/lib/tepui/server/keys");
     server.run("tepui uninstall --purge && ! ls -R /var/lib/tepui/server");
 }

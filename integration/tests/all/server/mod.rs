@@ -14,5 +14,6 @@ pub mod resolver;
 pub mod settings;
 pub mod shop;
 pub mod site;
+mod stacks;
 mod team_disk;
 pub mod traffic;

@@ -106,7 +106,7 @@ fn a_server_adopts_separate_daemons_with_their_tasks() {
     let before = host.run(task);
 
     let adopt = "cd /var/lib/tepui && tepui adopt --master_state=master --marathon_state=marathon \
-                 --chronos_state=chronos --agent_dir=agent";
+                 --chronos_state=chronos";
     assert_fails(&host, adopt, "stop it");
     stop(&host);
     assert!(host.run(adopt).starts_with("adopted 1 app, 1 job"));
@@ -125,6 +125,54 @@ fn a_server_adopts_separate_daemons_with_their_tasks() {
     host.run("tepui recover --skip_damaged");
     host.start("tepui server --agent");
     site.wait_for("tepui status --json", |output| output.stdout.contains("unknown_tasks"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_restore_holds_workloads_whose_volume_was_taken_over_or_deleted() {
+    let site = Site::new();
+    let mut host = site.host(1);
+    let printed = start_first_server(&mut host, &daemon("tepui server --agent"));
+    site.user.run(&printed.login);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    let writer = "--cpus=0.1 --mem=32 -v data:/mnt";
+    site.user.run(&format!("tepui app create --id=db {writer} --command='exec sleep 1000'"));
+    site.user.run(
+        "tepui app create --id=notes --cpus=0.1 --mem=32 -v notes:/mnt -v own:/srv,10MiB --command='exec sleep 1002'",
+    );
+    site.user.run(&format!("tepui job create --name=tidy --schedule=@yearly {writer} --command=true"));
+    host.run(&format!("umask 077; echo correct horse battery >passphrase; tepui backup saved {PASSPHRASE}"));
+    site.user.run("tepui app delete db && tepui job delete tidy");
+    site.user.run("tepui app scale notes 0 && tepui volume delete notes");
+    site.user.run(&format!("tepui run -d {writer} --command='exec sleep 1001'"));
+    retry(&host, "pgrep -fx 'sleep 1001'");
+
+    stop(&host);
+    assert_fails(&host, &printed.agent, "has the volumes of a server");
+    host.run(&format!("tepui restore saved {PASSPHRASE} --replace"));
+    host.start("tepui server --agent");
+    let wait_for_holds = |expected: [bool; 2]| {
+        site.wait_for("tepui status --json", |output| {
+            ["app_held", "job_held"].map(|kind| output.stdout.contains(kind)) == expected
+        });
+    };
+    wait_for_holds([true, true]);
+    assert_fails(&host, "tepui app update db -e B=1", "is held");
+    site.user.run(&format!("tepui job create --name=tidy --schedule=@yearly {writer} --command=date"));
+    wait_for_holds([true, true]);
+    site.user.run("tepui job run tidy");
+    wait_for_holds([true, false]);
+
+    let wait_for_loss = |is_expected: bool| {
+        site.wait_for("tepui status --json", |output| {
+            output.stdout.contains("volume_missing") == is_expected
+        });
+    };
+    wait_for_loss(true);
+    site.user.run("tepui volume restore notes");
+    wait_for_loss(false);
+    host.run("cd /var/lib/tepui/server/agent/volumes && mv roles unmounted");
+    wait_for_loss(true);
 }
 
 mod system {

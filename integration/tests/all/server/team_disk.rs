@@ -38,6 +38,8 @@ fn endless_writers_are_stopped_while_another_team_deploys_and_serves() {
         |flags: &str, command: &str| format!("tepui run --role=shop {small} {flags} -- sh -c '{command}'");
     let logged = admin.try_run(&(run("", ENDLESS) + " >/dev/null"));
     assert!(logged.stderr.contains("exceeds its quota (20MB)"), "{}", logged.stderr);
+    let deleted = admin.try_run(&run("", &format!("exec >/tmp/big; rm /tmp/big; {ENDLESS}")));
+    assert!(deleted.stderr.contains("exceeds its quota (20MB)"), "{}", deleted.stderr);
     for team in ["shop", "lab"] {
         admin.run(&format!(
             "tepui app create --id=/{team}/fill {small} --volume=data:/data --wait=false \

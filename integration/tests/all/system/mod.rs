@@ -1,8 +1,9 @@
-//! Heavy tests: virtual machines, clusters of many hosts, browsers and steady load. `make test-system` runs them one at
-//! a time, since each needs all processors.
+//! Heavy tests: virtual machines, clusters of many hosts, browsers and steady load. `make test-system` runs each alone,
+//! unless `.config/nextest.toml` says that it needs fewer processors.
 
+mod builds;
 mod chaos;
-mod compose_stack;
+mod docker;
 mod image_sharing;
 mod many_tasks;
 mod revocation;
@@ -13,4 +14,5 @@ mod team_members;
 mod team_volumes;
 mod three_servers;
 mod vm;
+mod volume_backups;
 mod whole_system;

@@ -28,6 +28,7 @@ fn wait_for_status(site: &Site, servers: &[FreshHost], jwt: &str, status: u16) {
 
 fn assert_revocation_closes_streams(site: &Site, servers: &[FreshHost], jwt: &str) {
     let mut streams = vec![site.user.spawn("HOME=$PWD/lost tepui exec /web -- sh -c 'echo in; sleep 1000'")];
+    streams.push(site.user.spawn("HOME=$PWD/lost tepui logs -f /web"));
     for server in servers {
         streams.push(site.user.spawn(&format!(
             "curl -fsN --cacert ~/.config/tepui/contexts/default/ca.pem --oauth2-bearer {jwt} \
@@ -76,7 +77,7 @@ fn revoked_logins_and_retired_keys_stay_invalid_on_all_servers() {
     let agent = site.host_with(4, &printed.agent);
     site.user.run(&printed.login);
     site.wait_until_healthy(Size { servers: 3, agents: 1 });
-    site.user.run("tepui app create --id=/web --cpus=0.1 --mem=32 -- sleep 10000");
+    site.user.run("tepui app create --id=/web --cpus=0.1 --mem=32 -- sh -c 'echo up; exec sleep 10000'");
     let task_id =
         || site.wait_for("tepui exec /web -- printenv MESOS_TASK_ID", |output| output.code == 0).stdout;
     let task = task_id();
@@ -88,7 +89,9 @@ fn revoked_logins_and_retired_keys_stay_invalid_on_all_servers() {
     let kept = rotate_keys(&site, &servers, &agent, &kept);
 
     let [before, after] = ["before", "after"].map(|machine| log_in(&site, machine));
+    site.user.run("tepui access grant erik view /lab && tepui access team lab erik");
     site.back_up();
+    site.user.run("tepui user remove erik");
     site.user.run(&format!("tepui token revoke {before}"));
     let leader = site.user.run("tepui status --json | jq -er .leader");
     let leader = servers.iter().position(|server| server.network.ip.to_string() == leader);
@@ -110,6 +113,7 @@ fn revoked_logins_and_retired_keys_stay_invalid_on_all_servers() {
     site.wait_for("tepui status", |output| {
         output.stdout.contains("anna (") && output.stdout.contains("--restored")
     });
+    assert!(!site.user.run("tepui user list").contains("erik"));
     site.user.run("tepui token revoke --restored");
     wait_for_status(&site, &servers, &kept, 401);
     site.wait_for("tepui status", |output| output.code == 0 && !output.stdout.contains("--restored"));

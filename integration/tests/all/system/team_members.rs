@@ -54,6 +54,12 @@ fn teams_manage_their_own_members_jobs_and_secrets() {
     user.run("tepui team show shop --context=ben && tepui team update shop --remove=ben --context=anna");
     user.try_run("tepui team show shop --context=ben").expect(1);
 
+    user.try_run("tepui team update shop --remove=Anna").expect(1);
+    user.run("tepui token create ci --name=deploy --role=edit --path=/shop");
+    user.try_run("tepui team update shop --admins=dora --context=anna").expect(1);
+    let handover = user.run("tepui team update shop --admins=dora --force --context=anna 2>&1");
+    assert!(!handover.contains("revoked"), "{handover}");
+
     // A later team with the same name can't read the logs of the first.
     user.run("tepui team create lab --members=carl");
     user.run(&format!("tepui run --context=carl --role=lab --name=old {image} echo private"));

@@ -29,6 +29,7 @@ const MARATHON: &[(&str, &str)] = &[
     ("Logging", "/logging"),
     ("Overview", "/overview/apps /overview/apps?stack=* /overview/apps?id=/{G}/web"),
     ("Problems", "/overview/problems"),
+    ("Stack", "/overview/stack?name={G}"),
     ("Addresses", "/overview/addresses?id=/{G}/web"),
     ("Plugins", "/v2/plugins"),
     ("Apps", "/v2/apps?embed=apps.tasks&embed=apps.deployments"),

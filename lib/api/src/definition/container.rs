@@ -45,6 +45,7 @@ objects! {
         container_port as "containerPort": u16,
         host_port as "hostPort": u16,
         network_names as "networkNames": Vec<String>,
+        labels: Scalars,
     }
 
     struct Volume {

@@ -95,7 +95,7 @@ crate::object_names! {
         // Responses wrap the app in `app`, for which there is a separate message.
         app, check, deployments, executor, executorResources, lastTaskFailure, ports, readinessCheckResults, storeUrls,
         taskRateLimit, taskStats, tasks, tasksHealthy, tasksRunning, tasksStaged, tasksStats, tasksUnhealthy, tty, uris,
-        version, versionInfo, ipAddress: Object(&ADDRESS), residency: Object(&RESIDENCY),
+        progress, resolvedImages, version, versionInfo, ipAddress: Object(&ADDRESS), residency: Object(&RESIDENCY),
     };
 
     CONTAINER = "Container" {

@@ -137,6 +137,8 @@ crate::object_names! {
         hostPath: Text,
         /// Mounts a named volume.
         external: Object(&NAMED_VOLUME),
+        /// Mounts the files of this image.
+        image: Text,
     };
 
     FETCH = "JobDownload" requires [uri] {

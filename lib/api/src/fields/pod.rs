@@ -37,7 +37,7 @@ crate::object_names! {
         executorResources: Object(&RESOURCES),
         /// Whether the containers share one set of cgroup limits. Default: false.
         legacySharedCgroups: Flag,
-    } hidden { linuxInfo, version };
+    } hidden { resolvedImages, linuxInfo, version };
 
     CONTAINER = "PodContainer" requires [name, resources] {
         /// The container's name, unique in the pod.

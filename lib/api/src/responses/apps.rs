@@ -41,7 +41,35 @@ crate::responses! {
         tasks_healthy: u64,
         tasks_unhealthy: u64,
         last_task_failure: Option<Failure>,
+        dependencies: Vec<String>,
+        /// Only for tepui's own clients.
+        progress: AppProgress,
     }
+    /// How far the instances of the current definition have come.
+    #[serde(rename_all = "camelCase")]
+    struct AppProgress {
+        /// The app's state in Marathon's overview.
+        state: String,
+        /// A deployment holds it back until its dependencies are ready.
+        is_held: bool,
+        /// An instance has used up the retries of its health check.
+        is_unhealthy: bool,
+        /// An instance has run and exited.
+        has_exited: bool,
+        /// The instances that have exited and aren't restarted, and how many of them failed.
+        finished: u64,
+        failed: u64,
+        /// The message of the last of them.
+        exit_message: String,
+        /// How much longer the running instances must last to count as working.
+        watch_millis: u64,
+        /// It has ports or ingress, so even an exit with 0 is an outage.
+        is_server: bool,
+        /// Why its last update was rolled back.
+        rolled_back: Option<String>,
+    }
+    /// `/overview/stack`. `token` changes with the content. `unfinished` has the ids that a deployment is still changing or deleting.
+    struct StackStatus { token: String, apps: Vec<App>, unfinished: Vec<String> }
     #[serde(rename_all = "camelCase")]
     struct VersionInfo { last_config_change_at: Option<String> }
 
@@ -174,7 +202,8 @@ impl App {
     }
 
     pub fn lacks_instances(&self) -> bool {
-        (self.new_instances().filter(|task| task.is_running()).count() as u64) < self.instances
+        self.new_instances().filter(|task| task.is_running()).count() as u64 + self.progress.finished
+            < self.instances
     }
 
     pub fn image(&self) -> Option<&str> {

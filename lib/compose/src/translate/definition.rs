@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::definition::{
     AppDefinition, Container, Docker, JobDefinition, JobSecret, Scalars, SecretSource, Volume,
 };
+use model::project_files::COPIED_LABEL;
 use serde_json::{Value, json};
 
 use super::deploy::{self, Exclusive, Replicas};
@@ -14,7 +15,7 @@ use super::parameters::{self, Parameters};
 use super::ports::{Labels, Ports};
 use super::resources::Resources;
 use super::service::{Service, Services, scalar};
-use super::{health, keys, order, placement};
+use super::{anonymous, build, health, keys, lifecycle, order, placement};
 use crate::Node;
 use crate::stack::LABEL;
 
@@ -81,11 +82,15 @@ impl<'a> Workload<'a> {
         let node = self.service.node;
         let has_fixed_port = self.network == Network::Host || self.ports.fixed().next().is_some();
         let exclusive = Exclusive { is_pinned: self.is_pinned(), has_fixed_port };
-        let stops_first = deploy::stops_first(self.service, self.replicas, exclusive);
+        // Scaling must not change the strategy, so Marathon makes the exception for a single instance.
+        let replicas = if self.service.is_legacy() { self.replicas } else { Replicas::Count(2) };
+        let stops_first =
+            !self.mounts.anonymous.is_empty() || deploy::stops_first(self.service, replicas, exclusive);
         let mut volumes = self.mounts.volumes.clone();
         for external in volumes.iter_mut().filter_map(|volume| volume.external.get_mut()) {
             external.shared = (!stops_first).into();
         }
+        volumes.extend(anonymous::volumes(self.service, &self.mounts));
         let mut secrets = BTreeMap::new();
         for (number, (target, file)) in self.mounts.files.iter().enumerate() {
             let name = format!("file{number}");
@@ -101,7 +106,7 @@ impl<'a> Workload<'a> {
             );
         }
         let docker = Docker {
-            image: node.text("image").into(),
+            image: build::image(self.service).into(),
             force_pull_image: (node.text("pull_policy") == Some("always")).into(),
             privileged: node.flag("privileged").into(),
             parameters: self.parameters.0.clone().into(),
@@ -120,7 +125,7 @@ impl<'a> Workload<'a> {
             dependencies: self.dependencies.clone().into(),
             networks: self.network.of_app().into(),
             health_checks: health::check(self.service).into_iter().collect(),
-            upgrade_strategy: deploy::upgrade_strategy(node, self.replicas, stops_first).into(),
+            upgrade_strategy: deploy::upgrade_strategy(self.service, replicas, stops_first).into(),
             kill_grace_period: self.grace_period().into(),
             labels: labels.into(),
             secrets: secrets.into(),
@@ -128,18 +133,22 @@ impl<'a> Workload<'a> {
             ..AppDefinition::default()
         };
         self.ports.add_to(&mut app, &self.network);
-        app.to_json()
+        lifecycle::add_to(&mut app, self.service, stops_first);
+        let mut json = app.to_json();
+        lifecycle::set_delay(&mut json, self.service);
+        json
     }
 
     pub fn job(&self, name: &str) -> Value {
         let node = self.service.node;
         let mut parameters = Parameters(self.parameters.0.clone());
+        self.mounts.anonymous.keys().for_each(|target| parameters.add("volume", target));
         parameters.add("stop-timeout", &self.grace_period().to_string());
         if node.flag("privileged") {
             parameters.add("privileged", "true");
         }
         let mut container = Container {
-            image: node.text("image").into(),
+            image: build::image(self.service).into(),
             force_pull_image: (node.text("pull_policy") == Some("always")).into(),
             parameters: parameters.0.into(),
             ..docker_container(self.mounts.volumes.clone())
@@ -187,9 +196,15 @@ impl<'a> Workload<'a> {
 
     fn labels(&self) -> Scalars {
         let own = self.labels.iter().map(|(key, value)| (*key, value.as_str().unwrap_or_default()));
+        let copied = (!self.mounts.copied.is_empty()).then(|| json!(self.mounts.copied).to_string());
+        let own = own.chain(copied.as_deref().map(|json| (COPIED_LABEL, json)));
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         let added = [("TEPUI_PORT_VARIABLES", "false"), (LABEL, &self.service.context.stack)];
-        own.chain(added).map(|(key, value)| (key.to_owned(), value.into())).collect()
+        own.chain(network::labels(self))
+            .chain(added)
+            .chain((!self.service.is_legacy()).then_some((api::labels::STACK_FORMAT_LABEL, "2")))
+            .map(|(key, value)| (key.to_owned(), value.into()))
+            .collect()
     }
 
     fn grace_period(&self) -> u64 {

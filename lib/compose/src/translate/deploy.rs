@@ -2,6 +2,7 @@
 
 use api::Count;
 use api::definition::{Field, UpgradeStrategy};
+use api::labels::{INSTANCES_LABEL, STOPPED_LABEL};
 
 use super::keys::warn_about_others;
 use super::service::{Service, quoted, texts};
@@ -25,6 +26,7 @@ impl Replicas {
         let count = node.find(&["deploy", "replicas"]).or(node.get("scale"));
         let replicas = match mode.and_then(Node::as_str) {
             Some("global" | "global-job") => Replicas::Global,
+            _ if count.is_none() && was_global(service) => Replicas::Count(1),
             _ => count.and_then(Node::as_i64).map_or(Replicas::Unset, Replicas::Count),
         };
         if let Some(mode) = mode.filter(|mode| mode.as_str() == Some("global-job")) {
@@ -54,16 +56,25 @@ impl Replicas {
     }
 }
 
+/// Whether the deployed app runs on every agent. Unlike scaling, that doesn't outlast its line in the file.
+fn was_global(service: &Service<'_>) -> bool {
+    let deployed = service.deployed().filter(|_| !service.is_legacy());
+    deployed
+        .is_some_and(|app| [INSTANCES_LABEL, STOPPED_LABEL].iter().any(|key| app["labels"][*key] == "all"))
+}
+
 pub(super) fn check_keys(service: &Service<'_>) {
     let handled = "mode replicas labels update_config resources restart_policy placement endpoint_mode";
     warn_about_others(service, &["deploy"], handled);
-    warn_about_others(service, &["deploy", "update_config"], "parallelism order");
-    warn_about_others(service, &["deploy", "restart_policy"], "condition");
+    warn_about_others(service, &["deploy", "update_config"], "parallelism order failure_action monitor");
+    warn_about_others(service, &["deploy", "restart_policy"], "condition delay max_attempts window");
     warn_about_others(service, &["deploy", "resources", "reservations"], "cpus memory devices");
-    if let Some(mode) =
-        service.node.find(&["deploy", "endpoint_mode"]).filter(|mode| mode.as_str() != Some("dnsrr"))
+    if let Some(mode) = service
+        .node
+        .find(&["deploy", "endpoint_mode"])
+        .filter(|mode| !matches!(mode.as_str(), Some("dnsrr" | "vip")))
     {
-        service.warn(mode, "deploy.endpoint_mode has no effect: the name resolves to all healthy instances");
+        service.warn(mode, "deploy.endpoint_mode has no effect: it must be vip or dnsrr");
     }
 }
 
@@ -143,11 +154,16 @@ pub(super) fn stops_first(service: &Service<'_>, replicas: Replicas, exclusive: 
     }
 }
 
-/// The field `upgradeStrategy`.
-pub(super) fn upgrade_strategy(service: &Node, replicas: Replicas, stops_first: bool) -> UpgradeStrategy {
+/// The field `upgradeStrategy`. In the current format it only reflects the order, and a label has the batch size.
+pub(super) fn upgrade_strategy(
+    service: &Service<'_>,
+    replicas: Replicas,
+    stops_first: bool,
+) -> UpgradeStrategy {
+    let replicas = if service.is_legacy() { replicas } else { Replicas::Unset };
     // The number of agents is unknown, so half of them are updated at a time.
     let count = if replicas == Replicas::Global { 2 } else { replicas.count().max(1) };
-    let parallelism = service.find(&["deploy", "update_config", "parallelism"]).and_then(Node::as_i64);
+    let parallelism = service.node.find(&["deploy", "update_config", "parallelism"]).and_then(Node::as_i64);
     // Swarm: 1 is the default, and 0 means all.
     let batch = parallelism.map_or(1, |batch| if batch > 0 { batch.min(count) } else { count });
     // Marathon keeps six decimals, and rounds the minimum up and the surplus down.

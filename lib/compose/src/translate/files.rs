@@ -6,6 +6,8 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use super::service::quoted;
+
 /// The secret store's limit for a value.
 const MAX_FILE_BYTES: usize = 256 << 10;
 /// An agent's limit for the secret files of a task.
@@ -21,12 +23,12 @@ pub(super) enum FileError {
     #[error("it is not a regular file")]
     Special,
     #[error(
-        "a service can mount {MAX_ENTRIES} project files, of {} kB each and {} kB together; put larger ones into the \
-         image, and data into a named volume",
+        "{target} exceeds the limit: a service can mount {MAX_ENTRIES} project files, of {} kB each and {} kB together; \
+         only a cluster of `tepui server` takes larger ones, except for secrets and env files",
         MAX_FILE_BYTES >> 10,
         MAX_SERVICE_BYTES >> 10
     )]
-    TooLarge,
+    TooLarge { target: String },
 }
 
 /// A file and its path in the container.
@@ -43,6 +45,8 @@ pub(super) struct Reader {
     targets: BTreeSet<String>,
     bytes: usize,
     entries: usize,
+    /// The paths in the container of the empty directories that were read.
+    pub empty: BTreeSet<String>,
 }
 
 impl Reader {
@@ -57,17 +61,17 @@ impl Reader {
         bytes: Vec<u8>,
         is_executable: bool,
     ) -> Result<Content, FileError> {
-        self.count_entry()?;
+        self.count_entry(target)?;
         if bytes.len() > MAX_FILE_BYTES || self.bytes + bytes.len() > MAX_SERVICE_BYTES {
-            return Err(FileError::TooLarge);
+            return Err(FileError::TooLarge { target: quoted(target) });
         }
         self.bytes += bytes.len();
         Ok(Content { target: target.to_owned(), bytes, is_executable })
     }
 
-    fn count_entry(&mut self) -> Result<(), FileError> {
+    fn count_entry(&mut self, target: &str) -> Result<(), FileError> {
         self.entries += 1;
-        if self.entries > MAX_ENTRIES { Err(FileError::TooLarge) } else { Ok(()) }
+        if self.entries > MAX_ENTRIES { Err(FileError::TooLarge { target: quoted(target) }) } else { Ok(()) }
     }
 
     /// Reads a file, or all files below a directory. A failure uses up nothing of the limits.
@@ -93,8 +97,10 @@ impl Reader {
         if !metadata.is_dir() {
             return Err(FileError::Special);
         }
-        self.count_entry()?;
-        for entry in fs::read_dir(source)? {
+        self.count_entry(target)?;
+        let mut entries = fs::read_dir(source)?.peekable();
+        self.empty.extend(entries.peek().is_none().then(|| target.to_owned()));
+        for entry in entries {
             let entry = entry?;
             let path = entry.path();
             let below = format!("{}/{}", target.trim_end_matches('/'), entry.file_name().to_string_lossy());

@@ -1,11 +1,11 @@
-//! Translates `healthcheck`.
+//! Translates `healthcheck` and the image's HEALTHCHECK.
 
 use std::time::Duration;
 
-use api::definition::{CheckCommand, HealthCheck};
+use api::definition::{AppDefinition, CheckCommand, HealthCheck};
+use model::image_pull::ImageHealthcheck;
 
 use super::service::{Service, texts};
-use crate::Node;
 
 /// Docker: the default of `interval` and `timeout`.
 const DEFAULT_INTERVAL: u64 = 30;
@@ -14,10 +14,38 @@ const DEFAULT_START_INTERVAL: u64 = 5;
 /// Docker: the default of `retries`.
 const DEFAULT_RETRIES: i64 = 3;
 
+/// The image's HEALTHCHECK. Docker: each key of `healthcheck` overrides one of its settings.
+fn of_image<'a>(service: &Service<'a>) -> Option<&'a ImageHealthcheck> {
+    service.context.options.images.get(service.name).filter(|_| !service.is_legacy())?.healthcheck.as_ref()
+}
+
+/// The words of `healthcheck.test`.
+fn own_test<'a>(service: &Service<'a>) -> Vec<&'a str> {
+    match service.node.get("healthcheck") {
+        Some(check) if check.flag("disable") => vec!["NONE"],
+        Some(check) => texts(check, "test").map(|(word, _)| word).collect(),
+        None => Vec::new(),
+    }
+}
+
+/// Whether the check depends on an image about which nothing is known.
+fn is_unknown(service: &Service<'_>) -> bool {
+    own_test(service).is_empty()
+        && !service.is_legacy()
+        && !service.context.options.images.contains_key(service.name)
+}
+
+/// Whether a service certainly has no health check.
+pub(super) fn is_missing(service: &Service<'_>) -> bool {
+    !is_unknown(service) && test(service).is_none()
+}
+
 /// The command of a service's health check, if it has one.
-pub(super) fn test(service: &Node) -> Option<CheckCommand> {
-    let check = service.get("healthcheck").filter(|check| !check.flag("disable"))?;
-    let words: Vec<&str> = texts(check, "test").map(|(word, _)| word).collect();
+fn test(service: &Service<'_>) -> Option<CheckCommand> {
+    let mut words = own_test(service);
+    if words.is_empty() {
+        words.extend(of_image(service)?.test.iter().map(String::as_str));
+    }
     match words.split_first()? {
         (_, []) | (&"NONE", _) => None,
         (&"CMD", arguments) => Some(CheckCommand {
@@ -30,26 +58,36 @@ pub(super) fn test(service: &Node) -> Option<CheckCommand> {
 
 /// Marathon's health check for a service.
 pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
-    let check = service.node.get("healthcheck")?;
-    if check.get("test").is_none() && !check.flag("disable") {
-        service
-            .warn(check, "healthcheck has no effect without a test, since an image's HEALTHCHECK isn't used");
+    if is_unknown(service) {
+        return AppDefinition::from_json(service.deployed()?).health_checks.items().first().cloned();
     }
-    let command = test(service.node)?;
+    let check = service.node.get("healthcheck");
+    if let Some(check) = check.filter(|_| own_test(service).is_empty() && is_missing(service)) {
+        service.warn(check, "healthcheck has no effect without a test, or a HEALTHCHECK in the image");
+    }
+    let command = test(service)?;
+    let image = of_image(service).cloned().unwrap_or_default();
     // Docker: 0 means the default.
-    let time = |key| check.get(key).and_then(Node::duration).map(seconds).filter(|seconds| *seconds > 0);
-    let interval = time("interval").unwrap_or(DEFAULT_INTERVAL);
-    let retries = check.get("retries").and_then(Node::as_i64).filter(|retries| *retries > 0);
+    let time = |key: &str, nanoseconds: u64| {
+        let own = check.and_then(|check| check.get(key)?.duration());
+        own.into_iter().chain([Duration::from_nanos(nanoseconds)]).map(seconds).find(|seconds| *seconds > 0)
+    };
+    let interval = time("interval", image.interval).unwrap_or(DEFAULT_INTERVAL);
+    let retries = check.and_then(|check| check.get("retries")?.as_i64());
+    let retries = retries.into_iter().chain([i64::from(image.retries)]).find(|retries| *retries > 0);
     // Compose never kills an unhealthy container, but Swarm does.
     let is_swarm = service.node.get("deploy").is_some();
     Some(HealthCheck {
         protocol: "COMMAND".into(),
         command: command.into(),
         interval: interval.into(),
-        timeout: time("timeout").unwrap_or(DEFAULT_INTERVAL).into(),
+        timeout: time("timeout", image.timeout).unwrap_or(DEFAULT_INTERVAL).into(),
         // The first check is earlier than Docker's to speed up dependents, so its failure must not count.
-        delay: time("start_interval").unwrap_or(DEFAULT_START_INTERVAL).min(interval).into(),
-        grace_period: time("start_period").unwrap_or_default().max(interval).into(),
+        delay: time("start_interval", image.start_interval)
+            .unwrap_or(DEFAULT_START_INTERVAL)
+            .min(interval)
+            .into(),
+        grace_period: time("start_period", image.start_period).unwrap_or_default().max(interval).into(),
         max_failures: if is_swarm { retries.unwrap_or(DEFAULT_RETRIES) } else { 0 }.into(),
         ..HealthCheck::default()
     })

@@ -5,7 +5,7 @@ use crate::{Node, Value};
 
 /// The keys of a service that are translated, or that change nothing on a cluster. Keys that become Docker parameters
 /// unchanged are in [`super::parameters`].
-const HANDLED: &str = "attach command configs container_name cpus depends_on deploy devices dns dns_search entrypoint \
+const HANDLED: &str = "attach build command configs container_name cpus depends_on deploy devices dns dns_search entrypoint \
     environment expose extends gpus healthcheck hostname image init ipc labels links mem_limit mem_reservation \
     network_mode networks oom_score_adj pid ports privileged profiles pull_policy restart runtime scale secrets \
     security_opt stop_grace_period sysctls tmpfs ulimits volumes";
@@ -18,8 +18,7 @@ const REFUSED: [(&str, &str); 3] = [
 ];
 
 /// Keys without effect for which there is a specific reason.
-const REASONS: [(&str, &str); 6] = [
-    ("build", "the image is pulled from its registry, so build and push it first"),
+const REASONS: [(&str, &str); 5] = [
     ("logging", "output is kept in the task's sandbox; see `tepui app logs`"),
     ("stdin_open", "use `tepui exec` for interactive programs"),
     ("platform", "each agent pulls the image for its own platform"),
@@ -30,21 +29,24 @@ const REASONS: [(&str, &str); 6] = [
 pub(super) fn check(service: &Service<'_>) {
     let node = service.node;
     let has_image = node.text("image").is_some_and(|image| !image.is_empty());
-    if !has_image {
-        let message =
-            "it needs an image, since tepui builds none: build it, push it to a registry, and add image:";
-        service.refuse(node.get("build").unwrap_or(node), message);
+    let has_build = node.get("build").is_some();
+    if !has_image && !has_build {
+        service.refuse(node, "it needs image or build");
     }
     let find = |table: &[(&str, &'static str)], key| table.iter().find(|row| row.0 == key).map(|row| row.1);
     for (key, value) in others(node, HANDLED).filter(|(key, _)| !super::parameters::is_copied(key)) {
         match (find(&REFUSED, key), find(&REASONS, key)) {
+            _ if key == "platform" && has_build => {}
             (Some(advice), _) => service.refuse(value, &format!("{key} is not supported: {advice}")),
             (_, Some(reason)) => service.warn(value, &format!("{key} has no effect: {reason}")),
             _ => service.warn(value, &format!("{key} has no effect")),
         }
     }
     if let Some(policy) = node.get("pull_policy")
-        && !matches!(policy.as_str(), Some("always" | "missing" | "if_not_present"))
+        && !matches!(
+            (policy.as_str(), has_build),
+            (Some("always" | "missing" | "if_not_present"), _) | (Some("build"), true)
+        )
     {
         service.warn(policy, "this pull_policy has no effect: an agent pulls the image if it is missing");
     }

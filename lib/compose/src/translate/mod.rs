@@ -2,17 +2,24 @@
 //!
 //! The result depends only on the project, the files that it mounts, and the [`Options`].
 
+mod anonymous;
+mod backup;
+mod build;
 mod definition;
 mod deploy;
 mod files;
 mod health;
 mod keys;
+mod large_directory;
+mod lifecycle;
 mod mounts;
 mod network;
 mod order;
 mod parameters;
 mod placement;
 mod ports;
+#[cfg(test)]
+mod released;
 mod resources;
 mod service;
 #[cfg(test)]
@@ -32,8 +39,16 @@ use service::Context;
 pub struct Options {
     /// The memory limit in MB of services that have none.
     pub default_memory_limit: Option<f64>,
+    /// The services that keep the first format of the translation, because they run in it and are unchanged.
+    pub legacy: BTreeSet<String>,
+    /// The app or job of each service that is in the cluster already.
+    pub deployed: std::collections::BTreeMap<String, serde_json::Value>,
     /// Whether published ports take any free host port.
     pub dynamic_ports: bool,
+    /// Whether an agent's version has neither published ports nor service addresses.
+    pub has_old_agents: bool,
+    /// Whether a workload policy forbids the host's network.
+    pub is_host_forbidden: bool,
     /// The names of the cluster's networks.
     pub networks: BTreeSet<String>,
     /// An existing network to use instead of the stack's own, such as that of a workload policy.
@@ -42,6 +57,10 @@ pub struct Options {
     pub limits_are_requests: bool,
     /// Whether all agents allow mounting `/etc/localtime` and `/etc/timezone`.
     pub time_zone_files: bool,
+    /// What the image of each service declares, if that is known.
+    pub images: std::collections::BTreeMap<String, model::image_pull::ImageInfo>,
+    /// How built images and large directories are named.
+    pub build: crate::build::BuildOptions,
 }
 
 /// The name of a project's stack, which is also its group. It may be a path, such as `shop/blog`.
@@ -82,6 +101,7 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
             one_shot: service.is_job && workload.replicas.count() > 0,
             location: service.node.at.clone(),
         });
+        stack.large_directories.extend_from_slice(&workload.mounts.large);
         let fixed = workload.ports.fixed();
         stack.published_ports.extend(fixed.map(|(port, at)| PublishedPort {
             port,
@@ -89,18 +109,35 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
             location: at.clone(),
         }));
     }
+    stack.builds = build::read_all(&services);
     stack.objects.extend(network::object(&context, &workloads));
     stack.needs_dns = workloads.iter().filter(|workload| workload.network.is_overlay()).count() > 1;
     stack.placement_sets = placement::sets(&workloads);
+    let named = workloads.iter().flat_map(|workload| &workload.mounts.named);
+    stack.volumes = named.map(|volume| (volume.path.clone(), volume.clone())).collect();
     stack.notes.extend(resources::note(&context, &workloads));
+    stack.notes.extend(context.notes.take());
     (stack.secrets, stack.external_secrets) = storage.into_secrets();
+    finish(&context, stack)
+}
 
+/// Translates only the builds of a project.
+///
+/// # Errors
+/// Their settings that can't work.
+pub fn translate_builds(project: &Project, options: &Options) -> Result<Stack, Problems> {
+    let context = Context::new(project, options);
+    let builds = build::read_all(&order::services(&context));
+    finish(&context, Stack { name: context.stack.clone(), builds, ..Stack::default() })
+}
+
+fn finish(context: &Context<'_>, mut stack: Stack) -> Result<Stack, Problems> {
     let errors = context.errors.take();
     if !errors.is_empty() {
         return Err(Problems(errors.into_iter().collect()));
     }
     let mut warnings = context.warnings.take();
-    warnings.extend(project.warnings.iter().cloned());
+    warnings.extend(context.project.warnings.iter().cloned());
     stack.warnings = warnings.into_iter().collect();
     Ok(stack)
 }

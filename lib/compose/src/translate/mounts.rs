@@ -4,17 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use api::definition::{self, External};
+use model::project_files::{CopiedDirectories, CopiedDirectory, SOURCE_PREFIX};
+use model::replicas::mount_point;
 
 use super::files::{Content, FileError, Reader};
+use super::large_directory;
 use super::service::{Service, Services, quoted, texts};
 use crate::Node;
-use crate::stack::{Reference, SecretEntry, Volume};
+use crate::build::LargeDirectory;
+use crate::stack::{Reference, SecretEntry, SecretFile, Volume, copied_directories, secret_files};
 
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 /// Maximum length of the name of a volume.
 const MAX_VOLUME_NAME: usize = 128;
 /// Maximum length of a file's name in that of its secret entry.
 const MAX_ENTRY_NAME: usize = 64;
+/// An agent's limit for the image volumes of a task.
+const MAX_IMAGES: usize = 16;
 
 /// The volumes and secret entries of all services.
 #[derive(Default)]
@@ -56,13 +62,6 @@ impl Storage {
     }
 }
 
-/// A file from the secret store.
-pub(super) struct SecretFile {
-    pub source: String,
-    /// Octal digits.
-    pub mode: String,
-}
-
 /// The mounts of a service.
 #[derive(Default)]
 pub(super) struct Mounts {
@@ -73,6 +72,12 @@ pub(super) struct Mounts {
     /// Values of the Docker parameter `tmpfs`.
     pub tmpfs: Vec<String>,
     pub named: Vec<Volume>,
+    /// The mount points of anonymous volumes and VOLUMEs, each with whether it starts with the image's files.
+    pub anonymous: BTreeMap<String, bool>,
+    /// The volumes into which some of `files` are copied.
+    pub copied: CopiedDirectories,
+    /// The directories that travel as images.
+    pub large: Vec<LargeDirectory>,
     /// The host paths to which this or another service writes.
     pub shared_host_paths: Vec<String>,
 }
@@ -85,13 +90,15 @@ struct Builder<'a> {
     storage: &'a mut Storage,
     reader: Reader,
     mounts: Mounts,
+    /// The mount points of the service.
+    targets: BTreeSet<String>,
 }
 
 /// An item of `volumes`.
 #[derive(Clone, Copy)]
-struct Mount<'a> {
-    node: &'a Node,
-    target: &'a str,
+pub(super) struct Mount<'a> {
+    pub node: &'a Node,
+    pub target: &'a str,
     is_writable: bool,
 }
 
@@ -107,8 +114,9 @@ pub(super) fn read(service: &Service<'_>, index: usize, storage: &mut Storage) -
         || texts(node, "tmpfs").map(|(text, item)| (text.split_once(':').unwrap_or((text, "")), item));
     let targets = node.list("volumes").iter().filter_map(|mount| mount.text("target"));
     let targets = targets.chain(tmpfs().map(|((target, _), _)| target));
-    let reader = Reader::new(targets.map(|target| target.trim_end_matches('/').to_owned()).collect());
-    let mut builder = Builder { service, index, storage, reader, mounts: Mounts::default() };
+    let targets: BTreeSet<String> = targets.map(|target| target.trim_end_matches('/').to_owned()).collect();
+    let reader = Reader::new(targets.clone());
+    let mut builder = Builder { service, index, storage, reader, targets, mounts: Mounts::default() };
     tmpfs().for_each(|((target, options), item)| builder.add_tmpfs(item, target, options));
     node.list("volumes").iter().for_each(|mount| builder.add_mount(mount));
     let project = service.context.project;
@@ -122,9 +130,13 @@ pub(super) fn read(service: &Service<'_>, index: usize, storage: &mut Storage) -
                 if target.starts_with('/') { target.to_owned() } else { format!("{directory}/{target}") };
             if let Some(definition) = definitions.get(source) {
                 builder.add_secret(item, definition, &target);
+                builder.targets.insert(target);
             }
         }
     }
+    builder.describe_copies();
+    let declared = super::anonymous::of_image(service, &builder.mounts);
+    builder.mounts.anonymous.extend(declared.into_iter().map(|target| (target, true)));
     builder.mounts
 }
 
@@ -149,11 +161,14 @@ impl Builder<'_> {
         {
             ("bind", Some(source)) => self.add_bind(mount, Path::new(source)),
             ("volume", Some(key)) => self.add_named(mount, key),
+            ("volume", None) if !service.is_legacy() => {
+                let copies = node.get("volume").is_none_or(|options| !options.flag("nocopy"));
+                self.mounts.anonymous.extend(mount_point(target).map(|target| (target, copies)));
+            }
             ("volume", None) if service.node.flag("read_only") => {
                 service.warn(node, "with read_only, an anonymous volume is an empty tmpfs");
                 self.add_tmpfs(node, target, "exec");
             }
-            // The container's own filesystem lives as long as an anonymous volume.
             ("volume", None) => {}
             ("tmpfs", _) => {
                 let size = node.find(&["tmpfs", "size"]).and_then(Node::bytes).filter(|size| *size > 0);
@@ -217,7 +232,9 @@ impl Builder<'_> {
         let name = if origin == format!("{}_{key}", context.project.name) { key } else { origin };
         let copies = mount.node.get("volume").is_none_or(|options| !options.flag("nocopy"));
         let path = format!("/{}/{name}", context.stack);
-        let volume = Volume { path, external: volume.flag("external"), location: mount.node.at.clone() };
+        let backup = super::backup::schedule_of(context, volume);
+        let volume =
+            Volume { path, backup, external: volume.flag("external"), location: mount.node.at.clone() };
         self.add_volume(mount, volume, origin, copies);
     }
 
@@ -272,14 +289,21 @@ impl Builder<'_> {
         if !exists && (!is_written || source.extension().is_some()) {
             service.warn(mount.node, &format!("{shown} doesn't exist, so an empty directory is mounted"));
         }
-        if exists {
-            let files = self.reader.read(source, mount.target);
-            self.add_files(mount.node, &shown, files, None);
-        }
+        let known_files = self.mounts.files.len();
+        let is_large = exists && self.add_content(mount, source, &shown, None);
         if exists && !source.is_dir() {
-            // Most config files lack `:ro`, but an empty file was made to be written.
-            if mount.is_writable && source.metadata().is_ok_and(|file| file.is_file() && file.len() == 0) {
+            // Most config files lack `:ro`, but an empty file or a database was made to be written.
+            let is_database =
+                source.extension().is_some_and(|kind| kind == "db" || kind == "sqlite" || kind == "sqlite3");
+            if mount.is_writable
+                && source.metadata().is_ok_and(|file| file.is_file() && (is_database || file.len() == 0))
+            {
                 service.warn(mount.node, &format!("{shown} is read-only; mount a directory to keep changes"));
+            } else if mount.is_writable {
+                service.note(
+                    mount.node,
+                    &format!("{shown} is read-only; add :ro, or mount its directory to write to it"),
+                );
             }
             return;
         }
@@ -296,12 +320,104 @@ impl Builder<'_> {
         if is_written || !exists {
             let name = relative.trim_start_matches("./").replace('/', ".").replace(|c| !is_name_char(c), "_");
             let path = format!("/{}/bind.{name}", service.context.stack).trim_end_matches('.').to_owned();
-            let volume = Volume { path, external: false, location: mount.node.at.clone() };
+            let volume = Volume { path, backup: None, external: false, location: mount.node.at.clone() };
             self.add_volume(mount, volume, &relative, false);
-        } else {
-            // Like a bind mount, it hides the image's files.
-            self.add_tmpfs(mount.node, mount.target, "mode=755");
+            if !service.is_legacy() && !is_large {
+                self.mounts.copied.insert(mount.target.to_owned(), CopiedDirectory::default());
+                if self.mounts.files.len() == known_files {
+                    self.keep_deployed_files(mount.target);
+                    if self.mounts.files.len() > known_files {
+                        let advice = "to remove them, leave any other file in it, such as .keep";
+                        service.note(
+                            mount.node,
+                            &format!("{shown} has no files here, so the deployed ones stay; {advice}"),
+                        );
+                    }
+                }
+            }
+        } else if !is_large {
+            // Like a bind mount, it hides the image's files. Agents make it read-only if its mode is.
+            self.add_tmpfs(
+                mount.node,
+                mount.target,
+                if service.is_legacy() { "mode=755" } else { "mode=555" },
+            );
         }
+    }
+
+    /// Adds a file or a directory as secret files, or else as an image. Returns whether it is an image.
+    fn add_content(&mut self, mount: Mount<'_>, source: &Path, shown: &str, mode: Option<u32>) -> bool {
+        let service = self.service;
+        let files = self.reader.read(source, mount.target);
+        let is_large =
+            matches!(files, Err(FileError::TooLarge { .. })) && large_directory::is_possible(service, source);
+        if !is_large {
+            self.add_files(mount.node, shown, files, mode);
+            return false;
+        }
+        if self.mounts.large.len() == MAX_IMAGES {
+            let limit = format!("a service can mount {MAX_IMAGES} large files and directories");
+            service.refuse(
+                mount.node,
+                &format!("failed to mount {shown}: {limit}; mount their parent directory"),
+            );
+        }
+        let covered = below(&self.targets, mount.target);
+        for file in large_directory::secrets_in(service, source) {
+            if !covered.iter().any(|other| file.starts_with(other)) {
+                let target = Path::new(mount.target).join(&file);
+                let content = self.reader.read(&source.join(&file), &target.to_string_lossy());
+                self.add_files(mount.node, shown, content, None);
+            }
+        }
+        let directory = large_directory::describe(service, self.index, mount, source, &covered);
+        if directory.deployed.is_none() {
+            let readers =
+                "everyone with `view` on the stack can download; only secrets and env files are left out";
+            service
+                .note(mount.node, &format!("{shown} is large, so it is stored as an image, which {readers}"));
+        }
+        let is_copied = mount.node.text("type") == Some("bind")
+            && source.is_dir()
+            && self.storage.written.contains(source);
+        let prefix = if is_copied { SOURCE_PREFIX } else { "" };
+        let volume = definition::Volume::at(&format!("{prefix}{}", mount.target), false);
+        let image = directory.image.as_str();
+        self.mounts.volumes.push(definition::Volume { image: image.into(), ..volume });
+        self.mounts.large.push(directory);
+        true
+    }
+
+    /// Takes the files of a directory from the deployed service. Other checkouts lack a directory that git ignores.
+    fn keep_deployed_files(&mut self, target: &str) {
+        let Some(deployed) = self.service.deployed() else { return };
+        let is_same = |one: &definition::Volume| {
+            self.mounts.volumes.last().is_some_and(|own| {
+                own.external_name() == one.external_name() && own.container_path == one.container_path
+            })
+        };
+        let has_volume = definition::Container::of(deployed).volumes.items().iter().any(is_same);
+        let Some(about) = copied_directories(deployed).remove(target).filter(|_| has_volume) else { return };
+        let inside = CopiedDirectory { except: &about.except | &below(&self.targets, target), ..about };
+        for (path, file) in secret_files(deployed) {
+            if inside.path_of(target, Path::new(&path)).is_some() {
+                self.mounts.files.insert(path, file);
+            }
+        }
+        self.reader.empty.extend(inside.empty.iter().map(|path| format!("{target}/{path}")));
+    }
+
+    /// Completes `copied` once all mounts are known, and drops the directories that have nothing to copy.
+    fn describe_copies(&mut self) {
+        self.mounts.copied.retain(|target, about| {
+            about.except = below(&self.targets, target);
+            about.empty = below(&self.reader.empty, target)
+                .into_iter()
+                .filter(|path| !about.is_covered(path))
+                .collect();
+            !about.empty.is_empty()
+                || self.mounts.files.keys().any(|file| about.path_of(target, Path::new(file)).is_some())
+        });
     }
 
     fn add_host_path(&mut self, mut mount: Mount<'_>, source: &Path) {
@@ -312,7 +428,10 @@ impl Builder<'_> {
             return self.service.refuse(mount.node, message);
         }
         if TIME_ZONE_FILES.contains(&&*text) {
-            if !self.service.context.options.time_zone_files {
+            // Only some users can see what agents allow, and the others must not undo their result.
+            let deployed = self.service.deployed().map(definition::Container::of).unwrap_or_default();
+            let is_mounted = deployed.volumes.items().iter().any(|one| one.host_path.as_str() == text);
+            if !self.service.context.options.time_zone_files && !is_mounted {
                 return;
             }
             mount.is_writable = false;
@@ -358,13 +477,9 @@ impl Builder<'_> {
             return;
         }
         if let Some(file) = definition.text("file").map(Path::new) {
-            let files = self.reader.read(file, target);
-            return self.add_files(
-                item,
-                &quoted(&relative_path(file, &context.project.directory)),
-                files,
-                mode,
-            );
+            let shown = quoted(&relative_path(file, &context.project.directory));
+            self.add_content(Mount { node: item, target, is_writable: false }, file, &shown, mode);
+            return;
         }
         let variable = definition.text("environment").unwrap_or_default();
         let text =
@@ -402,6 +517,12 @@ impl Builder<'_> {
             self.mounts.files.insert(target, SecretFile { source, mode });
         }
     }
+}
+
+/// The paths in a directory, relative to it.
+fn below(paths: &BTreeSet<String>, directory: &str) -> BTreeSet<String> {
+    let relative = paths.iter().filter_map(|path| Path::new(path).strip_prefix(directory).ok()?.to_str());
+    relative.filter(|path| !path.is_empty()).map(str::to_owned).collect()
 }
 
 /// Whether names of volumes and secrets may have this character.

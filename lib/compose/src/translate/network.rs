@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::definition;
+use api::published::{ENDPOINT_MODE_LABEL, EXTERNAL_NETWORK_LABEL, stack_domain};
 use serde_json::json;
 
 use super::definition::Workload;
@@ -12,8 +13,6 @@ use super::parameters::Parameters;
 use super::service::{Context, Service, app_segment, quoted, texts};
 use crate::stack::{Kind, LABEL, Object};
 
-/// The DNS domain of Marathon's apps.
-const DOMAIN: &str = "marathon.mesos";
 /// Maximum length of a host name.
 const MAX_HOSTNAME: usize = 63;
 /// Maximum number of distinct sets of networks that are searched for lost isolation.
@@ -112,36 +111,53 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
     if *network == Network::None {
         parameters.add("network", "none");
     }
-    add_hostname(service, network, *replicas, parameters);
+    // Scaling must not change the definition, so Marathon adapts the names to each replica.
+    let is_named = if service.is_legacy() { replicas.is_single() } else { *replicas != Replicas::Global };
+    add_hostname(service, network, is_named, parameters);
     if network.is_overlay() {
-        let groups: Vec<&str> = service.context.stack.rsplit('/').collect();
-        parameters.add("dns-search", &format!("{}.{DOMAIN}", groups.join(".")));
+        // Agents replace this domain by their resolver at 127.0.0.11.
+        parameters.add("dns-search", &stack_domain(&service.context.stack));
         // The cluster's DNS has a name only once the task runs, but servers look up their own at startup.
-        if replicas.is_single() {
+        if is_named {
             aliases.iter().for_each(|alias| parameters.add("network-alias", alias));
         }
     }
-    let domains =
-        texts(service.node, "dns_search").filter(|(domain, _)| *domain != "." || !network.is_overlay());
+    let keeps_root = !network.is_overlay() || !service.is_legacy();
+    let domains = texts(service.node, "dns_search").filter(|(domain, _)| *domain != "." || keeps_root);
     domains.for_each(|(domain, _)| parameters.add("dns-search", domain));
 
-    // Docker's embedded DNS server stays in front of these servers, but the cluster's doesn't.
+    // Without the resolver at 127.0.0.11, these servers replace the cluster's.
+    let replaces = network.is_overlay() && (service.is_legacy() || service.context.options.has_old_agents);
     let Some(servers) = service.node.get("dns").filter(|servers| !servers.items().is_empty()) else { return };
-    if network.is_overlay() && service.node.map("depends_on").next().is_some() {
+    if replaces && service.node.map("depends_on").next().is_some() {
         return service
             .warn(servers, "dns has no effect: it needs the cluster's DNS to find its dependencies");
     }
-    if network.is_overlay() && service.context.project.services.len() > 1 {
+    if replaces && service.context.project.services.len() > 1 {
         service.warn(servers, "with its own dns servers it can't resolve the names of other services");
     }
     texts(service.node, "dns").for_each(|(server, _)| parameters.add("dns", server));
 }
 
-fn add_hostname(service: &Service<'_>, network: &Network, replicas: Replicas, parameters: &mut Parameters) {
+/// The labels that affect how the service is found.
+pub(super) fn labels<'a>(workload: &'a Workload<'_>) -> Vec<(&'a str, &'a str)> {
+    let service = workload.service;
+    let first = workload.network.names().first().filter(|_| !service.is_legacy());
+    let is_first = |key: &str| {
+        let network = service.context.project.networks.get(key).filter(|network| network.flag("external"));
+        network.zip(first).is_some_and(|(network, first)| network.text("name").unwrap_or(key) == first)
+    };
+    let is_external = service.node.map("networks").any(|(key, _)| is_first(key));
+    let mode = service.node.find(&["deploy", "endpoint_mode"]).and_then(|mode| mode.as_str());
+    let round_robin = (first.is_some() && mode == Some("dnsrr")).then_some((ENDPOINT_MODE_LABEL, "dnsrr"));
+    round_robin.into_iter().chain(is_external.then_some((EXTERNAL_NETWORK_LABEL, "true"))).collect()
+}
+
+fn add_hostname(service: &Service<'_>, network: &Network, is_named: bool, parameters: &mut Parameters) {
     let given = service.node.text("hostname").filter(|name| !name.is_empty() && !has_template(name));
     let Some(given) = given else {
         let default = app_segment(service.name);
-        if network.is_overlay() && replicas.is_single() && default.len() <= MAX_HOSTNAME {
+        if network.is_overlay() && is_named && default.len() <= MAX_HOSTNAME {
             parameters.add("hostname", &default);
         }
         return;

@@ -21,7 +21,8 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
     let must_be_healthy = targets("service_healthy");
     let mut services = Services::new();
     for (name, node) in all {
-        let mut service = Service { context, name, node, is_job: false, phase: 0, link_aliases: Vec::new() };
+        let mut service =
+            Service { context, name, node, is_job: false, phase: 0, depth: 0, link_aliases: Vec::new() };
         service.is_job = must_complete.contains(name.as_str())
             || runs_once(&service, must_be_healthy.contains(name.as_str()));
         services.insert(name.as_str(), service);
@@ -45,20 +46,23 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
     }
     let policy = node.find(&["deploy", "restart_policy", "condition"]).or(node.get("restart"));
     let Some(policy) = policy else { return false };
-    match policy.as_str().unwrap_or_default() {
-        // `apply` would wait forever for a server to exit.
-        "no" | "none" if must_be_healthy || !node.list("ports").is_empty() => {
-            service.warn(policy, "it is restarted anyway: a service with ports, or whose health others wait for, is not a \
-                 one-shot job");
-        }
-        "no" | "none" => return true,
-        text if text.starts_with("on-failure") => service.warn(
-            policy,
-            "on-failure also restarts it after exit code 0, and without limit; use restart: \"no\" for a one-shot job",
-        ),
-        _ => {}
+    let text = policy.as_str().unwrap_or_default();
+    let is_never = matches!(text, "no" | "none");
+    // The first format has no restart policies, and takes such a service for a job. One that proved to be a job stays one.
+    let looks_like_job = is_never && !must_be_healthy && node.list("ports").is_empty();
+    if !service.is_legacy() {
+        return looks_like_job
+            && service
+                .deployed()
+                .is_some_and(|job| job["lastSuccess"].as_str().is_some_and(|time| !time.is_empty()));
     }
-    false
+    if is_never && !looks_like_job || text.starts_with("on-failure") {
+        service.warn(
+            policy,
+            "it restarts after every exit until its next update, or `tepui compose up -d --force-recreate`",
+        );
+    }
+    looks_like_job
 }
 
 fn check_ids(services: &Services<'_>) {
@@ -88,9 +92,11 @@ fn set_phases(services: &mut Services<'_>) {
         waiting.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
     while let Some(name) = ready.pop() {
         let earliest = services[name].phase + usize::from(services[name].is_job);
+        let depth = services[name].depth + 1;
         for dependent in dependents.remove(name).unwrap_or_default() {
             if let Some((service, count)) = services.get_mut(dependent).zip(waiting.get_mut(dependent)) {
                 service.phase = service.phase.max(earliest);
+                service.depth = service.depth.max(depth);
                 *count -= 1;
                 ready.extend((*count == 0).then_some(dependent));
             }
@@ -103,9 +109,9 @@ pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Ve
     let mut apps = Vec::new();
     for (name, how) in service.node.map("depends_on") {
         let Some(other) = services.get(name).filter(|other| !other.is_job) else { continue };
-        if how.text("condition") == Some("service_healthy") && health::test(other.node).is_none() {
+        if how.text("condition") == Some("service_healthy") && health::is_missing(other) {
             let message = format!(
-                "it waits only until {name} runs, since an image's HEALTHCHECK isn't used; give {name} a healthcheck.test"
+                "it waits only until {name} runs, since that has no health check; give {name} a healthcheck.test"
             );
             service.warn(how, &message);
         }

@@ -72,6 +72,9 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
         Some(score) => parameters.add("oom-score-adj", &scalar(score)),
         None => {}
     }
+    if let Some(init) = node.get("init").and_then(Node::as_bool).filter(|_| !service.is_legacy()) {
+        parameters.add("init", &init.to_string());
+    }
     add_devices(node, &mut parameters);
     add_isolation(service, &mut parameters);
     parameters
@@ -121,6 +124,12 @@ fn add_isolation(service: &Service<'_>, parameters: &mut Parameters) {
         }
     }
     for (option, item) in texts(node, "security_opt") {
+        if option.starts_with("no-new-privileges")
+            && option.ends_with("false")
+            && service.context.options.is_host_forbidden
+        {
+            service.warn(item, "no-new-privileges:false has no effect under a workload policy");
+        }
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
             ("no-new-privileges", _) | ("seccomp", "unconfined") => parameters.add("security-opt", option),
             // Containers have neither SELinux labels nor AppArmor profiles.

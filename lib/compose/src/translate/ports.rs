@@ -1,8 +1,11 @@
 //! Translates published ports, and maps the ports to which Traefik's labels route.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
-use api::definition::{AppDefinition, Port};
+use api::definition::{AppDefinition, Port, Scalars};
+use api::published::{self, INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication};
+use serde_json::Value;
 
 use super::network::Network;
 use super::service::{Service, quoted, texts};
@@ -12,11 +15,22 @@ use crate::{Location, Node};
 const MAX_PORTS: usize = 1000;
 /// The port for ingress if nothing names one.
 const DEFAULT_INGRESS_PORT: u16 = 80;
+/// The first port for entries that name an address and no port.
+const FIRST_ANY_PORT: u16 = 20_000;
+
+/// What a fixed port becomes.
+#[derive(Clone, Copy)]
+enum Form {
+    Published,
+    /// A resource of the instance's agent.
+    HostPort,
+}
 
 struct Mapping {
     container: u16,
-    /// 0 for any. Marathon gives one to a port that is only for ingress.
+    /// 0 for any. Marathon gives one to a port that is published or for ingress.
     host: Option<u16>,
+    published: Option<Publication>,
     /// `tcp`, `udp` or `udp,tcp`.
     protocol: &'static str,
     at: Location,
@@ -43,7 +57,9 @@ impl Ports {
                     &format!("it publishes more than {MAX_PORTS} ports; use network_mode: host"),
                 );
             } else {
-                list.items().iter().for_each(|port| ports.publish(service, port));
+                let (read, warnings) = Ports::in_form(service, list, Ports::choose_form(service, list));
+                warnings.iter().for_each(|(port, message)| service.warn(port, message));
+                ports = read;
             }
         }
         if !service.is_job && *network != Network::None {
@@ -55,36 +71,94 @@ impl Ports {
         ports
     }
 
-    fn publish(&mut self, service: &Service<'_>, port: &Node) {
+    /// Returns the warnings as well, since a form may only be tried.
+    fn in_form<'n>(service: &Service<'_>, list: &'n Node, form: Form) -> (Ports, Vec<(&'n Node, String)>) {
+        let mut ports = Ports::default();
+        let warnings = list
+            .items()
+            .iter()
+            .filter_map(|port| Some((port, ports.publish(service, port, form)?)))
+            .collect();
+        (ports, warnings)
+    }
+
+    /// A service with the host ports of an earlier version keeps that exposure until its ports change.
+    fn choose_form(service: &Service<'_>, list: &Node) -> Form {
+        let deployed = service.deployed().unwrap_or(&Value::Null);
+        let mut mappings = deployed["container"]["portMappings"].as_array().into_iter().flatten();
+        if mappings.any(|mapping| mapping["labels"][PUBLISH_LABEL].is_string()) {
+            return Form::Published;
+        }
+        let mut app = AppDefinition::default();
+        Ports::in_form(service, list, Form::HostPort).0.add_to(&mut app, &Network::Bridge);
+        let [before, now] = [deployed, &app.to_json()].map(|app| BTreeSet::from_iter(published::of_app(app)));
+        let is_unchanged = !before.is_empty() && before == now;
+        if is_unchanged || service.is_legacy() || service.context.options.has_old_agents {
+            Form::HostPort
+        } else {
+            Form::Published
+        }
+    }
+
+    /// Adds an entry of `ports`. Returns a warning.
+    fn publish(&mut self, service: &Service<'_>, port: &Node, form: Form) -> Option<String> {
+        let options = service.context.options;
         let container = target(port).unwrap_or_default();
         let protocol = match port.text("protocol").unwrap_or("tcp") {
             "tcp" => "tcp",
             "udp" => "udp",
             other => {
-                return service.refuse(port, &format!("the protocol {} is not tcp or udp", quoted(other)));
+                service.refuse(port, &format!("the protocol {} is not tcp or udp", quoted(other)));
+                return None;
             }
         };
-        if let Some(address) =
-            port.text("host_ip").filter(|address| !matches!(*address, "" | "0.0.0.0" | "::"))
+        let mut address = None;
+        if let Some(text) = port.text("host_ip").filter(|text| !matches!(*text, "" | "0.0.0.0" | "::")) {
+            address = text.parse::<Ipv4Addr>().ok();
+            let obstacle = match form {
+                _ if address.is_none() => Some("only IPv4 is supported"),
+                _ if options.is_host_forbidden => Some("the workload policy forbids addresses of the host"),
+                Form::HostPort => Some("the service has the host ports of an earlier version"),
+                Form::Published => None,
+            };
+            if let Some(why) = obstacle {
+                let text = quoted(text);
+                return Some(format!(
+                    "port {container} is not published on {text}, since {why}; use `tepui port-forward`"
+                ));
+            }
+        }
+        let given = port.text("published").filter(|_| !options.dynamic_ports).unwrap_or_default();
+        let first = given.split('-').next().and_then(|first| first.parse().ok()).unwrap_or(0);
+        let published = match (form, first) {
+            (Form::HostPort, _) => None,
+            // A dynamic host port would be open on all addresses.
+            (Form::Published, 0) => {
+                address.map(|_| Publication { port: FIRST_ANY_PORT + container % 10_000, address })
+            }
+            (Form::Published, _) => {
+                let all = (port.text("mode") == Some("host")).then_some(Ipv4Addr::UNSPECIFIED);
+                Some(Publication { port: first, address: address.or(all) })
+            }
+        };
+        let host = published.is_none().then_some(first);
+        match self
+            .0
+            .iter_mut()
+            .find(|known| known.container == container && known.host == host && known.published == published)
         {
-            let message = format!(
-                "port {container} is not published, since it would be open on all addresses instead of {}; use \
-                 `tepui port-forward`",
-                quoted(address)
-            );
-            return service.warn(port, &message);
-        }
-        let published = port.text("published").filter(|_| !service.context.options.dynamic_ports);
-        let published = published.unwrap_or_default();
-        let first = published.split('-').next().and_then(|first| first.parse().ok()).unwrap_or(0);
-        if published.contains('-') {
-            service.warn(port, &format!("port {container} is published on {first}, the first of its range"));
-        }
-        match self.0.iter_mut().find(|known| known.container == container && known.host == Some(first)) {
             Some(known) if known.protocol != protocol => known.protocol = "udp,tcp",
             Some(_) => {}
-            None => self.0.push(Mapping { container, host: Some(first), protocol, at: port.at.clone() }),
+            None => self.0.push(Mapping { container, host, published, protocol, at: port.at.clone() }),
         }
+        if published.is_some() && port.text("host_ip") == Some("::") {
+            return Some(format!(
+                "port {container} is published on all IPv4 addresses instead of [::], since only IPv4 is supported"
+            ));
+        }
+        given
+            .contains('-')
+            .then(|| format!("port {container} is published on {first}, the first of its range"))
     }
 
     fn add_ingress(&mut self, service: &Service<'_>, labels: &Labels<'_>) {
@@ -115,11 +189,16 @@ impl Ports {
             }));
         }
         for container in wanted.into_iter().take(MAX_PORTS).rev() {
-            let known =
-                self.0.iter().position(|known| known.container == container && known.protocol != "udp");
+            // Gateways don't reach a port that only its own host publishes.
+            let is_usable = |known: &Mapping| {
+                known.protocol != "udp" && known.published.is_none_or(|it| it.address.is_none())
+            };
+            let known = self.0.iter().position(|known| known.container == container && is_usable(known));
             let mapping = match known {
                 Some(index) => self.0.remove(index),
-                None => Mapping { container, host: None, protocol: "tcp", at: rule.at.clone() },
+                None => {
+                    Mapping { container, host: None, published: None, protocol: "tcp", at: rule.at.clone() }
+                }
             };
             self.0.insert(0, mapping);
         }
@@ -139,8 +218,16 @@ impl Ports {
             app.require_ports = (!self.0.is_empty()).into();
             return;
         }
+        let label = |mapping: &Mapping| match mapping.published {
+            Some(published) => Some((PUBLISH_LABEL, published.to_string())),
+            None => (mapping.host.is_none() && *network == Network::Bridge)
+                .then(|| (INGRESS_ONLY_LABEL, "true".to_owned())),
+        };
         let port = |mapping: &Mapping| Port {
             protocol: mapping.protocol.into(),
+            labels: label(mapping)
+                .map(|(key, value)| Scalars::from_iter([(key.to_owned(), value.into())]))
+                .into(),
             ..Port::mapped(mapping.host, mapping.container, network.names())
         };
         app.container.edit().port_mappings = self.0.iter().map(port).collect();

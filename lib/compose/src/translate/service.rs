@@ -18,12 +18,20 @@ pub(super) struct Context<'a> {
     pub stack: String,
     pub errors: RefCell<BTreeSet<Problem>>,
     pub warnings: RefCell<BTreeSet<Problem>>,
+    pub notes: RefCell<BTreeSet<Problem>>,
 }
 
 impl<'a> Context<'a> {
     pub fn new(project: &'a Project, options: &'a Options) -> Context<'a> {
         let stack = super::stack_name(&project.name);
-        Context { project, options, stack, errors: RefCell::default(), warnings: RefCell::default() }
+        Context {
+            project,
+            options,
+            stack,
+            errors: RefCell::default(),
+            warnings: RefCell::default(),
+            notes: RefCell::default(),
+        }
     }
 
     /// The name of the stack's own network.
@@ -49,17 +57,34 @@ pub(super) struct Service<'a> {
     pub node: &'a Node,
     pub is_job: bool,
     pub phase: usize,
+    /// The length of its longest chain of dependencies.
+    pub depth: usize,
     /// The names that the `links` of other services give it.
     pub link_aliases: Vec<&'a str>,
 }
 
 impl Service<'_> {
+    /// Whether it must get exactly the definition of the first format. See [`Options::legacy`].
+    pub fn is_legacy(&self) -> bool {
+        self.context.options.legacy.contains(self.name)
+    }
+
+    /// Its app or job in the cluster.
+    pub fn deployed(&self) -> Option<&serde_json::Value> {
+        self.context.options.deployed.get(self.name)
+    }
+
     pub fn refuse(&self, node: &Node, message: &str) {
         self.context.refuse(node, &format!("service {}: {message}", self.name));
     }
 
     pub fn warn(&self, node: &Node, message: &str) {
         self.context.warn(node, &format!("service {}: {message}", self.name));
+    }
+
+    /// A warning that `--strict` accepts.
+    pub fn note(&self, node: &Node, message: &str) {
+        self.context.notes.borrow_mut().insert(node.at.problem(format!("service {}: {message}", self.name)));
     }
 }
 

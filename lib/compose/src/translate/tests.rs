@@ -67,7 +67,8 @@ fn plain_service_becomes_an_app_without_limits_on_the_stack_network() {
     assert_eq!(app["container"]["portMappings"], json!([]));
     assert_eq!(
         app["labels"],
-        json!({"tepui.stack": "shop", "tepui.aliases": "my_web", "TEPUI_PORT_VARIABLES": "false"})
+        json!({"tepui.stack": "shop", "tepui.aliases": "my_web", "TEPUI_PORT_VARIABLES": "false",
+            "tepui.stack.format": "2", "TEPUI_RESTART": "on-failure", "TEPUI_UPDATE_PARALLELISM": "1"})
     );
     assert_eq!(
         parameters(app),
@@ -100,7 +101,7 @@ fn jobs_split_the_stack_into_phases() {
         "services:
           db: {image: db, restart: 'no', healthcheck: {test: [CMD, ready]}}
           migrate: {image: app, depends_on: {db: {condition: service_healthy}}}
-          seed: {image: app, restart: 'no', depends_on: {migrate: {condition: service_completed_successfully}}}
+          seed: {image: app, deploy: {mode: replicated-job}, depends_on: {migrate: {condition: service_completed_successfully}}}
           web: {image: app, depends_on: [seed], links: ['db:postgres']}",
     );
     let order: Vec<_> = stack.objects.iter().map(|one| (one.id.as_str(), one.phase, one.one_shot)).collect();
@@ -146,19 +147,31 @@ fn resource_requests_never_exceed_limits() {
 }
 
 #[test]
-fn updates_are_stop_first_when_two_instances_would_conflict() {
-    for (keys, minimum, surplus) in [
-        ("init: true", 0.0, 0.0),
-        ("deploy: {update_config: {order: start-first}}", 1.0, 1.0),
-        ("scale: 3", 1.0, 0.333_334),
-        ("scale: 3, ports: ['80:80']", 0.666_666, 0.0),
-        ("volumes: ['data:/data'], deploy: {replicas: 4, update_config: {parallelism: 2}}", 0.5, 0.0),
+fn restart_policies_and_updates_become_labels() {
+    for (keys, label, value) in [
+        ("restart: 'no'", "RESTART", "no"),
+        ("restart: unless-stopped", "RESTART", "always"),
+        ("restart: 'on-failure:3'", "RESTART", "on-failure:3"),
+        ("deploy: {restart_policy: {max_attempts: 2}}", "RESTART", "always:2"),
+        ("deploy: {update_config: {order: start-first}}", "UPDATE_ORDER", "start-first"),
+        ("volumes: ['data:/data'], scale: 4", "UPDATE_ORDER", "stop-first"),
+        ("deploy: {update_config: {parallelism: 2}}", "UPDATE_PARALLELISM", "2"),
+        ("deploy: {update_config: {failure_action: rollback}}", "DEPLOYMENT_FAILURES", "0"),
+        ("deploy: {update_config: {monitor: 1m}}", "READY_DELAY", "60"),
     ] {
-        let strategy = &app(keys)["upgradeStrategy"];
-        let shares =
-            ["minimumHealthCapacity", "maximumOverCapacity"].map(|key| strategy[key].as_f64().unwrap());
-        assert_eq!(shares, [minimum, surplus], "{keys}");
+        assert_eq!(app(keys)["labels"][format!("TEPUI_{label}")], value, "{keys}");
     }
+    let mut scaled = app("scale: 1, networks: {default: {aliases: [www]}}");
+    scaled["instances"] = json!(3);
+    assert_eq!(scaled, app("scale: 3, networks: {default: {aliases: [www]}}"), "scaling restarts nothing");
+    let global = json!({"labels": {"TEPUI_INSTANCES": "all"}});
+    let options = Options { deployed: [("web".to_owned(), global)].into(), ..Options::default() };
+    let replicated = Shop::with(&[]).translate(&web("tty: true"), &options).unwrap();
+    assert_eq!(definition(&replicated, "/shop/web")["instances"], 1);
+    let options =
+        Options { deployed: [("web".to_owned(), json!({"id": "/shop/web"}))].into(), ..Options::default() };
+    let edited = Shop::with(&[]).translate(&web("tty: true"), &options).unwrap();
+    assert!(edited.objects[0].definition["labels"]["TEPUI_RESTART"].is_null(), "it keeps restarting");
 }
 
 #[test]
@@ -168,13 +181,24 @@ fn ports_are_never_exposed_more_widely_and_ingress_ports_come_first() {
     let stack = stack(&yaml);
     let expected = json!([
         {"containerPort": 3, "protocol": "tcp"},
-        {"containerPort": 53, "hostPort": 53, "protocol": "udp,tcp"},
+        {"containerPort": 53, "labels": {"tepui.publish": "53"}, "protocol": "udp,tcp"},
+        {"containerPort": 9, "labels": {"tepui.publish": "127.0.0.1:9"}, "protocol": "tcp"},
         {"containerPort": 7, "hostPort": 0, "protocol": "tcp"},
     ]);
     assert_eq!(stack.objects[0].definition["container"]["portMappings"], expected);
-    assert_eq!(stack.published_ports.iter().map(|port| port.port).collect::<Vec<_>>(), [53]);
     let dynamic = Options { dynamic_ports: true, ..Options::default() };
-    assert_eq!(Shop::with(&[]).translate(&yaml, &dynamic).unwrap().published_ports, []);
+    let dynamic = Shop::with(&[]).translate(&yaml, &dynamic).unwrap();
+    assert_eq!(dynamic.objects[0].definition["container"]["portMappings"][1]["hostPort"], 0);
+}
+
+#[test]
+fn deployed_host_ports_stay_until_the_ports_change() {
+    let deployed = json!({"container": {"portMappings": [{"containerPort": 80, "hostPort": 31_500, "protocol": "tcp"}]}});
+    let options = Options { deployed: [("web".to_owned(), deployed)].into(), ..Options::default() };
+    for (keys, host_port) in [("ports: ['31500:80']", json!(31_500)), ("ports: ['31500:81']", Value::Null)] {
+        let stack = Shop::with(&[]).translate(&web(keys), &options).unwrap();
+        assert_eq!(stack.objects[0].definition["container"]["portMappings"][0]["hostPort"], host_port);
+    }
 }
 
 #[test]
@@ -195,7 +219,7 @@ fn services_that_share_data_are_pinned_together() {
     let mut stack = stack(
         "services:
           a: {image: x, volumes: ['one:/1'], deploy: {placement: {constraints: ['node.hostname != h.1']}}}
-          b: {image: x, volumes: ['one:/1', './certs:/certs'], restart: 'no'}
+          b: {image: x, volumes: ['one:/1', './certs:/certs'], deploy: {mode: replicated-job}}
           c: {image: x, volumes: ['./certs:/certs:ro', '/srv:/srv']}
           d: {image: x, volumes: ['/srv/www:/www:ro']}
           e: {image: x, volumes: ['two:/2']}
@@ -211,7 +235,7 @@ fn services_that_share_data_are_pinned_together() {
     );
     assert_eq!(["h.1", "hx1"].map(|host| sets[0].accepts(host, |_| None)), [false, true]);
     assert_eq!(sets[0].mem, 512.0);
-    assert_eq!(definition(&stack, "/shop/f")["container"]["volumes"].as_array().unwrap().len(), 1);
+    assert_eq!(definition(&stack, "/shop/f")["container"]["volumes"].as_array().unwrap().len(), 2);
     stack.pin(0, "h2");
     assert_eq!(stack.objects[1].kind, Kind::Job);
     let hosts: Vec<_> = stack.objects.iter().take(5).map(|object| pinned_host(&object.definition)).collect();
@@ -219,11 +243,50 @@ fn services_that_share_data_are_pinned_together() {
 }
 
 #[test]
+fn volumes_and_health_check_of_an_image_outlast_a_registry_outage() {
+    let image = json!({
+        "volumes": ["/state/", "/cache", "/data/inner", "/sys/fs/cgroup"],
+        "healthcheck": {"Test": ["CMD-SHELL", "ready"], "Interval": 2_000_000_000_u64, "Timeout": 1},
+    });
+    let images = [("web".to_owned(), serde_json::from_value(image).unwrap())].into();
+    let yaml = web("volumes: ['data:/data', /own], tmpfs: [/cache], healthcheck: {timeout: 7s}");
+    let translate =
+        |options| Shop::with(&[]).translate(&yaml, &options).unwrap().objects.remove(0).definition;
+    let app = translate(Options { images, ..Options::default() });
+    let volumes = app["container"]["volumes"].as_array().unwrap().iter();
+    let names: Vec<&str> = volumes.map(|one| one["external"]["name"].as_str().unwrap()).collect();
+    assert_eq!(names, ["shop/data", "shop/anon.web_own.1", "shop/anon.web_state.1"]);
+    let check = &app["healthChecks"][0];
+    assert_eq!(
+        json!([check["command"]["value"], check["intervalSeconds"], check["timeoutSeconds"]]),
+        json!(["ready", 2, 7])
+    );
+    let later =
+        translate(Options { deployed: [("web".to_owned(), app.clone())].into(), ..Options::default() });
+    assert_eq!([&later["container"], &later["healthChecks"]], [&app["container"], &app["healthChecks"]]);
+}
+
+#[test]
+fn writable_directory_is_copied_without_secrets_and_may_be_missing_later() {
+    let yaml = web("volumes: ['./src:/src'], secrets: [{source: key, target: /src/key}]")
+        + "secrets: {key: {external: true}}";
+    let mut stack = Shop::with(&[("src/a", "1")]).translate(&yaml, &Options::default()).unwrap();
+    stack.name_secret(0, "aa");
+    let app = stack.objects.remove(0).definition;
+    assert_eq!(app["labels"]["tepui.copied-files"], r#"{"/src":{"except":["key"]}}"#);
+    let options = Options { deployed: [("web".to_owned(), app.clone())].into(), ..Options::default() };
+    let mut stack = Shop::with(&[]).translate(&yaml, &options).unwrap();
+    assert!(stack.notes.iter().any(|note| note.message.contains("'./src' has no files here")));
+    let later = stack.objects.remove(0).definition;
+    assert_eq!([&later["container"], &later["secrets"]], [&app["container"], &app["secrets"]]);
+}
+
+#[test]
 fn project_files_become_secret_entries() {
     let shop = Shop::with(&[("conf/run.sh", "date"), ("conf/cache/big", "hidden"), ("other/run.sh", "id")]);
     fs::set_permissions(shop.0.path().join("conf/run.sh"), fs::Permissions::from_mode(0o700)).unwrap();
     let yaml = "services:
-          job: {image: x, restart: 'no', volumes: ['./conf/run.sh:/run.sh'], secrets: [key]}
+          job: {image: x, deploy: {mode: replicated-job}, volumes: ['./conf/run.sh:/run.sh'], secrets: [key]}
           web: {image: x, volumes: ['./conf:/conf:ro', /conf/cache, './other/run.sh:/run.sh']}\n\
         secrets: {key: {external: true}}";
     let mut stack = shop.translate(yaml, &Options::default()).unwrap();
@@ -233,6 +296,7 @@ fn project_files_become_secret_entries() {
     );
     assert_eq!(stack.name_secret(0, "aa"), "/shop/stack-run.sh-aa");
     stack.name_secret(1, "bb");
+    assert!(stack.notes.iter().any(|note| note.message.contains("'./other/run.sh' is read-only")));
     let expected = json!([
         {"file": "/run.sh", "source": "/shop/stack-run.sh-aa", "fileMode": "0555"},
         {"file": "/run/secrets/key", "source": "/shop/key", "fileMode": "0444"},
@@ -243,23 +307,22 @@ fn project_files_become_secret_entries() {
     let expected =
         json!({"file0": {"source": "/shop/stack-run.sh-aa"}, "file1": {"source": "/shop/stack-run.sh-bb"}});
     assert_eq!(app["secrets"], expected);
-    assert_eq!(app["container"]["volumes"][0]["containerPath"], "/conf/run.sh");
-    assert!(parameters(app).contains(&"tmpfs=/conf:mode=755".to_owned()));
+    assert_eq!(app["container"]["volumes"][1]["containerPath"], "/conf/run.sh");
+    assert!(parameters(app).contains(&"tmpfs=/conf:mode=555".to_owned()));
     assert_eq!(stack.placement_sets, []);
 }
 
 #[test]
 fn settings_without_effect_get_one_warning_with_their_line() {
     for (keys, words) in [
-        ("build: .", "build has no effect"),
+        ("build: {cache_from: [a]}, pull_policy: build", "build.cache_from has no effect"),
         ("logging: {driver: syslog}", "logging has no effect"),
-        ("restart: on-failure", "exit code 0"),
         ("security_opt: ['apparmor=web']", "'apparmor=web' has no effect"),
         ("environment: {A: '{{.Task.Slot}}'}", "templates"),
         ("networks: {default: {ipv4_address: 10.0.0.1}}", "ipv4_address has no effect"),
         ("deploy: {placement: {constraints: ['node.role == manager']}}", "node.role"),
         ("deploy: {rollback_config: {parallelism: 1}}", "deploy.rollback_config"),
-        ("ports: ['127.0.0.1:80:80']", "not published"),
+        ("ports: ['[::1]:80:80']", "not published"),
         ("volumes: ['./nginx.conf:/nginx.conf']", "'./nginx.conf' doesn't exist"),
         ("gpus: all", "set a count"),
     ] {
@@ -283,9 +346,9 @@ fn settings_that_cannot_work_get_one_error_with_their_line() {
         ("volumes: ['./loop:/loop']", "256 project files"),
         ("volumes: ['./a/b:/a', './a.b:/b']", "would both be the volume /shop/bind.a.b"),
         ("volumes: ['data:/data'], deploy: {mode: global}", "mode: global"),
-        ("volumes: ['data:/data'], scale: 2, ports: ['80:80']", "need port 80"),
         ("volumes_from: ['container:db']", "same named volumes"),
         ("network_mode: 'container:vpn'", "pod"),
+        ("restart: sometimes", "not a restart policy"),
         ("runtime: runsc", "remove the key"),
         ("mem_limit: 64m, mem_reservation: 1g", "above its limit"),
     ] {
@@ -295,16 +358,16 @@ fn settings_that_cannot_work_get_one_error_with_their_line() {
             "{keys}: {errors:?}"
         );
     }
-    let yaml = "services: {a_b: {image: x, volumes: ['v:/v']}, a-b: {build: .}}\nvolumes: {v: {driver: nfs}}";
+    let yaml = "services: {a_b: {image: x, volumes: ['v:/v']}, a-b: {build: {privileged: true}}}\nvolumes: {v: {driver: nfs}}";
     let errors = shop.translate(yaml, &Options::default()).unwrap_err().to_string();
-    for words in ["add image:", "both get the id a-b", "the only driver is local"] {
+    for words in ["build.privileged is not supported", "both get the id a-b", "the only driver is local"] {
         assert!(errors.contains(words), "{errors}");
     }
 }
 
 #[test]
 fn stack_can_be_nested_in_a_group() {
-    let yaml = b"services: {web: {image: app, volumes: [data:/d]}, init: {image: app, restart: 'no'}}\nvolumes: {data: }";
+    let yaml = b"services: {web: {image: app, volumes: [data:/d]}, init: {image: app, deploy: {mode: replicated-job}}}\nvolumes: {data: }";
     let load = crate::Options {
         directory: "/".into(),
         files: vec!["-".into()],
@@ -317,4 +380,83 @@ fn stack_can_be_nested_in_a_group() {
     assert_eq!(ids, ["shop-my-blog-init", "/shop/my-blog/web", "shop-my-blog"]);
     assert_eq!(stack.placement_sets[0].volumes[0].path, "/shop/my-blog/data");
     assert_eq!(parameters(&stack.objects[1].definition)[1], "dns-search=my-blog.shop.marathon.mesos");
+}
+
+#[test]
+fn services_run_the_new_build_or_else_the_deployed_one() {
+    let yaml = "services:\n  a: {build: {target: prod, args: [A=1, UNSET], secrets: [key]}}\n  \
+                b: {build: ., image: app}\n  c: {image: 'app:latest'}\nsecrets: {key: {environment: KEY}}";
+    let shop = Shop::with(&[]);
+    let images = |options: &Options| {
+        let stack = shop.translate(yaml, options).unwrap();
+        [0, 1, 2].map(|index| stack.objects[index].definition["container"]["docker"]["image"].clone())
+    };
+    let [a, old, new] =
+        ["a:latest", "b@sha256:1", "b@sha256:2"].map(|end| json!(format!("tepui.internal/shop/{end}")));
+    let mut options = Options::default();
+    let builds = shop.translate(yaml, &options).unwrap().builds;
+    assert_eq!(builds.len(), 1);
+    assert_eq!(builds[0].flags, ["--build-arg=A=1", "--target=prod", "--secret=id=key,env=KEY"]);
+    assert_eq!(images(&options), [a, json!("app"), json!("app:latest")]);
+
+    options.build.kept.insert("/shop/a".to_owned(), "other.example/shop/a@sha256:0".to_owned());
+    assert_eq!(images(&options)[0], "other.example/shop/a@sha256:0");
+    options.deployed.insert("b".to_owned(), json!({"container": {"docker": {"image": old}}}));
+    assert_eq!(images(&options)[1..], [old.clone(), old]);
+    options.build.pulls = true;
+    assert_eq!(images(&options)[1], "app");
+    options.build.builds_all = true;
+    options.build.made.insert("tepui.internal/shop/b".to_owned(), new.as_str().unwrap().to_owned());
+    assert_eq!(images(&options)[1..], [new.clone(), new]);
+}
+
+#[test]
+fn ssh_key_of_a_build_may_be_in_the_home_directory() {
+    let shop = Shop::with(&[(".env", "HOME=/home/me")]);
+    for keys in ["[default, git=~/key]", "{default: null, git: ~/key}"] {
+        let yaml = format!("services: {{a: {{build: {{pull: true, ssh: {keys}}}}}}}");
+        let builds = shop.translate(&yaml, &Options::default()).unwrap().builds;
+        assert_eq!(builds[0].flags, ["--pull", "--ssh=default", "--ssh=git=/home/me/key"]);
+    }
+}
+
+#[test]
+fn large_directory_is_an_image_without_its_secrets() {
+    let large = "x".repeat(600 << 10);
+    let shop = Shop::with(&[
+        ("site/video", &large),
+        ("site/key", "1"),
+        ("site/db.env", "A=2"),
+        ("site/api/.env.prod", "A=3"),
+    ]);
+    let mut options = Options::default();
+    options.build.has_cluster_registry = true;
+    for (mode, target, volumes) in [("ro", "/site", 0), ("rw", "/.tepui-files/site", 1)] {
+        let yaml = format!(
+            "services:\n  web:\n    image: x\n    env_file: site/db.env\n    volumes: ['./site:/site:{mode}']\n\
+             secrets:\n  unused:\n    file: site/key"
+        );
+        let stack = shop.translate(&yaml, &options).unwrap();
+        let except = stack.large_directories[0].except.iter().map(|path| path.to_str().unwrap());
+        assert_eq!(except.collect::<Vec<_>>(), [".git", "api/.env.prod", "db.env", "key"]);
+        assert_eq!((stack.secrets.len(), stack.placement_sets.len()), (3, volumes));
+        assert_eq!(stack.objects[0].definition["container"]["volumes"][0]["containerPath"], target);
+    }
+}
+
+#[test]
+fn large_file_is_an_image_unless_it_is_a_secret() {
+    let shop = Shop::with(&[("dump.sql", &"x".repeat(300 << 10))]);
+    let mut options = Options::default();
+    options.build.has_cluster_registry = true;
+    let yaml = "services: {db: {image: x, volumes: ['./dump.sql:/a'], configs: [b]}}\nconfigs: {b: {file: dump.sql}}";
+    let stack = shop.translate(yaml, &options).unwrap();
+    let volumes = &stack.objects[0].definition["container"]["volumes"];
+    assert_eq!([&volumes[0]["containerPath"], &volumes[1]["containerPath"]], ["/a", "/b"]);
+    assert_eq!(stack.large_directories.len(), 2);
+    assert_ne!(volumes[0]["image"], volumes[1]["image"]);
+    let fewer = shop.translate(&yaml.replace("'./dump.sql:/a'", ""), &options).unwrap();
+    assert_eq!(fewer.large_directories[0].repository, stack.large_directories[1].repository);
+    let errors = shop.translate(&yaml.replace("configs", "secrets"), &options).unwrap_err();
+    assert_eq!(errors.to_string().matches("exceeds the limit").count(), 2);
 }

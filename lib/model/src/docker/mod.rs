@@ -17,7 +17,7 @@ pub use device::DeviceOption;
 pub use mounts::Tmpfs;
 pub use network::{NetworkError, built_in as built_in_network, resolve_network};
 pub use parameters::{ContainerFields, LimitOptions, NameResolution, ParameterError, Parameters, split};
-pub use values::ExtraHost;
+pub use values::{ExtraHost, signal};
 
 /// The Docker parameters that schedulers convert to fields of Mesos. [`Parameters`] has all of them.
 #[derive(Clone, PartialEq, Debug, Default)]

@@ -39,6 +39,12 @@ pub struct Parameters {
     pub drops_all_capabilities: bool,
     /// `security-opt=no-new-privileges`.
     pub no_new_privileges: bool,
+    /// `security-opt=no-new-privileges:false`.
+    pub allows_new_privileges: bool,
+    /// `init`: whether the agent's init is PID 1.
+    pub init: Option<bool>,
+    /// `volume` with only a mount point: a writable directory with the image's files, which is removed with the container.
+    pub anonymous_volumes: Vec<String>,
     /// `security-opt=seccomp=unconfined`.
     pub unconfined: bool,
     /// `read-only`.
@@ -193,11 +199,21 @@ impl Given<'_> {
     }
 }
 
+/// The SDK accepts and drops this option, but agents need it.
+fn is_init(key: &str) -> bool {
+    option_name(key) == "init"
+}
+
 fn quoted(text: &str) -> String {
     text.escape_debug().take(MAX_QUOTED).collect()
 }
 
 impl Parameters {
+    /// Whether an option is accepted without effect.
+    pub fn is_without_effect(key: &str) -> bool {
+        RunOptions::is_without_effect(key) && !is_init(key)
+    }
+
     /// Parses the parameters of a container.
     ///
     /// # Errors
@@ -217,10 +233,11 @@ impl Parameters {
     /// The reason why the parameter is refused.
     pub fn add(&mut self, key: &str, value: &str) -> Result<(), ParameterError> {
         let name = option_name(key);
-        if RUN_OPTIONS.contains(&name.as_str()) || RunOptions::is_without_effect(key) {
+        let given = Given { key, value: value.trim() };
+        let is_anonymous = name == "volume" && given.value.starts_with('/') && !value.contains(':');
+        if RUN_OPTIONS.contains(&name.as_str()) && !is_anonymous || Parameters::is_without_effect(key) {
             return self.run.add(key, value).map_err(ParameterError::RunOption);
         }
-        let given = Given { key, value: value.trim() };
         if value.len() > MAX_VALUE {
             return Err(ParameterError::TooLarge { key: given.key() });
         }
@@ -243,6 +260,9 @@ impl Parameters {
         match name {
             "entrypoint" => self.entrypoint = Some(value.to_owned()),
             "group-add" => given.push(&mut self.groups, given.word("a group such as video or 998")?)?,
+            // Stored definitions may have any value.
+            "init" => self.init = values::flag(value),
+            "volume" => given.push(&mut self.anonymous_volumes, value.to_owned())?,
             "tty" => self.fields.tty = given.flag()?,
             "stop-signal" => {
                 self.stop_signal = Some(given.expect(values::signal(value), "a signal such as SIGQUIT")?);
@@ -310,6 +330,7 @@ impl Parameters {
         match given.value.split_once(['=', ':']).unwrap_or((given.value, "")) {
             ("no-new-privileges", value) => {
                 self.no_new_privileges = given.expect(values::flag(value), "no-new-privileges=true")?;
+                self.allows_new_privileges = !self.no_new_privileges;
             }
             ("seccomp", "unconfined") => self.unconfined = true,
             ("seccomp", "builtin") => self.unconfined = false,
@@ -396,7 +417,8 @@ pub fn split<'a>(
     parameters: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> (RunOptions, Vec<v1::Parameter>) {
     let mut options = RunOptions::default();
-    let others = parameters.into_iter().filter(|(key, value)| options.add(key, value).is_err());
+    let others =
+        parameters.into_iter().filter(|(key, value)| is_init(key) || options.add(key, value).is_err());
     let others =
         others.map(|(key, value)| v1::Parameter { key: key.to_owned(), value: value.to_owned() }).collect();
     (options, others)

@@ -63,7 +63,7 @@ pub(super) fn capability(text: &str) -> Option<Capability> {
 }
 
 /// Parses `SIGQUIT`, `quit`, `3` or `SIGRTMIN+3`.
-pub(super) fn signal(text: &str) -> Option<i32> {
+pub fn signal(text: &str) -> Option<i32> {
     let text = text.to_ascii_uppercase();
     let name = text.strip_prefix("SIG").unwrap_or(&text);
     let number = match name.strip_prefix("RTMIN") {

@@ -94,6 +94,9 @@ answers! {
         /// The pull that old instances wait for.
         #[serde(skip_serializing_if = "Option::is_none")]
         pull: Option<crate::image_pull::PullSummary>,
+        /// The digest of each image name, for the current definition and those of instances, by their versions.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        digests: BTreeMap<String, BTreeMap<String, String>>,
     }
 
     /// An instance that has terminated. Its agent keeps its output until garbage collection.

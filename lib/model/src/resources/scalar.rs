@@ -3,8 +3,8 @@
 use std::fmt;
 use std::ops::{Add, Sub};
 
-/// Doubles represent every integer exactly up to here.
-const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
+/// Up to this many thousandths, dividing a double by 1000 and multiplying it again gives the same integer.
+const MAX_EXACT: f64 = 1e15;
 
 /// A scalar amount in thousandths. Addition saturates, so no input overflows it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -42,7 +42,11 @@ impl Milli {
     /// The amount as a double.
     #[allow(clippy::cast_precision_loss)]
     pub fn as_f64(self) -> f64 {
-        self.0 as f64 / 1000.0
+        let thousandths = self.0 as f64;
+        if thousandths.abs() < MAX_EXACT {
+            return thousandths / 1000.0;
+        }
+        (self.0 / 1000) as f64 + (self.0 % 1000) as f64 / 1000.0
     }
 }
 
@@ -81,6 +85,16 @@ impl fmt::Debug for Milli {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_amounts_survive_a_round_trip() {
+        for whole in [999_999_999_999.0, 4_400_000_000_000.0, 18_446_744_073_700.0] {
+            for thousandths in 0..1000 {
+                let amount = Milli::from_f64(whole + f64::from(thousandths) / 1000.0).unwrap();
+                assert_eq!(Milli::from_f64(amount.as_f64()), Some(amount));
+            }
+        }
+    }
 
     #[test]
     fn scalars_round_to_three_decimals() {

@@ -3,9 +3,11 @@
 //! A framework with [`WATCH_LABEL`] gets the records on its event stream, before any offer that depends on them. So it
 //! needs no other credentials, and an older master is recognized by its silence.
 
+pub mod backups;
 mod placement;
 #[cfg(test)]
 mod tests;
+pub mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,6 +45,8 @@ pub enum Presence {
     Missing,
     /// The agent has left the cluster.
     Stranded,
+    /// It was deleted after the restored backup was taken, whose workloads still expect its data.
+    Deleted,
 }
 
 /// How a record came to exist.
@@ -83,6 +87,21 @@ pub struct VolumeRecord {
     pub origin: Origin,
     /// The paths of the apps, jobs and tasks that have mounted this copy, and return to it.
     pub workloads: BTreeSet<String>,
+    /// The workloads that were writing it at the last restore, in place of those that the backup knows.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub taken_over_by: BTreeSet<String>,
+    /// The ids of the copies that restores and moves have replaced by this one, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<String>,
+    /// The ids of the copies that its agent reports as replaced, but that have been used since.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub contests: Vec<String>,
+    /// Set from a restore of the cluster until its next use. Meanwhile an agent may report a copy that has replaced it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_replaced: bool,
+    /// Whether it is being moved, so that its workloads wait.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_sealed: bool,
     /// Its disk usage as last reported. A change of only this or `containers` is neither stored nor published.
     pub bytes: Option<u64>,
     /// The number of containers that mount it.
@@ -92,7 +111,7 @@ pub struct VolumeRecord {
 impl VolumeRecord {
     /// Whether the data is not where it was.
     pub fn is_lost(&self) -> bool {
-        matches!(self.state, Presence::Missing | Presence::Stranded)
+        matches!(self.state, Presence::Missing | Presence::Stranded | Presence::Deleted)
     }
 
     /// The volume's directory as one of Mesos' roles.
@@ -107,17 +126,22 @@ impl VolumeRecord {
             Presence::Stranded => {
                 format!("the volume {path} is missing: its agent on {host} was removed or replaced")
             }
+            Presence::Deleted => {
+                format!("the volume {path} was deleted on {host} after the restored backup was taken")
+            }
             _ => format!("the volume {path} is missing on {host}"),
         }
     }
 
     /// What to do about a lost volume.
     pub fn loss_remedy(&self) -> String {
-        format!(
-            "mount its disk or start an agent on its work directory; `tepui volume forget {}` gives the data up and \
-             starts over",
-            self.id
-        )
+        let way_back = match self.state {
+            Presence::Deleted => {
+                format!("run `tepui volume restore {}` while it is still in the trash", self.path)
+            }
+            _ => "mount its disk or start an agent on its work directory".to_owned(),
+        };
+        format!("{way_back}; `tepui volume forget {}` gives the data up and starts over", self.id)
     }
 }
 
@@ -138,6 +162,8 @@ pub struct MapContext {
     pub unlisted: Option<String>,
     /// The root and top-level paths with a workload policy, which decides the directory of a plain name.
     pub restricted: BTreeSet<String>,
+    /// Whether volumes have backups, so that an unlisted agent may have a restored copy.
+    pub has_backups: bool,
 }
 
 impl VolumeMap {
@@ -240,6 +266,9 @@ pub struct ExpectedVolume {
     pub id: Option<String>,
     /// Whether this is its first use, so that the agent may create it.
     pub is_new: bool,
+    /// See [`VolumeRecord::replaces`]. The agent stores it before the task can write.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<String>,
 }
 
 /// Changes of the [`VolumeMap`]. The first updates of a subscription have all records.
@@ -276,10 +305,14 @@ pub struct VolumeList {
     pub volumes: Vec<ListedVolume>,
     /// The host names, by agent id, of the agents whose volumes are not known yet.
     pub unlisted: BTreeMap<String, String>,
+    /// Whether the leader is so new that those agents are probably still reconnecting.
+    pub expects_reports: bool,
     /// The agents that don't respond.
     pub down: BTreeSet<String>,
     /// The agents whose trash was not empty at their last report.
     pub with_trash: BTreeSet<String>,
+    /// `None` from a master that makes no backups of volumes.
+    pub backups: Option<backups::BackupOverview>,
 }
 
 /// A row of a [`VolumeList`].

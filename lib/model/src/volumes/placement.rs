@@ -92,7 +92,7 @@ impl Demand {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum Obstacle {
-    #[error("{}; {}", .0.loss(), .0.loss_remedy())]
+    #[error("{}; restore a backup if `tepui volume backups` lists one, or {}", .0.loss(), .0.loss_remedy())]
     Lost(Box<VolumeRecord>),
     #[error(
         "the volume {path} is on {hosts}, which the constraints exclude; change them, or start over elsewhere with \
@@ -111,6 +111,16 @@ pub enum Obstacle {
     Ambiguous { path: String, hosts: String },
     #[error("the volumes are on different agents: {0}; move the data to one of them")]
     Scattered(String),
+    #[error(
+        "the volume {path} is being moved; if that was interrupted, repeat the command, or cancel it with \
+         `tepui volume move {path} {host}`"
+    )]
+    Moving { path: String, host: String },
+    #[error(
+        "a newer copy of the volume {path} may be on {host}, which has not reported since the cluster was restored; \
+         start that agent, or remove it with `tepui agents remove`"
+    )]
+    Unconfirmed { path: String, host: String },
 }
 
 /// The agents on which a workload may run.
@@ -180,6 +190,20 @@ impl VolumeMap {
         }
     }
 
+    /// Why the workloads of a copy that is present have to wait.
+    fn find_hold(&self, copy: &VolumeRecord) -> Option<Obstacle> {
+        match &self.context.unlisted {
+            _ if copy.is_lost() => None,
+            _ if copy.is_sealed => {
+                Some(Obstacle::Moving { path: copy.path.clone(), host: copy.host.clone() })
+            }
+            Some(host) if copy.may_be_replaced && self.context.has_backups => {
+                Some(Obstacle::Unconfirmed { path: copy.path.clone(), host: host.clone() })
+            }
+            _ => None,
+        }
+    }
+
     fn place_one(&self, demand: &Demand, path: &str, creates: bool) -> Result<Placement, Obstacle> {
         let all = self.copies(path);
         let lost = |copy: &VolumeRecord| Obstacle::Lost(Box::new(copy.clone()));
@@ -199,6 +223,9 @@ impl VolumeMap {
         }
         if pool.len() < needed {
             pool = allowed().collect();
+        }
+        if let Some(obstacle) = pool.iter().find_map(|copy| self.find_hold(copy)) {
+            return Err(obstacle);
         }
         // A constraint alone never separates a workload from its data.
         let may_create = creates && all.iter().filter(|copy| demand.has_used(copy)).count() < needed;

@@ -38,7 +38,7 @@ pub enum Kind {
     Host,
     /// A path prefix of a host name. It matters if the host name has several owners.
     Path,
-    /// A TCP port of the ingress.
+    /// A TCP port of the ingress, or a published port.
     Port,
     /// A VIP's name or fixed address, with all its ports.
     Vip,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::services::Publication;
 use model::virtual_addresses;
 use wire::v1;
 
@@ -48,7 +49,7 @@ impl TaskClaims {
         TaskClaims { excess: exposures.excess, ..claims }
     }
 
-    /// The claims at the gateway and the VIPs of a task of the framework with this name.
+    /// The claims at the gateway, the VIPs and the published ports of a task of the framework with this name.
     pub fn of(
         framework: &str,
         labels: Option<&v1::Labels>,
@@ -60,6 +61,9 @@ impl TaskClaims {
         let mut claims = TaskClaims::at_gateway(&by_key);
         let ports = virtual_addresses::of_task(framework, discovery, labels);
         claims.explicit.extend(ports.iter().map(|(port, _)| Claim::vip(&port.name)));
+        claims
+            .explicit
+            .extend(Publication::of_task(discovery).map(|(published, _)| Claim::port(published.port)));
         claims.with_limit()
     }
 

@@ -3,12 +3,14 @@
 //! The check is an allow-list: a volume source or Docker parameter that it doesn't know is a violation. What messages
 //! don't show, such as user namespaces and the target of a redirect, is enforced by the agent.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::Resources;
 use model::docker::{DeviceOption, Parameters, RunOptions};
 use model::named_volumes::check_driver;
 use model::networks::{BUILT_IN_NETWORK, wanted};
+use model::services::{Publication, is_reserved_port};
 use wire::v1;
 use wire::v1::capability_info::Capability;
 use wire::v1::container_info::Type as ContainerType;
@@ -57,6 +59,8 @@ const SAFE_SYSCTLS: [&str; 14] = [
 const MAX_NICE_LIMIT: u64 = 20;
 /// Minimum memory request of a container, in MB.
 const MIN_MEMORY: f64 = 1.0;
+/// Maximum number of published ports of a task. Each is taken on every agent, and no quota counts it.
+const MAX_PUBLISHED_PORTS: usize = 100;
 /// Maximum number of characters of a name or path that a message repeats.
 const MAX_QUOTED: usize = 200;
 
@@ -72,8 +76,35 @@ impl Restrictions<'_> {
     pub fn check_task(&self, task: &v1::TaskInfo) -> Result<(), Violation> {
         match &task.executor {
             Some(executor) => self.check_group(executor, std::slice::from_ref(task)),
-            None => self.check_container(task.container.as_ref(), task.command.as_ref()),
+            None => {
+                self.check_container(task.container.as_ref(), task.command.as_ref())?;
+                self.check_published_ports(task)
+            }
         }
+    }
+
+    fn check_published_ports(&self, task: &v1::TaskInfo) -> Result<(), Violation> {
+        let all: BTreeSet<_> = Publication::of_task(task.discovery.as_ref()).map(|(one, _)| one).collect();
+        if all.len() > MAX_PUBLISHED_PORTS {
+            self.require(
+                Rule::BeyondQuota,
+                format_args!("the container publishes more than {MAX_PUBLISHED_PORTS} ports"),
+            )?;
+        }
+        for published in all {
+            if published.address.is_some() {
+                self.require(
+                    Rule::HostNetwork,
+                    format_args!("the container publishes {published} on its own host"),
+                )?;
+            } else if is_reserved_port(published.port) {
+                self.require(
+                    Rule::HostNetwork,
+                    format_args!("the container publishes the reserved port {published}"),
+                )?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks an executor and the tasks that it is to run. The default executor has neither image nor command, and
@@ -85,6 +116,7 @@ impl Restrictions<'_> {
         }
         self.check_options(executor.container.as_ref(), executor.command.as_ref(), Parent::Host)?;
         for task in tasks {
+            self.check_published_ports(task)?;
             // The agent starts no container for the task of a custom executor.
             if !is_custom {
                 self.check_image(task.container.as_ref())?;
@@ -255,6 +287,8 @@ impl Restrictions<'_> {
             dropped_capabilities: _,
             drops_all_capabilities: _,
             no_new_privileges: _,
+            init: _,
+            anonymous_volumes: _,
             read_only: _,
             stop_signal: _,
             stop_timeout: _,
@@ -262,6 +296,8 @@ impl Restrictions<'_> {
             names: _,
             limits: _,
             gpus: _,
+            // Agents ignore it under a policy.
+            allows_new_privileges: _,
         } = options;
         if unconfined {
             self.require(Rule::Privileged, "the container replaces its seccomp filter")?;

@@ -13,6 +13,7 @@ mod delegation;
 mod grants;
 mod path;
 mod record;
+mod restore;
 mod rights;
 mod subject;
 mod team_change;
@@ -31,6 +32,7 @@ pub use decide::{AccessPolicy, Decision, Denied, Object, Policy, PolicyOf, Reaso
 pub use grants::{Change, Grant, Grants, Role, Who};
 pub use path::{PATH_LABEL, Path};
 pub use record::{AccessChange, AccessRecord};
+pub use restore::RestoreReview;
 pub use rights::Rights;
 pub use subject::{SERVER_PRINCIPAL, Subject, TokenScope};
 pub use team_change::{TeamChange, TeamSettings};

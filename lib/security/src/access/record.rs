@@ -5,7 +5,9 @@ use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Grant, Grants, Path, Subject, TeamRecord, TokenChange, Tokens, Who, WorkloadPolicy};
+use super::{
+    Change, Grant, Grants, Path, RestoreReview, Subject, TeamRecord, TokenChange, Tokens, Who, WorkloadPolicy,
+};
 
 /// Maximum size of the record as JSON, in bytes. Each agent gets a copy at each change.
 pub(super) const MAX_RECORD: usize = 512 << 10;
@@ -37,6 +39,9 @@ pub struct AccessRecord {
     /// When the registry was last restored, in seconds since 1970. Versions compare only between equal values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<u64>,
+    /// Present from a restore until an admin has reviewed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub review: Option<Box<RestoreReview>>,
 }
 
 /// A change of the record; the body of `POST /access`.
@@ -173,13 +178,24 @@ impl AccessRecord {
             AccessChange::Grant(grant) => {
                 self.rows.retain(|row| (&row.who, &row.path) != (&grant.who, &grant.path));
                 self.rows.push(grant.clone());
+                // Repeating a grant of the backup confirms it.
+                if let Some(review) = &mut self.review {
+                    review.granted.insert((grant.who.clone(), grant.path.clone()));
+                }
                 self.rows.sort_by(|a, b| (&a.path, &a.who).cmp(&(&b.path, &b.who)));
             }
             AccessChange::Revoke { who, path } => {
                 let count = self.rows.len();
                 self.rows.retain(|row| (&row.who, &row.path) != (who, path));
                 if self.rows.len() == count {
-                    return Err(format!("{who} has no grant at exactly {path}; see tepui access list"));
+                    let top = path.top_level();
+                    let team = &top.as_str()[1..];
+                    let advice = if self.team_id(path).is_some() && self.has_member(team, &who.to_string()) {
+                        format!("to remove a member, run: tepui team update {team} --remove={who}")
+                    } else {
+                        "see tepui access list".to_owned()
+                    };
+                    return Err(format!("{who} has no grant at exactly {path}; {advice}"));
                 }
             }
             AccessChange::Team { name, add, remove } => self.change_members(name, add, remove)?,
@@ -213,6 +229,7 @@ impl AccessRecord {
         let is_delegated = !self.has_admin(author, &[]);
         new.update_guests(self, is_delegated);
         new.update_tokens(self);
+        new.update_review(self);
         // Tokens have their own limit, so that a full record never prevents a revocation.
         let bytes = new.to_json().len() - new.tokens.bytes();
         if bytes > MAX_RECORD && bytes > self.to_json().len() - self.tokens.bytes() {

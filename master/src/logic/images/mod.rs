@@ -8,7 +8,7 @@ mod tests;
 pub(super) mod tracker;
 
 pub(super) use pulls::Pulls;
-pub use pulls::{PullError, PullKey, PullOutcome};
+pub use pulls::{PullError, PullKey, PullOutcome, ResolveRequest};
 
 use super::ids::LinkId;
 use super::state::State;

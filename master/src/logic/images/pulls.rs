@@ -31,6 +31,17 @@ pub struct PullKey {
     pub path: Path,
 }
 
+/// A request to resolve a name.
+#[derive(Debug)]
+pub struct ResolveRequest {
+    /// The name, and how it would be pulled.
+    pub key: PullKey,
+    /// The agents to ask if possible, the best first.
+    pub agents: Vec<AgentId>,
+    /// Whether the agent's own copy of a tag is the answer.
+    pub prefer_stored: bool,
+}
+
 /// The result of a request.
 #[derive(Debug, Default)]
 pub struct PullOutcome {
@@ -43,7 +54,7 @@ pub struct PullOutcome {
 /// Why no pull was started.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PullError {
-    /// The secret is missing, or belongs to another path.
+    /// The secret is missing, or it or the image belongs to another path.
     #[error("{0}")]
     Secret(String),
     /// This top-level path has too many pulls.
@@ -146,10 +157,7 @@ impl State {
         agents: &[AgentId],
         is_supported: &dyn Fn(LinkId) -> bool,
     ) -> Result<PullOutcome, PullError> {
-        let config = key.secret.as_deref().map(|name| self.pull_config(name, &key.path)).transpose()?;
-        let config = config.or_else(|| {
-            Resolver::new(&self.secrets, &self.policy.grants).registry_login(&key.image, &key.path)
-        });
+        let config = self.pull_credentials(key)?;
         self.pulls.sweep(now);
         let id = self.pulls.id_of(key)?;
         let mut outcome = PullOutcome::default();
@@ -161,7 +169,7 @@ impl State {
                     pull.state = PullState::Unreachable;
                     pull.message = why;
                 }
-                Ok(link) if !is_supported(link) => {
+                Ok(link) if !is_supported(link) || !self.knows_registry(agent, &key.image) => {
                     pull.state = PullState::Unsupported;
                     "the agent is older than its master, and pulls only for tasks; upgrade it"
                         .clone_into(&mut pull.message);
@@ -176,6 +184,7 @@ impl State {
                             force: key.force,
                             config: config.clone(),
                             path: key.path.to_string(),
+                            ..link::PullImage::default()
                         };
                         outcome.messages.push((link, message));
                     }
@@ -185,6 +194,46 @@ impl State {
         }
         self.pulls.remove_if_finished(key, id);
         Ok(outcome)
+    }
+
+    /// The message that has an agent resolve a name; none if no agent can. It is the same agent each time if possible,
+    /// which then has the manifests.
+    pub fn resolve_image(
+        &mut self,
+        request: ResolveRequest,
+        is_supported: &dyn Fn(LinkId) -> bool,
+    ) -> Result<Option<(LinkId, link::PullImage)>, PullError> {
+        let ResolveRequest { key, agents, prefer_stored } = request;
+        self.pulls.last_id += 1;
+        let message = link::PullImage {
+            id: self.pulls.last_id,
+            config: self.pull_credentials(&key)?,
+            image: key.image,
+            force: key.force,
+            path: key.path.to_string(),
+            resolve_only: true,
+            prefer_stored,
+        };
+        // Another agent's copy says nothing about what runs on these.
+        let others = self.agents.iter().map(|(id, _)| id).filter(|_| !prefer_stored);
+        let able = agents.iter().chain(others).filter(|agent| self.knows_registry(agent, &message.image));
+        let link = able.filter_map(|agent| self.responding_link(agent).ok()).find(|link| is_supported(*link));
+        Ok(link.map(|link| (link, message)))
+    }
+
+    fn knows_registry(&self, agent: &AgentId, image: &str) -> bool {
+        model::cluster_images::split(image).is_none()
+            || self.agents.get(agent).is_some_and(|row| row.facts.pulls_from_servers)
+    }
+
+    fn pull_credentials(&self, key: &PullKey) -> Result<Option<v1::secret::Value>, PullError> {
+        model::cluster_images::check_use(&key.image, key.path.as_str())
+            .map_err(|why| PullError::Secret(why.into()))?;
+        let config = key.secret.as_deref().map(|name| self.pull_config(name, &key.path)).transpose()?;
+        let config = config.or_else(|| {
+            Resolver::new(&self.secrets, &self.policy.grants).registry_login(&key.image, &key.path)
+        });
+        Ok(config)
     }
 
     /// Resolves a secret as a launch at this path would.

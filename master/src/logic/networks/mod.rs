@@ -40,6 +40,8 @@ use super::timers::Timer;
 const MAX_AGENTS: usize = 16;
 /// Pause before the next agents get the changes of others. Several changes in the meantime need only one message.
 const MESSAGE_PAUSE: Duration = Duration::from_millis(20);
+/// How long a removal waits for agents to give the addresses of an idle network back.
+const RECALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Overlay networks and network isolation.
 #[derive(Debug, Default)]
@@ -50,6 +52,7 @@ pub struct NetworkState {
     pub needs: CowMap<AgentId, AgentNeeds>,
     pub(super) isolation: isolation::Isolation,
     pub(super) hosts: cluster_hosts::ClusterHosts,
+    pub(super) services: super::services::Services,
     queue: NetworkQueue,
 }
 
@@ -92,6 +95,8 @@ struct NetworkQueue {
     is_writing: bool,
     /// Calls of operators, oldest first.
     calls: VecDeque<(CallId, NetworkAction)>,
+    /// Removals that wait for agents to give their addresses back.
+    recalls: BTreeMap<CallId, String>,
     /// Agents whose needs are to be decided.
     agents: BTreeSet<AgentId>,
     /// Agents that haven't got the latest changes of others.
@@ -124,10 +129,33 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: Network
         NetworkAction::Create(new) => tracing::info!("{} creates network '{}'", call.caller.name, new.name),
         NetworkAction::Remove(name) => {
             tracing::info!("{} removes network '{}'", call.caller.name, name.escape_default());
+            if can_recall(state, name) {
+                state.networks.queue.recalls.insert(call.id, name.clone());
+                state.timers.set(state.now + RECALL_TIMEOUT, Timer::Recall(call.id));
+                queue_members(state, name);
+                return proceed(state);
+            }
         }
     }
     state.networks.queue.calls.push_back((call.id, action));
     proceed(state);
+}
+
+/// Whether all agents in a network can be asked for their addresses. Only they know which ones are in use.
+fn can_recall(state: &State, name: &str) -> bool {
+    state.networks.table.get(name).into_iter().flat_map(|network| network.agents.keys()).all(|agent| {
+        let needs = state.networks.needs.get(agent);
+        needs.is_some_and(|needs| {
+            needs.message.wants_services && Some(needs.link) == state.agents.link_of(agent)
+        })
+    })
+}
+
+pub(super) fn on_recall_timeout(state: &mut State, call: CallId) {
+    if let Some(name) = state.networks.queue.recalls.remove(&call) {
+        state.networks.queue.calls.push_back((call, NetworkAction::Remove(name)));
+        proceed(state);
+    }
 }
 
 pub(super) fn on_needs(state: &mut State, link: LinkId, message: link::NetworkNeeds) {
@@ -138,6 +166,9 @@ pub(super) fn on_needs(state: &mut State, link: LinkId, message: link::NetworkNe
     }
     let refusals = before.map(|before| before.refusals.clone()).unwrap_or_default();
     let is_confirmed = before.is_some_and(|before| before.is_confirmed);
+    if message.wants_services {
+        super::services::subscribe(state, &agent, link);
+    }
     let needs =
         AgentNeeds { message, link, is_answered: false, is_confirmed, refusals, conflicts: BTreeSet::new() };
     state.networks.needs.insert(agent.clone(), needs);
@@ -199,6 +230,11 @@ fn networks_with(state: &State, is_member: impl Fn(&AgentId) -> bool) -> BTreeSe
 }
 
 fn proceed(state: &mut State) {
+    let NetworkState { table, queue, .. } = &mut state.networks;
+    let free = queue
+        .recalls
+        .extract_if(.., |_, name| table.get(&*name).is_none_or(|network| network.agents.is_empty()));
+    queue.calls.extend(free.map(|(call, name)| (call, NetworkAction::Remove(name))));
     run_round(state);
     send_changes(state);
 }
@@ -430,6 +466,7 @@ fn send_assignments(state: &mut State, agent: &AgentId) {
             network: need.network.clone(),
             refusals,
             restored_at: state.restored_at(),
+            is_recalled: state.networks.queue.recalls.values().any(|name| *name == need.network),
             ..assigned
         }
     };

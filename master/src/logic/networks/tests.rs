@@ -440,3 +440,26 @@ fn restored_master_adopts_networks_unless_their_name_is_in_use_again() {
     assert!(cluster.reason(2).contains("former network 'bank'"));
     assert_eq!(cluster.assignments[&LinkId(2)].networks[0].subnet, "", "its containers keep their settings");
 }
+
+#[test]
+fn removal_recalls_addresses_and_waits_for_them() {
+    let mut cluster = Cluster::new(1, "10.0.0.0/24");
+    let needs = |sequence, networks| Event::NetworkNeeds {
+        link: LinkId(1),
+        needs: NetworkNeeds { sequence, networks, wants_services: true, ..NetworkNeeds::default() }.into(),
+    };
+    let removal = |call| Event::Operator {
+        call: CallId(call),
+        caller: Caller::default(),
+        action: OperatorAction::Network(NetworkAction::Remove("vnet1".to_owned())),
+    };
+    cluster.step(needs(1, vec![need("vnet1", 1, &[])]));
+    cluster.step(removal(2));
+    assert!(cluster.answers.is_empty() && cluster.assignments[&LinkId(1)].networks[0].is_recalled);
+    cluster.now = Timestamp::ZERO + RECALL_TIMEOUT;
+    cluster.step(Event::Tick);
+    assert!(matches!(cluster.answers.pop(), Some(Err(CallError::Conflict(_)))));
+    cluster.step(removal(3));
+    cluster.step(needs(2, Vec::new()));
+    assert_eq!(cluster.answers, [Ok(())]);
+}

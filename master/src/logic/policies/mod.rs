@@ -54,12 +54,13 @@ fn check_deleted_team(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result
     }
     let team = Path::of(context.offer.role.as_str()).top_level();
     let path = context.path_of(task);
-    let is_decided =
-        grants.restrictions_at(&path).is_some() || grants.unrestricted.iter().any(|at| at.covers(&path));
+    // The deletion has removed the team's policies and exemptions, but not those of the whole cluster.
+    let is_decided = grants.restrictions_at(&path).is_some_and(|found| !found.path.is_root())
+        || grants.unrestricted.iter().any(|at| !at.is_root() && at.covers(&path));
     if grants.was_team_deleted(&team) && team.covers(&path) && !is_decided {
         return Err(format!(
-            "the team of {team} was deleted. Use another role, or ask an admin to run: tepui policy set {team} \
-             --unrestricted"
+            "the team of {team} was deleted. Use another role, or ask an admin to run: tepui team create {}",
+            &team.as_str()[1..]
         ));
     }
     Ok(())

@@ -64,6 +64,7 @@ impl Master {
                 .unwrap(),
             capabilities: vec!["AGENT_OPERATION_FEEDBACK".to_owned()],
             enforces_policies,
+            pulls_from_servers: true,
             ..fixture::registration(1)
         });
         master.step(Event::AgentRegisters { link: LinkId(1), registration });
@@ -427,6 +428,26 @@ fn teams_cannot_starve_others_by_holding_or_regaining_offers() {
                 assert!(is_served, "{victim}, declines: {declines}");
             }
         }
+    }
+}
+
+#[test]
+fn only_attached_tasks_stop_when_their_user_loses_access() {
+    for (name, label, stays) in
+        [("tepui run: sh", "other", false), ("tepui run: sh", "tepui.run", true), ("spark", "other", true)]
+    {
+        let mut master = with_framework("anna", "shop");
+        assert_eq!(master.launch(&[], |_| {}), "");
+        let id = FrameworkId::from("f");
+        master.state.frameworks.update(&id, |row| {
+            let info = Arc::make_mut(&mut row.info);
+            info.name = name.into();
+            info.labels = Some(parse(&json!({"labels": [{"key": label}]})));
+        });
+        let mut grants = master.state.policy.grants.clone();
+        Arc::make_mut(&mut grants).rows.clear();
+        crate::logic::grants::enforce(&mut master.state, grants);
+        assert_eq!(master.state.frameworks.contains(&id), stays, "{name}, {label}");
     }
 }
 

@@ -23,6 +23,8 @@ pub struct AgentFacts {
     /// Whether the agent's version supports executors of frameworks, and launch ids.
     pub runs_executors: bool,
     pub enforces_policies: bool,
+    /// Whether it can pull images from the servers.
+    pub pulls_from_servers: bool,
 }
 
 impl AgentFacts {

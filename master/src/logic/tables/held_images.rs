@@ -6,10 +6,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-/// Canonical name of Docker Hub, as in the `images` crate.
-const DOCKER_HUB: &str = "registry-1.docker.io";
-
-/// The hash of an image's canonical name.
+/// The hash of an image's name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ImageHash(u64);
 
@@ -17,7 +14,7 @@ impl ImageHash {
     /// Hashes a name as a task has it, or as an agent reports it.
     pub fn of(name: &str) -> ImageHash {
         let mut hasher = DefaultHasher::new();
-        canonical_name(name).hash(&mut hasher);
+        short_name(name).hash(&mut hasher);
         ImageHash(hasher.finish())
     }
 }
@@ -41,17 +38,14 @@ impl HeldImages {
     }
 }
 
-/// The canonical form of a name on an agent without `--docker_registry`. The `images` crate has the full parser, but
-/// would delay the master's build.
-fn canonical_name(name: &str) -> String {
-    let (registry, rest) = match name.split_once('/') {
-        Some(("docker.io" | "index.docker.io", rest)) => (DOCKER_HUB, rest),
-        Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest),
-        _ => (DOCKER_HUB, name),
+/// A name without its registry, since each agent's `--docker_registry` decides that of a short name.
+fn short_name(name: &str) -> String {
+    let rest = match name.split_once('/') {
+        Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => rest,
+        _ => name,
     };
-    let library = if registry == DOCKER_HUB && !rest.contains('/') { "library/" } else { "" };
     let tag = if rest.contains(':') { "" } else { ":latest" };
-    format!("{}/{library}{rest}{tag}", registry.to_ascii_lowercase())
+    format!("{}{tag}", rest.strip_prefix("library/").unwrap_or(rest))
 }
 
 #[cfg(test)]
@@ -63,6 +57,7 @@ mod tests {
         for (name, reported) in [
             ("alpine", "registry-1.docker.io/library/alpine:latest"),
             ("docker.io/alpine:3", "registry-1.docker.io/library/alpine:3"),
+            ("db", "10.0.0.9:5000/db:latest"),
             ("shop/web:v2", "registry-1.docker.io/shop/web:v2"),
             ("Registry.example:5000/web", "registry.example:5000/web:latest"),
             ("localhost/web@sha256:12", "localhost/web@sha256:12"),

@@ -19,6 +19,20 @@ pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(),
         let why = format!("the team {name} still has {}; remove them first", named(&remaining));
         return Err(CallError::Conflict(why));
     }
+    let own = state.volumes.statuses().filter(|it| path.covers(&Path::of_role(&it.volume.role, None)));
+    let mut saved: Vec<String> = own.map(|it| it.volume.to_string()).collect();
+    saved.dedup();
+    let has_target = state.volumes.target().is_some();
+    if !saved.is_empty() && (has_target || !force) {
+        let remedy = match has_target {
+            true => "delete them with `tepui volume purge VOLUME --backups`",
+            false => "set their target again and purge them, or give --force to leave them there",
+        };
+        return Err(CallError::Conflict(format!(
+            "the team {name} still has backups of {}; {remedy}",
+            named(&saved)
+        )));
+    }
     let agents = &state.agents;
     let silent = agents.values().filter(|agent| agent.link.is_none() || agent.silent_since.is_some());
     let absent = silent

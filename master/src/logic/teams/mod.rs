@@ -33,6 +33,8 @@ pub struct TeamRequest {
     pub has_anonymous_followers: bool,
     /// Whether to accept a quota below the team's use, clients that lose their rights, and absent agents.
     pub force: bool,
+    /// Whether the client has asked the schedulers for apps and jobs that would pass from a team to its namesake.
+    pub is_checked: bool,
 }
 
 /// A validated change.
@@ -66,7 +68,11 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<Te
     networks::write_changes(state, plan.networks);
     let path = Path::of(request.change.name());
     match &request.change {
-        TeamChange::Delete { .. } => claims::release_all(state, &path),
+        TeamChange::Delete { .. } => {
+            claims::release_all(state, &path);
+            super::stacks::remove_below(state, &path);
+            super::volumes::backups::on_team_deleted(state, &path);
+        }
         TeamChange::Create(settings) | TeamChange::Update(settings) => {
             if settings.adopt_secrets {
                 secrets::adopt(state, &path);
@@ -107,9 +113,23 @@ fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, 
     draft.update_team_records(state.now);
     let grants = before.grants.commit(draft, author, &request.logins).map_err(CallError::Invalid)?;
     if !request.force {
+        require_check(&before.grants, request)?;
         grants::check_frameworks(state, &before, &grants)?;
     }
     Ok(Plan { grants, quota, networks })
+}
+
+/// The master doesn't know apps and jobs without tasks. Those of a deleted team would get the secrets of its namesake.
+fn require_check(before: &AccessRecord, request: &TeamRequest) -> Result<(), CallError> {
+    let path = Path::of(request.change.name());
+    let is_namesake = before.team_id(&path).is_none() && before.was_team_deleted(&path);
+    if request.is_checked || !(is_namesake || matches!(request.change, TeamChange::Delete { .. })) {
+        return Ok(());
+    }
+    Err(CallError::Conflict(format!(
+        "Apps and jobs that a deleted team leaves at {path} would run in a new team of that name. Make sure that there \
+         are none and add checked=true to the query, or use `tepui team`"
+    )))
 }
 
 /// Describes the unfinished tasks that are at a path or use its role, including unreachable ones.
@@ -124,7 +144,7 @@ fn tasks_at<'a>(state: &'a State, path: &'a Path) -> impl Iterator<Item = String
 }
 
 /// The first few of some names, for a message.
-fn named(names: &[String]) -> String {
+pub(super) fn named(names: &[String]) -> String {
     const MAX_NAMED: usize = 10;
     let first = names[..names.len().min(MAX_NAMED)].join(", ");
     match names.len().saturating_sub(MAX_NAMED) {

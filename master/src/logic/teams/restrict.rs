@@ -45,13 +45,34 @@ pub(in crate::logic) fn restrict(
     Ok(changes)
 }
 
+/// Refuses an implicit policy at the path of a deleted team, which would start the apps and jobs that it has left.
+pub(in crate::logic) fn refuse_deleted_team(grants: &AccessRecord, path: &Path) -> Result<(), CallError> {
+    if !grants.was_team_deleted(path) || grants.team_id(path).is_some() {
+        return Ok(());
+    }
+    let top = path.top_level();
+    Err(CallError::Conflict(format!(
+        "The team of {top} was deleted, and this grant would let any apps and jobs that it has left run again. An \
+         admin of the cluster must first run `tepui team create {}`, which checks for them",
+        &top.as_str()[1..]
+    )))
+}
+
 /// The grants without a workload policy that no admin has accepted.
 pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     let problem = |grant: &Grant| {
         let cause = "it is unrestricted: without a workload policy its holders are root on the agents";
         Problem::warning("unrestricted_grant", Subject::new("grant", grant), cause, remedy(&grant.path))
     };
-    state.policy.grants.unrestricted_grants().into_iter().map(problem).collect()
+    let grants = &state.policy.grants;
+    // A cluster without another admin is open on purpose, like that of `tepui dev`.
+    let admins = grants.rows.iter().filter(|row| row.role == Role::Admin && row.path.is_root()).count();
+    let open = (grants.is_open() && admins > 1 && !grants.team_records.is_empty()).then(|| {
+        let cause = "it gives every user control of the cluster and of all teams";
+        let subject = Subject::new("grant", "everyone admin /");
+        Problem::warning("unrestricted_grant", subject, cause, "run `tepui access revoke everyone`")
+    });
+    grants.unrestricted_grants().into_iter().map(problem).chain(open).collect()
 }
 
 fn remedy(path: &Path) -> String {

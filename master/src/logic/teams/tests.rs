@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Timestamp;
+use model::volumes::transfers::{Member, VolumeRef};
 use security::{Caller, SecretsKeys};
 use serde_json::{Value, json};
 
 use super::*;
 use crate::logic::secrets::Resolver;
 use crate::logic::{
-    CallId, Effect, Event, GrantsRequest, LinkId, RegistryState, SecretChange, StoredSecret, fixture,
+    BackupChange, CallId, Effect, Event, GrantsRequest, LinkId, RegistryState, SecretChange, StoredSecret,
+    fixture,
 };
 
 struct Cluster {
@@ -31,6 +33,7 @@ fn team(change: Value) -> OperatorAction {
         followers: BTreeSet::new(),
         has_anonymous_followers: false,
         force: false,
+        is_checked: true,
     }))
 }
 
@@ -120,6 +123,27 @@ impl Cluster {
 }
 
 #[test]
+fn deleting_a_team_or_reusing_its_name_needs_a_check_for_leftovers() {
+    let mut cluster = Cluster::new();
+    for change in [json!({"delete": {"name": "shop"}}), json!({"create": {"name": "shop"}})] {
+        let OperatorAction::Team(mut request) = team(change.clone()) else { unreachable!() };
+        request.is_checked = false;
+        cluster.assert_refused("ops", OperatorAction::Team(request), "checked=true");
+        cluster.operate("ops", team(change)).unwrap();
+    }
+}
+
+#[test]
+fn reopening_a_cluster_with_teams_is_reported() {
+    let mut cluster = Cluster::new();
+    assert!(restrict::problems(&cluster.state).is_empty());
+    cluster
+        .operate("ops", access(json!({"grant": {"who": "everyone", "role": "admin", "path": "/"}})))
+        .unwrap();
+    assert_eq!(restrict::problems(&cluster.state).len(), 1);
+}
+
+#[test]
 fn refused_changes_leave_no_part_of_a_team() {
     let mut cluster = Cluster::new();
     for (settings, part) in [
@@ -156,6 +180,9 @@ fn a_namesake_inherits_no_rights_claims_or_secrets() {
     cluster.operate("ops", team(json!({"delete": {"name": "shop"}}))).unwrap();
     let RegistryState { roles, networks, claims, .. } = &cluster.registry;
     assert!(roles.is_empty() && networks.is_empty() && claims.is_empty());
+    for (who, path) in [("carl", "/shop/web"), ("team:shop", "/shop")] {
+        cluster.assert_refused("ops", grant(who, path), "tepui team create shop");
+    }
 
     cluster.operate("ops", team(json!({"create": {"name": "shop"}}))).unwrap();
     assert!(!cluster.may_edit("anna", "/shop") && !cluster.may_edit("ci", "/shop/web"));
@@ -190,6 +217,11 @@ fn team_admins_manage_only_their_members() {
     ] {
         cluster.assert_refused(who, update(settings), "is not allowed");
     }
+    cluster.assert_refused(
+        "anna",
+        access(json!({"revoke": {"who": "carl", "path": "/shop"}})),
+        "--remove=carl",
+    );
     for user in ["carl", "invited"] {
         cluster.operate("anna", grant(user, "/shop/web")).unwrap();
         cluster.operate("anna", update(json!({"name": "shop", "remove": [user]}))).unwrap();
@@ -262,4 +294,25 @@ fn images_get_the_nearest_credentials_of_their_registry() {
     ] {
         assert_eq!(cluster.logins(image, path).join(" "), expected, "{image} at {path}");
     }
+}
+
+#[test]
+fn backups_keep_a_team_and_its_schedules_end_with_it() {
+    let mut cluster = Cluster::new();
+    let volume = VolumeRef { role: "shop".to_owned(), name: "/shop/data".to_owned() };
+    let began = BackupChange::Began(vec![Member {
+        volume: volume.clone(),
+        copy: "1".to_owned(),
+        schedule: None,
+        is_idle: false,
+    }]);
+    let schedule = |path| BackupChange::Schedule(Path::of(path), Some(Default::default()));
+    for change in [schedule("/shop/data"), schedule("/shopping"), began] {
+        cluster.operate("ops", OperatorAction::Backups(change.into())).unwrap();
+    }
+    let delete = || team(json!({"delete": {"name": "shop"}}));
+    assert!(cluster.operate("ops", delete()).unwrap_err().contains("backups of /shop/data"));
+    cluster.operate("ops", OperatorAction::Backups(BackupChange::Purged(volume).into())).unwrap();
+    cluster.operate("ops", delete()).unwrap();
+    assert_eq!(Vec::from_iter(cluster.registry.volumes.backups.keys()), ["schedule /shopping"]);
 }

@@ -116,7 +116,7 @@ fn has_own_network(container: &v1::ContainerInfo) -> bool {
 /// A port of the host that leads to one of a container.
 pub(in crate::logic) struct Mapping {
     pub(in crate::logic) host_port: u32,
-    container_port: u32,
+    pub(in crate::logic) container_port: u32,
     pub(in crate::logic) is_udp: bool,
 }
 

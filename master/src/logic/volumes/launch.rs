@@ -77,11 +77,12 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
         state.change_volume(path, |copies| {
             copies.extend(known.is_none().then_some(new));
             demand.bind(copies, index);
+            copies[index].may_be_replaced = false;
         });
         let record = &state.volumes.map.copies(path)[index];
         let is_new = record.state == Presence::Creating;
         let id = (!record.is_unmarked).then(|| record.id.clone());
-        expected.insert(path.clone(), ExpectedVolume { id, is_new });
+        expected.insert(path.clone(), ExpectedVolume { id, is_new, replaces: record.replaces.clone() });
         if is_new {
             state.volume_work.idle.remove(&record.number);
             super::plan_review(state);

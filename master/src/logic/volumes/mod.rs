@@ -3,10 +3,13 @@
 //! A change counts at once, and is written at the end of the step. A launch that depends on it waits for the write,
 //! together with all later messages to its agent. Only a deletion on the agent or an operator's call removes a record.
 
+pub(super) mod backups;
 mod launch;
 mod problems;
+mod replacements;
 mod reports;
 mod table;
+mod takeovers;
 mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +33,10 @@ use super::timers::Timer;
 
 pub(super) use launch::{bind, check_launch};
 pub(super) use problems::problems;
+pub(super) use replacements::replace;
 pub(super) use reports::on_report;
 pub use table::{Inventory, StoredVolumes, VolumeChanges, VolumeTable};
+pub(super) use takeovers::on_tasks_reported;
 pub(super) use watchers::on_subscribed;
 
 /// Interval at which volumes that no launch has created are looked for.
@@ -50,6 +55,8 @@ pub(super) struct VolumeWork {
     has_census: bool,
     /// Whether it didn't at the election.
     is_adopting: bool,
+    /// Whether it had no agents then.
+    was_empty: bool,
     /// The highest number of a record that comes from a backup.
     last_restored: u64,
     /// Until then agents may return that the registry doesn't know.
@@ -119,6 +126,7 @@ fn is_up(state: &State, agent: &str) -> bool {
 
 /// Loads the records of the registry, after its agents.
 pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
+    let is_restored = state.restored_at() > 0;
     let work = &mut state.volume_work;
     work.has_census = stored.unlisted.is_some();
     work.is_adopting = !work.has_census;
@@ -129,6 +137,10 @@ pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
         work.by_agent.entry(record.agent_id.clone()).or_default().insert(record.path.clone());
         record.number = number;
         record.containers = 0;
+        if work.is_adopting && is_restored && !record.may_be_replaced {
+            record.may_be_replaced = true;
+            work.unwritten.records.insert(number, Some(record.clone()));
+        }
         // Since the backup it has probably been created and filled.
         if work.is_adopting && record.state == Presence::Creating {
             record.state = Presence::Present;
@@ -137,6 +149,8 @@ pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
         records.push(record);
     }
     state.volumes.map = VolumeMap::of(records, Default::default());
+    state.volumes.backups = stored.backups.into_iter().map(|(key, entry)| (key, Arc::new(entry))).collect();
+    work.was_empty = state.agents.recovered().len() + state.agents.unreachable().len() == 0;
     let members = state.agents.recovered().keys().chain(state.agents.unreachable().keys());
     let unlisted = members.filter(|id| stored.unlisted.as_ref().is_none_or(|all| all.contains(id.as_str())));
     state.volumes.unlisted =
@@ -161,6 +175,7 @@ pub(super) fn on_registered(state: &mut State, agent: &AgentId) {
 pub(super) fn on_agent_removed(state: &mut State, agent: &AgentId) {
     state.volumes.awaited.remove(agent);
     state.volumes.inventories.remove(agent);
+    replacements::note_outdated(state, agent, &[]);
     if state.agents.is_member(agent) {
         return;
     }

@@ -6,10 +6,18 @@ use model::volumes::{Origin, Presence, VolumeRecord};
 use crate::logic::state::State;
 
 pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
-    let mut problems = Vec::new();
+    let mut problems = super::backups::problems(state);
+    for (agent, copies) in state.volumes.outdated.iter() {
+        let cause =
+            format!("its replaced copy on {} is not in the trash yet", state.agents.display_name(agent));
+        let remedy = "stop the tasks that use it there, and free some disk space";
+        let problem =
+            |path: &String| Problem::warning("volume_conflict", Subject::new("volume", path), &cause, remedy);
+        problems.extend(copies.iter().map(|(path, _)| problem(path).owned_by(path).on_agent(agent)));
+    }
     for copies in state.volumes.map.paths.values() {
         for copy in copies.iter() {
-            let problem = if copy.is_lost() { Some(missing(copy)) } else { conflict(copy, copies) };
+            let problem = if copy.is_lost() { Some(missing(state, copy)) } else { conflict(copy, copies) };
             let directory = copy.path.rsplit_once('/').unwrap_or_default().0;
             problems.extend(problem.map(|problem| problem.owned_by(directory).on_agent(&copy.agent_id)));
         }
@@ -23,18 +31,32 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     problems
 }
 
-fn missing(copy: &VolumeRecord) -> Problem {
+fn missing(state: &State, copy: &VolumeRecord) -> Problem {
     let cause = match copy.state {
         Presence::Stranded => {
             format!("it is missing, because its agent on {} was removed or replaced", copy.host)
         }
+        Presence::Deleted => format!("it was deleted on {} after the restored backup was taken", copy.host),
         _ => format!("it is missing on {}", copy.host),
     };
-    Problem::critical("volume_missing", Subject::new("volume", &copy.path), cause, copy.loss_remedy())
+    let mut remedy = copy.loss_remedy();
+    if state.volumes.statuses().any(|it| it.volume.name == copy.path && it.history.succeeded.is_some()) {
+        remedy =
+            format!("run `tepui volume restore {} --to=AGENT` for its last backup, or {remedy}", copy.path);
+    }
+    Problem::critical("volume_missing", Subject::new("volume", &copy.path), cause, remedy)
 }
 
-/// An unused copy that is a clone of another one, or beside which workloads use a newly created one.
+/// A copy whose predecessor is in use, or an unused copy that is a clone of another one, or beside which workloads use a newly created one.
 fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
+    if let Some(old) = copies.iter().find(|old| copy.contests.contains(&old.id)) {
+        let cause = format!(
+            "the copy on {} had replaced that on {}, which was used again after the cluster was restored",
+            copy.host, old.host
+        );
+        let remedy = format!("stop its users, and remove one with `tepui volume delete {}@HOST`", copy.path);
+        return Some(Problem::critical("volume_conflict", Subject::new("volume", &copy.path), cause, remedy));
+    }
     if !copy.workloads.is_empty() {
         return None;
     }

@@ -3,6 +3,8 @@
 //! What the agent has is adopted. It takes over another agent's record only if it has that id, and the other agent has
 //! left, has lost the volume, or is an earlier agent of the same host. Otherwise both copies are kept, and workloads
 //! stay with the one that they had.
+//!
+//! A restore brings back workloads whose volumes were deleted since. Those records stay, so that nothing starts empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +12,8 @@ use model::AgentId;
 use model::volumes::{Origin, Presence, VolumeRecord};
 use wire::link::{HeldVolume, HeldVolumes};
 
-use super::{Inventory, RETURN_TIME, demands_on, is_up, plan_review};
+use super::replacements::{adopt_claims, is_replaced, note_outdated};
+use super::{Inventory, RETURN_TIME, demands_on, is_up, plan_review, takeovers};
 use crate::logic::ids::LinkId;
 use crate::logic::state::State;
 
@@ -21,6 +24,8 @@ struct Reporter<'a> {
     agent: &'a AgentId,
     host: String,
     is_polled: bool,
+    /// Whether this is the agent's first report since a restore.
+    follows_restore: bool,
     /// The origin of volumes without a record.
     origin: Origin,
     /// The ids of deleted volumes, and the paths of those without one.
@@ -35,6 +40,7 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
     if is_polled && !is_first && known.is_some_and(|known| !known.is_polled) {
         return;
     }
+    let follows_restore = takeovers::is_returning(state, &agent);
     let inventory = Inventory { link, is_polled, has_trash: report.has_trash };
     if known != Some(inventory) {
         state.volumes.inventories.insert(agent.clone(), inventory);
@@ -43,16 +49,28 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         agent: &agent,
         host: state.agents.display_name(&agent),
         is_polled,
+        follows_restore,
         origin: if is_first { Origin::Adopted } else { Origin::Created },
         deleted: report.deleted.iter().collect(),
     };
-    let held: BTreeMap<&String, &HeldVolume> = report.volumes.iter().map(|one| (&one.path, one)).collect();
+    let (outdated, current): (Vec<&HeldVolume>, Vec<&HeldVolume>) =
+        report.volumes.iter().partition(|one| is_replaced(state.volumes.map.copies(&one.path), &one.id));
+    note_outdated(state, &agent, &outdated);
+    let held: BTreeMap<&String, &HeldVolume> = current.into_iter().map(|one| (&one.path, one)).collect();
     let mut paths = state.volume_work.by_agent.get(agent.as_str()).cloned().unwrap_or_default();
     paths.extend(report.volumes.iter().map(|one| one.path.clone()));
+    let last_restored = state.volume_work.last_restored;
     for path in &paths {
         let held = held.get(path).copied();
         let found = held.and_then(|held| reporter.find_record(state, held));
         state.change_volume(path, |copies| reporter.update(copies, held, found));
+        if let Some(held) = held {
+            adopt_claims(state, &agent, held);
+        }
+        state.change_volume(path, |copies| drop_recreated(copies, last_restored));
+    }
+    if follows_restore {
+        takeovers::mark(state, &agent);
     }
     if !report.volumes.is_empty() {
         adopt_workloads(state, &agent, is_first);
@@ -101,6 +119,7 @@ impl Reporter<'_> {
                 copies.push(VolumeRecord {
                     path: held.path.clone(),
                     origin: self.origin,
+                    may_be_replaced: self.follows_restore,
                     ..Default::default()
                 });
             }
@@ -117,6 +136,10 @@ impl Reporter<'_> {
             }
             let is_deleted =
                 self.deleted.contains(&copy.id) || copy.is_unmarked && self.deleted.contains(&copy.path);
+            if copy.state == Presence::Deleted || is_deleted && self.follows_restore {
+                copy.state = Presence::Deleted;
+                return held.is_none() && !copy.workloads.is_empty();
+            }
             // Such as the empty mount point of a disk that is back.
             let was_stand_in = found.is_some() && copy.workloads.is_empty() && !copy.is_lost();
             if copy.state != Presence::Creating {
@@ -139,7 +162,17 @@ impl Reporter<'_> {
         copy.state = Presence::Present;
         copy.bytes = held.bytes.or(copy.bytes);
         copy.containers = held.containers;
+        copy.is_sealed = held.is_sealed;
+        copy.may_be_replaced &= held.containers == 0;
     }
+}
+
+/// Drops the deleted copies of a volume that was created again on another agent, or moved there.
+fn drop_recreated(copies: &mut Vec<VolumeRecord>, last_restored: u64) {
+    let present =
+        copies.iter().filter(|copy| copy.state == Presence::Present && copy.origin != Origin::PerHost);
+    let newest = present.map(|copy| copy.number).max().unwrap_or(0);
+    copies.retain(|copy| copy.state != Presence::Deleted || newest <= copy.number.max(last_restored));
 }
 
 /// Binds workloads to the copies that their running tasks mount. A task that returns from a partition doesn't take its
@@ -177,7 +210,9 @@ fn mark_listed(state: &mut State, agent: &AgentId) {
     }
     let until = state.elected + RETURN_TIME;
     let is_returning = state.agents.get(agent).is_some_and(|row| row.reregistered.is_some());
-    if state.volume_work.is_adopting && is_returning && state.now < until {
+    // After an upgrade the registry knows all agents.
+    let may_lack_agents = state.volume_work.was_empty || state.restored_at() > 0;
+    if state.volume_work.is_adopting && may_lack_agents && is_returning && state.now < until {
         state.volume_work.returning_until = Some(until);
         plan_review(state);
     }

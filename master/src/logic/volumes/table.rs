@@ -6,6 +6,7 @@ use std::sync::Arc;
 use model::volumes::{VolumeMap, VolumeRecord};
 use model::{AgentId, CowMap};
 
+use super::backups::BackupEntry;
 use crate::logic::ids::LinkId;
 use crate::logic::state::State;
 
@@ -18,6 +19,10 @@ pub struct VolumeTable {
     /// The registered agents that have not reported on their last link.
     pub awaited: CowMap<AgentId, LinkId>,
     pub inventories: CowMap<AgentId, Inventory>,
+    /// The paths and ids of the replaced copies that agents still have in place.
+    pub outdated: CowMap<AgentId, Vec<(String, String)>>,
+    /// By [`BackupEntry::key`].
+    pub backups: CowMap<String, BackupEntry>,
 }
 
 /// An agent's last report, without its volumes.
@@ -36,6 +41,8 @@ impl VolumeTable {
             && self.unlisted.is_same(&other.unlisted)
             && self.awaited.is_same(&other.awaited)
             && self.inventories.is_same(&other.inventories)
+            && self.outdated.is_same(&other.outdated)
+            && self.backups.is_same(&other.backups)
     }
 }
 
@@ -43,6 +50,7 @@ impl VolumeTable {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StoredVolumes {
     pub records: BTreeMap<u64, VolumeRecord>,
+    pub backups: BTreeMap<String, BackupEntry>,
     /// The ids of the agents that may have further volumes; `None` for all agents.
     pub unlisted: Option<BTreeSet<String>>,
 }
@@ -52,6 +60,7 @@ pub struct StoredVolumes {
 pub struct VolumeChanges {
     /// `None` removes a record.
     pub records: BTreeMap<u64, Option<VolumeRecord>>,
+    pub backups: BTreeMap<String, Option<BackupEntry>>,
     /// Set if it has changed.
     pub unlisted: Option<BTreeSet<String>>,
 }
@@ -61,6 +70,10 @@ impl StoredVolumes {
         for (number, record) in &changes.records {
             self.records.remove(number);
             self.records.extend(record.clone().map(|record| (*number, record)));
+        }
+        for (key, entry) in &changes.backups {
+            self.backups.remove(key);
+            self.backups.extend(entry.clone().map(|entry| (key.clone(), entry)));
         }
         if changes.unlisted.is_some() {
             self.unlisted.clone_from(&changes.unlisted);

@@ -33,14 +33,17 @@ pub(in crate::logic) fn on_subscribed(state: &mut State, framework: &FrameworkId
 pub(super) fn publish(state: &mut State) {
     let has_new_grants = !Arc::ptr_eq(&state.volume_work.grants, &state.policy.grants);
     let unlisted = unlisted_host(state);
-    let has_new_context = has_new_grants || unlisted.is_some() != state.volumes.map.context.unlisted.is_some()
+    let has_backups = unlisted.is_some() && state.volumes.target().is_some();
+    let has_new_context = has_new_grants || has_backups != state.volumes.map.context.has_backups
+        || unlisted.is_some() != state.volumes.map.context.unlisted.is_some()
         // While thousands of agents return, each would change the name.
         || state.volumes.awaited.is_empty() && unlisted != state.volumes.map.context.unlisted;
     if has_new_context {
         state.volume_work.grants = state.policy.grants.clone();
         let restricted = state.policy.grants.policies.keys().filter(|path| path.top_level() == **path);
         state.volumes.map.context =
-            MapContext { unlisted, restricted: restricted.map(Path::to_string).collect() }.into();
+            MapContext { unlisted, has_backups, restricted: restricted.map(Path::to_string).collect() }
+                .into();
     }
     let changed = take(&mut state.volume_work.unpublished);
     if !has_new_context && changed.is_empty() {

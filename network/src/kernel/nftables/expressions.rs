@@ -1,9 +1,9 @@
 //! The expressions of a rule: its conditions, and what it does with packets.
-use std::net::{Ipv6Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 use model::networks::Subnet;
 
-use super::{Field, IPV4, IPV6, Verdict};
+use super::{Field, INET, IPV4, IPV6, Verdict};
 use crate::kernel::links::DEVICES;
 use crate::kernel::netlink::Attributes;
 use crate::ports::Protocol;
@@ -13,7 +13,7 @@ use crate::ports::Protocol;
 pub(crate) struct Expressions<'l, 'b>(pub(super) &'l mut Attributes<'b>);
 
 impl Expressions<'_, '_> {
-    fn push(&mut self, name: &str, data: impl FnOnce(&mut Attributes<'_>)) -> &mut Self {
+    pub(super) fn push(&mut self, name: &str, data: impl FnOnce(&mut Attributes<'_>)) -> &mut Self {
         self.0.nest(1, |one| _ = one.text(1, name).nest(2, data));
         self
     }
@@ -33,7 +33,7 @@ impl Expressions<'_, '_> {
     }
 
     /// Matches if the value in register 1 is an element of a set.
-    fn lookup(&mut self, set: &str) -> &mut Self {
+    pub(crate) fn lookup(&mut self, set: &str) -> &mut Self {
         self.push("lookup", |to| _ = to.text(1, set).big(2, 1))
     }
 
@@ -78,6 +78,31 @@ impl Expressions<'_, '_> {
             self.push("immediate", |to| _ = to.big(1, register).nest(2, |data| _ = data.bytes(1, value)));
         }
         self.push("nat", |to| _ = to.big(1, 1).big(2, IPV4.into()).big(3, 1).big(5, 2));
+    }
+
+    /// Redirects IPv4 packets to the same port of another address (DNAT).
+    pub(crate) fn translate_address(&mut self, receiver: Ipv4Addr) {
+        self.push("immediate", |to| _ = to.big(1, 1).nest(2, |data| _ = data.bytes(1, &receiver.octets())));
+        self.push("nat", |to| _ = to.big(1, 1).big(2, IPV4.into()).big(3, 1));
+    }
+
+    /// Matches a random one of `count` packets.
+    pub(crate) fn one_in(&mut self, count: usize) -> &mut Self {
+        if count <= 1 {
+            return self;
+        }
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        self.push("numgen", |to| _ = to.big(1, 1).big(2, count).big(3, 1)).compare(false, &[0; 4])
+    }
+
+    /// Matches packets to an address. Only for IPv4 packets.
+    pub(crate) fn sent_to(&mut self, address: Ipv4Addr) -> &mut Self {
+        self.payload(1, 16, 4, 1).compare(false, &address.octets())
+    }
+
+    /// Matches packets to a port.
+    pub(crate) fn sent_to_port(&mut self, protocol: Protocol, port: u16) -> &mut Self {
+        self.uses(protocol).payload(2, 2, 2, 1).compare(false, &port.to_be_bytes())
     }
 
     /// Matches packets from a container.
@@ -215,7 +240,20 @@ impl Expressions<'_, '_> {
 
     /// Matches packets to a range of addresses. Only for IPv4 packets.
     pub(crate) fn sent_to_range(&mut self, range: Subnet) -> &mut Self {
-        self.payload(1, 16, 4, 1).mask(&range.netmask().octets()).compare(false, &range.network().octets())
+        self.payload(1, 16, 4, 1).in_range(range)
+    }
+
+    /// Matches if the IPv4 address in register 1 is in a range.
+    pub(crate) fn in_range(&mut self, range: Subnet) -> &mut Self {
+        self.mask(&range.netmask().octets()).compare(false, &range.network().octets())
+    }
+
+    /// Loads the sender of IPv4 packets into register 1, in a table of this family.
+    pub(crate) fn ipv4_sender(&mut self, table_family: u8) -> &mut Self {
+        if table_family == INET {
+            self.family(IPV4);
+        }
+        self.payload(1, 12, 4, 1)
     }
 
     /// Matches packets of a transport protocol.
@@ -225,7 +263,7 @@ impl Expressions<'_, '_> {
 
     /// Matches UDP packets to this port.
     pub(crate) fn sent_to_udp_port(&mut self, port: u16) -> &mut Self {
-        self.uses(Protocol::Udp).payload(2, 2, 2, 1).compare(false, &port.to_be_bytes())
+        self.sent_to_port(Protocol::Udp, port)
     }
 
     /// Loads the receiver's address, protocol and port into register 1. Only for IPv4 packets.

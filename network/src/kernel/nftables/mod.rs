@@ -10,9 +10,11 @@ use crate::ports::{Protocol, Service};
 
 mod expressions;
 mod field;
+mod raw;
 
 use expressions::Expressions;
 pub(crate) use field::Field;
+pub(crate) use raw::{RawElement, RawExpression, RawRule, RawSet, RawVerdict};
 
 const SUBSYSTEM: u16 = 10 << 8;
 const NEW_TABLE: u16 = 0;
@@ -74,6 +76,7 @@ pub(crate) enum Hook {
 /// Verdict of a rule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Verdict<'a> {
+    Continue,
     Drop,
     Accept,
     Return,
@@ -85,6 +88,7 @@ pub(crate) enum Verdict<'a> {
 impl Verdict<'_> {
     fn write(self, data: &mut Attributes<'_>) {
         let (code, chain) = match self {
+            Verdict::Continue => (-1, None),
             Verdict::Drop => (0, None),
             Verdict::Accept => (1, None),
             Verdict::Return => (-5, None),
@@ -138,19 +142,6 @@ pub(crate) type Element = (Vec<u8>, Vec<u8>);
 /// The elements of a set. Empty if the set doesn't exist.
 pub(crate) fn elements(filter: &Netlink, family: u8, table: &str, set: &str) -> Result<Vec<Element>, Errno> {
     read_set(filter, family, table, set, read_element)
-}
-
-/// The keys of a set, each with whether it ends an interval.
-pub(crate) fn keys(
-    filter: &Netlink,
-    family: u8,
-    table: &str,
-    set: &str,
-) -> Result<Vec<(Vec<u8>, bool)>, Errno> {
-    read_set(filter, family, table, set, |element| {
-        let is_end = find(element, 3).and_then(|flags| flags.last()).is_some_and(|flags| flags & 1 != 0);
-        Some((read_element(element)?.0, is_end))
-    })
 }
 
 fn read_set<T: Clone>(
@@ -226,6 +217,11 @@ impl<'a> Transaction<'a> {
     pub(crate) fn create_table(&mut self) {
         self.message(NEW_TABLE, CREATE, |_| ());
         self.message(DELETE_TABLE, 0, |_| ());
+        self.message(NEW_TABLE, CREATE, |_| ());
+    }
+
+    /// Creates the table unless it exists.
+    pub(crate) fn add_table(&mut self) {
         self.message(NEW_TABLE, CREATE, |_| ());
     }
 

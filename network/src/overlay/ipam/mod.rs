@@ -16,8 +16,7 @@ use crate::range::parse_range;
 
 /// Time that a network's devices are kept without containers.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// Time that its blocks of addresses are kept. It is shorter, since operators can't remove a network in which an agent
-/// has addresses.
+/// Time that its blocks of addresses are kept. Meanwhile no other agent reuses them.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The overlay networks in which this agent has containers, or had some a short time ago.
@@ -34,7 +33,7 @@ pub(super) struct Ipam {
     pub(super) isolation: Option<link::IsolationNeeds>,
     /// The last needs that were sent, with sequence 0 before the first ones.
     sent: link::NetworkNeeds,
-    is_answered: bool,
+    pub(super) is_answered: bool,
 }
 
 /// An overlay network, as one agent sees it.
@@ -75,6 +74,8 @@ struct Network {
     last: Option<Ipv4Addr>,
     /// When the last container left.
     idle_since: Option<Instant>,
+    /// Whether the master wants to remove the network.
+    is_recalled: bool,
 }
 
 /// What a container has or wants in a network.
@@ -130,6 +131,7 @@ impl Ipam {
     pub(super) fn request(&mut self, container: &ContainerId, network: &str, chosen: Option<Ipv4Addr>) {
         let network = self.networks.entry(network.to_owned()).or_default();
         network.idle_since = None;
+        network.is_recalled = false;
         network.containers.insert(container.clone(), Claim::Waits(chosen));
     }
 
@@ -202,6 +204,7 @@ impl Ipam {
             cni_networks: self.cni_networks.clone(),
             isolation: self.isolation.clone().map(Box::new),
             held: Vec::new(),
+            wants_services: true,
         };
         if needs == self.sent {
             return None;
@@ -286,6 +289,7 @@ impl Network {
         };
         self.blocks = assigned.blocks.iter().filter_map(block).collect();
         self.blocks.sort_unstable();
+        self.is_recalled |= assigned.is_recalled && self.containers.is_empty();
         self.chosen = assigned.chosen.iter().filter_map(|address| address.parse().ok()).collect();
         if !assigned.subnet.is_empty() {
             self.held =
@@ -315,7 +319,7 @@ impl Network {
 
     /// Whether the agent needs addresses.
     fn is_needed(&self, now: Instant) -> bool {
-        self.is_used(now, ADDRESS_TIMEOUT)
+        !self.is_recalled && self.is_used(now, ADDRESS_TIMEOUT)
     }
 
     /// Whether the network has devices on this host.

@@ -244,3 +244,19 @@ fn idle_network_gives_its_devices_up_to_a_successor_with_its_vni() {
     let names: Vec<_> = agent.networks.networks(agent.now).map(|network| network.name.as_str()).collect();
     assert_eq!(names, ["successor"]);
 }
+
+#[test]
+fn recalled_addresses_are_given_back_only_without_containers() {
+    let mut agent = Agent::new();
+    let recalled = [link::NetworkAssignment { is_recalled: true, ..assigned("web", &["4-9"], &[]) }];
+    agent.request("a", "web", None);
+    agent.needs().unwrap();
+    agent.answer(&recalled);
+    assert_eq!(agent.needs(), None);
+    agent.release("a");
+    assert_eq!(agent.needs().as_deref(), Some("web:0"));
+    agent.answer(&recalled);
+    assert_eq!(agent.needs().as_deref(), Some(""));
+    agent.request("b", "web", None);
+    assert_eq!(agent.addresses("b"), None);
+}

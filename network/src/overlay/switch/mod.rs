@@ -164,12 +164,28 @@ impl Switch {
 
     /// Removes an interface and its port mappings, if they exist.
     pub(crate) fn disconnect(&self, interface: &OverlayInterface) -> Result<(), Error> {
+        self.cut_off(interface, links::remove)
+    }
+
+    /// The same for a container that has exited. Its interface is only taken down, and disappears with its namespace:
+    /// a removal would wait for the kernel's RCU grace periods.
+    pub(crate) fn release(&self, interface: &OverlayInterface) -> Result<(), Error> {
+        self.cut_off(interface, links::deactivate)
+    }
+
+    fn cut_off(
+        &self,
+        interface: &OverlayInterface,
+        cut: fn(&Netlink, &str) -> Result<(), Errno>,
+    ) -> Result<(), Error> {
         run_in(&self.namespace, || {
             if !interface.ports.is_empty() {
                 let withdrawn = withdraw_ports(interface);
                 withdrawn.map_err(Error::of("unmap the ports of a container"))?;
             }
-            let removed = remove_interface(&route_socket()?, interface);
+            let socket = route_socket()?;
+            let removed = forget_neighbour(&socket, interface)
+                .and_then(|()| cut(&socket, &device_name(interface.address)));
             removed.map_err(Error::of("remove the interface of a container"))
         })
     }
@@ -363,12 +379,12 @@ fn set_up_interface(
     Ok(())
 }
 
-/// Removes both ends of an interface, and what the network knows of the container.
-fn remove_interface(socket: &Netlink, interface: &OverlayInterface) -> Result<(), Errno> {
+/// Removes what the network knows of a container.
+fn forget_neighbour(socket: &Netlink, interface: &OverlayInterface) -> Result<(), Errno> {
     if let Some(bridge) = Device::find(socket, BRIDGE)? {
         links::remove_neighbour(socket, bridge.index, interface.address.into())?;
     }
-    links::remove(socket, &device_name(interface.address))
+    Ok(())
 }
 
 #[cfg(test)]

@@ -2,7 +2,9 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt as _;
 
+use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::io::ioctl_fionbio;
 use rustix::pipe::{PipeFlags, pipe_with};
 
@@ -14,17 +16,28 @@ use crate::setup::{Function, Stdio};
 
 /// Longest result of a port check in bytes.
 const MAX_RESULT: usize = 4096;
+/// Number of bytes at the end of a command's output that its failure quotes.
+const MAX_QUOTED: usize = 300;
 
 pub(super) struct Attempt {
     pub command: JoinedCommand,
     /// Pipe with the result of a port check. A command's result is its exit code.
     result: Option<OwnedFd>,
+    /// The output of a command, if it is captured. It counts towards the container's memory.
+    captured: Option<File>,
 }
 
 impl Attempt {
     pub(super) fn start(check: &Check, context: &CheckContext<'_>) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::host(Stage::Prepare, "failed to start a check", &error);
+        let mut captured = None;
         let (request, function, output, result) = match &check.probe {
+            Probe::Command(request) if context.captures_output => {
+                let output =
+                    memfd_create(c"check", MemfdFlags::CLOEXEC).map_err(|errno| failed(errno.into()))?;
+                captured = Some(File::from(output.try_clone().map_err(failed)?));
+                (request.clone(), None, output, None)
+            }
             Probe::Command(request) => {
                 let output = match context.errors {
                     Some(errors) => errors.try_clone(),
@@ -39,7 +52,7 @@ impl Attempt {
         };
         let stdio = stdio(output).map_err(failed)?;
         let command = command_in(context.container, context.cgroups, &request, function, stdio)?;
-        Ok(Self { command, result })
+        Ok(Self { command, result, captured })
     }
 
     /// The outcome, once the attempt has finished.
@@ -56,7 +69,15 @@ impl Attempt {
     fn outcome(&self, exit: Exit) -> Outcome {
         match (exit, &self.result) {
             (Exit::Signal(signal), _) => Outcome::failed(format!("signal {signal} killed it")),
-            (Exit::Code(code), None) => Outcome::found(Finding::ExitCode(code)),
+            (Exit::Code(code), None) => {
+                let mut outcome = Outcome::found(Finding::ExitCode(code));
+                if let Some(why) = &mut outcome.failure
+                    && let Some(output) = self.captured.as_ref().and_then(read_tail)
+                {
+                    *why = format!("{why}: {output}");
+                }
+                outcome
+            }
             (Exit::Code(_), Some(result)) => {
                 let mut bytes = [0; MAX_RESULT];
                 let length = rustix::io::read(result, &mut bytes).unwrap_or(0);
@@ -65,6 +86,15 @@ impl Attempt {
             }
         }
     }
+}
+
+/// The end of a command's output on one line; `None` if there is none.
+fn read_tail(output: &File) -> Option<String> {
+    let mut bytes = [0; MAX_QUOTED];
+    let start = output.metadata().ok()?.len().saturating_sub(MAX_QUOTED as u64);
+    let length = output.read_at(&mut bytes, start).ok()?;
+    let text = String::from_utf8_lossy(&bytes[..length]).replace(char::is_control, " ");
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }
 
 /// A pipe whose reading end is non-blocking.

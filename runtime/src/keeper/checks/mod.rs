@@ -31,6 +31,7 @@ pub(crate) struct Checks {
     results: CheckResults,
     /// Receives the output of check commands.
     errors: Option<OwnedFd>,
+    captures_output: bool,
     /// Finished attempts whose processes may still be exiting.
     exiting: Vec<JoinedCommand>,
 }
@@ -40,6 +41,7 @@ struct CheckContext<'a> {
     container: &'a RunningContainer,
     cgroups: &'a Cgroups,
     errors: Option<&'a OwnedFd>,
+    captures_output: bool,
 }
 
 impl Checks {
@@ -50,7 +52,14 @@ impl Checks {
             (RepeatedCheck::new(health.check), count)
         });
         let other = spec.check.take().map(RepeatedCheck::new);
-        Self { health, other, results: CheckResults::default(), errors, exiting: Vec::new() }
+        Self {
+            health,
+            other,
+            results: CheckResults::default(),
+            captures_output: spec.captures_check_output,
+            errors,
+            exiting: Vec::new(),
+        }
     }
 
     /// Starts the schedules, when the container's command runs.
@@ -89,7 +98,12 @@ impl Checks {
     ) -> Option<&CheckResults> {
         let mut is_news = false;
         if let Some(container) = container {
-            let context = CheckContext { container, cgroups, errors: self.errors.as_ref() };
+            let context = CheckContext {
+                container,
+                cgroups,
+                errors: self.errors.as_ref(),
+                captures_output: self.captures_output,
+            };
             if let Some((check, count)) = &mut self.health
                 && let Some(outcome) = check.step(now, &context, &mut self.exiting)
                 && let Some(health) = count.record(now, outcome.failure)

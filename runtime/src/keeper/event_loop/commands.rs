@@ -31,11 +31,21 @@ impl EventLoop<'_> {
                     self.clients.reply(index, &Report::Statistics { at_ms: unix_ms(), usage });
                 }
                 Command::Join(request) => {
+                    // Its start would block in the frozen cgroup.
+                    self.thaw();
                     let is_running = matches!(self.lifecycle.state(), State::Running { .. });
                     let container = self.container.as_ref().filter(|_| is_running);
                     if let Some(caller) = self.clients.release(index) {
                         self.sessions.open(caller, &request, container, self.cgroups);
                     }
+                }
+                Command::Pause { limit_ms } => {
+                    let frozen = self.freeze(Duration::from_millis(limit_ms));
+                    self.clients.reply(index, &frozen.map_or_else(Report::Refused, |()| Report::Paused {}));
+                }
+                Command::Resume {} => {
+                    let was_paused = self.thaw();
+                    self.clients.reply(index, &Report::Resumed { was_paused });
                 }
                 Command::Attach {} => {
                     if let Some(caller) = self.clients.release(index) {

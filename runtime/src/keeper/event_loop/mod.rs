@@ -31,6 +31,7 @@ use crate::setup::{NotifySocket, RunningContainer, StartResult};
 use crate::spec::{ContainerSpec, Controller, Limits};
 
 mod commands;
+mod pause;
 
 /// Event sources of the loop.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,6 +66,9 @@ pub(crate) struct EventLoop<'a> {
     container: Option<RunningContainer>,
     sessions: Sessions,
     checks: Checks,
+    pause: Option<pause::Pause>,
+    /// The length of all earlier pauses.
+    time_paused: Duration,
     cgroups: &'a Cgroups,
     clients: &'a mut Clients,
     signals: &'a OwnedFd,
@@ -73,6 +77,9 @@ pub(crate) struct EventLoop<'a> {
     begin: Instant,
     grace: Duration,
     stop_signal: i32,
+    stops_main_process: bool,
+    /// Only the main process has received the stop signal so far.
+    awaits_main_process: bool,
     limits: Limits,
     /// Controllers that apply them.
     controllers: BTreeSet<Controller>,
@@ -122,12 +129,16 @@ impl<'a> EventLoop<'a> {
             begin: Instant::now(),
             grace: spec.kill_grace,
             stop_signal: spec.stop_signal.unwrap_or(libc::SIGTERM),
+            stops_main_process: spec.stops_main_process,
+            awaits_main_process: false,
             limits: spec.limits.clone(),
             controllers: spec.isolation.controllers.clone(),
             own_init: spec.own_init,
             pending: Some((spec, builder.notify_socket)),
             container: None,
             sessions: Sessions::default(),
+            pause: None,
+            time_paused: Duration::ZERO,
             kill_reason: None,
             unhealthy: false,
             exit: None,
@@ -170,6 +181,9 @@ impl<'a> EventLoop<'a> {
             }
             self.sessions.clean_up();
             self.step(Event::Tick);
+            if self.pause.is_some_and(|pause| self.begin.elapsed() >= pause.until) {
+                self.thaw();
+            }
             self.check();
             if let Some(steps) = self.delayed_steps.take_if(|_| self.begin.elapsed() >= SETUP_DELAY) {
                 steps();
@@ -204,7 +218,7 @@ impl<'a> EventLoop<'a> {
         for (at, fd) in self.sessions.sources() {
             watch(Wake::Session(at), fd, PollFlags::IN);
         }
-        for fd in self.checks.sources() {
+        for fd in self.checks.sources().filter(|_| self.pause.is_none()) {
             watch(Wake::Check, fd, PollFlags::IN);
         }
         for (source, fd, writing) in self.clients.sources() {
@@ -226,7 +240,10 @@ impl<'a> EventLoop<'a> {
             self.lifecycle.wake_at(),
             self.delayed_steps.is_some().then_some(SETUP_DELAY),
             self.sessions.cleanup_pause().map(|pause| now + pause),
-            self.checks.wake_at(now),
+            match self.pause {
+                Some(pause) => Some(pause.until),
+                None => self.checks.wake_at(self.check_time()).map(|at| at.saturating_add(self.time_paused)),
+            },
         ];
         let wake_at = timers.into_iter().flatten().min()?;
         let left = wake_at.saturating_sub(now);
@@ -310,6 +327,8 @@ impl<'a> EventLoop<'a> {
         let mut effects = Vec::new();
         self.lifecycle.step(self.begin.elapsed(), event, &mut effects);
         for effect in effects {
+            // Each effect is part of a stop.
+            self.thaw();
             let done = match effect {
                 Effect::Announce { why, grace } => {
                     let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
@@ -327,18 +346,32 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Sends the stop signal to every process of the container, once.
-    fn terminate(&self) -> io::Result<()> {
+    /// Sends the stop signal to the main process or to all processes, once.
+    fn terminate(&mut self) -> io::Result<()> {
         let spared = (!self.own_init).then_some(self.first.pid);
         if spared.is_some() {
             // Announced before any process exits: otherwise PID 1 would exit with the command's own process, and the
             // kernel would kill all others.
             linux::send_signal(self.first.pidfd.as_fd(), init::END_ALL)?;
         }
+        if self.stops_main_process && self.last_report.is_none() {
+            self.awaits_main_process = true;
+            // The init forwards it.
+            return linux::send_signal(self.first.pidfd.as_fd(), self.stop_signal);
+        }
         self.cgroups.terminate(self.stop_signal, spared.as_slice()).or_else(|error| {
             tracing::warn!(error = chain(&error), "only the command's main process is signalled");
             linux::send_signal(self.first.pidfd.as_fd(), self.stop_signal)
         })
+    }
+
+    /// Stops the processes that outlive the main one. Docker kills them. But a shell that dies of the stop signal has
+    /// not passed it on, and its children may have data to save.
+    fn stop_remaining(&self, main: Exit) {
+        let signal = if matches!(main, Exit::Signal(_)) { self.stop_signal } else { libc::SIGKILL };
+        if let Err(error) = self.cgroups.terminate(signal, &[self.first.pid]) {
+            tracing::warn!(error = chain(&error), "the remaining processes could not be signalled");
+        }
     }
 
     /// Sends SIGKILL to every process of the container.
@@ -367,6 +400,10 @@ impl<'a> EventLoop<'a> {
                 }
                 Ok((length, _)) => match init::decode(&bytes[..length]) {
                     Some(InitReport::Running { .. }) => self.on_running(),
+                    Some(ended @ InitReport::Ended { wait_status }) if self.awaits_main_process => {
+                        self.last_report = Some(ended);
+                        self.stop_remaining(exit_of(wait_status));
+                    }
                     Some(other) => self.last_report = Some(other),
                     None => tracing::warn!("PID 1 sent an invalid report"),
                 },
@@ -399,9 +436,13 @@ impl<'a> EventLoop<'a> {
 
     /// Runs due checks, reports their results, and kills an unhealthy container.
     fn check(&mut self) {
+        if self.pause.is_some() {
+            return;
+        }
+        let now = self.check_time();
         let is_running = matches!(self.lifecycle.state(), State::Running { .. });
         let container = self.container.as_ref().filter(|_| is_running);
-        let results = self.checks.step(self.begin.elapsed(), container, self.cgroups);
+        let results = self.checks.step(now, container, self.cgroups);
         let Some(results) = results.cloned() else { return };
         self.unhealthy = results.kills();
         self.clients.broadcast_results(results);

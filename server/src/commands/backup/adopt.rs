@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{ArgMatches, Command};
-use cluster::{Defaults, HostOptions, KeyFile, Layout, Membership, Settings};
+use cluster::{AGENT_DIR, Defaults, HostOptions, KeyFile, Layout, Membership, Settings};
 use command_line::flags::{FlagSet, JsonFlag};
 use command_line::invocation::{CommandResult, Invocation, run_async, usage};
 use command_line::logging::Level;
@@ -36,7 +36,8 @@ model::flags! {
         chronos_state: Option<String>,
         /// The master's key for secrets. Default: secrets.key in its work directory.
         secrets_key_file: Option<PathBuf>,
-        /// The --work_dir of an agent on this host, which `tepui server --agent` then runs.
+        /// The --work_dir of an agent on this host, which `tepui server --agent` then runs. Default:
+        /// /var/lib/tepui/agent, if that has an agent and --work_dir is the default.
         agent_dir: Option<PathBuf>,
         /// Work directory of the new server.
         work_dir: PathBuf = "/var/lib/tepui/server",
@@ -82,7 +83,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             cluster::state_entries(&layout).is_empty(),
             "{root} already has a server; give another --work_dir"
         );
-        if let Some(dir) = own.agent_dir.path() {
+        let is_default = layout.root() == Path::new(cluster::SERVER_DIR);
+        let usual = Some(PathBuf::from(AGENT_DIR)).filter(|dir| is_default && dir.join("meta").is_dir());
+        let agent_dir = own.agent_dir.path().or(usual);
+        if let Some(dir) = &agent_dir {
             ensure!(dir.join("meta").is_dir(), "{} is not the --work_dir of an agent", dir.display());
             ensure!(!layout.agent().exists(), "{root} already has an agent; give another --work_dir");
         }
@@ -91,7 +95,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let summary =
             stopped::read(&member, &ZooKeeperFlags::default(), stopped::Damage::Refuse).await?.summary()?;
         let member = staging.commit(member)?;
-        if let Some(dir) = own.agent_dir.path() {
+        if let Some(dir) = agent_dir {
             link_agent(&layout, &dir)?;
         }
         let mut json = summary.to_json();
@@ -134,6 +138,7 @@ async fn prepare(
 
 async fn read(component: Component, source: &str) -> anyhow::Result<StoreContents> {
     const RUNNING: &str = "the daemon is running; stop it on all hosts first. Its tasks keep running";
+    const SOURCES: &str = "give the daemon's --zk if it has one, or else its --work_dir";
     let found = if component != Component::Master && source.eq_ignore_ascii_case(NONE) {
         Some(StoreContents::default())
     } else if source.contains("://") {
@@ -142,10 +147,12 @@ async fn read(component: Component, source: &str) -> anyhow::Result<StoreContent
         ensure!(session.candidates().await?.is_empty(), RUNNING);
         ZooKeeperStore::new(session, &component.node()).read().await?
     } else {
-        match FileStore::open_existing(&Path::new(source).join(component.file_name())) {
+        let file = Path::new(source).join(component.file_name());
+        ensure!(file.try_exists()?, "{} doesn't exist; {SOURCES}", file.display());
+        match FileStore::open_existing(&file) {
             Err(FencedStoreError::InUse { .. }) => bail!(RUNNING),
             store => store?.read().await?,
         }
     };
-    found.context("it has no records; give the daemon's --zk if it has one, or else its --work_dir")
+    found.with_context(|| format!("it has no records; {SOURCES}"))
 }

@@ -115,6 +115,9 @@ pub(super) async fn restore(
     let own = own.filter(|address| std::net::UdpSocket::bind((*address, 0)).is_ok());
     let host = HostOptions { ip: host.ip.or(own), ..host.clone() };
     let member = write_all(snapshot, &staging.layout(), &host).await?;
+    // This only adds to what the host has.
+    image_registry::restore(&layout.image_registry(&member.view.id), snapshot.images.clone())
+        .context("failed to restore the list of images")?;
     let member = staging.commit(member)?;
     let agent = Membership::read(&Layout::new(AGENT_DIR)).ok().flatten();
     if agent.is_some_and(|agent| agent.address == member.address && agent.view.id == member.view.id)
@@ -149,5 +152,6 @@ async fn write_all(snapshot: &Snapshot, layout: &Layout, host: &HostOptions) -> 
 /// followed an earlier restore of the same backup. A master raises its epoch further, to the time in milliseconds.
 pub(super) fn restored_epoch(saved: u64, now: u64) -> u64 {
     const MAX_LATER_ELECTIONS: u64 = 10_000;
-    (saved + MAX_LATER_ELECTIONS).max(now)
+    // An epoch ahead of the clock would not be exceeded by the next restore, which would then kill newer tasks.
+    if now > saved.max(MAX_LATER_ELECTIONS) { now } else { saved + MAX_LATER_ELECTIONS }
 }

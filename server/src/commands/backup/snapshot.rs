@@ -26,6 +26,9 @@ pub(super) struct Snapshot {
     pub(super) keys: Keys,
     /// By [`Component::name`].
     pub(super) stores: BTreeMap<String, EncodedStore>,
+    /// The tags and quotas of the image registry, without blobs.
+    #[serde(default)]
+    pub(super) images: image_registry::Catalog,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -52,8 +55,10 @@ impl Snapshot {
             let found = read.await.with_context(|| format!("failed to read the {name} store"))?;
             contents.insert(name.to_owned(), found.into());
         }
+        let cluster_id = handle.view().borrow().id.clone();
         let snapshot = Snapshot {
-            cluster_id: handle.view().borrow().id.clone(),
+            images: image_registry::read_catalog(&handle.layout().image_registry(&cluster_id))?,
+            cluster_id,
             millis: jiff::Timestamp::now().as_millisecond(),
             keys: Keys::read(handle.layout())?,
             stores: contents,

@@ -102,7 +102,8 @@ pub(super) async fn read(
         }
     };
     let millis = jiff::Timestamp::now().as_millisecond();
-    let snapshot = Snapshot { cluster_id: view.id.clone(), millis, keys, stores };
+    let images = image_registry::read_catalog(&layout.image_registry(&view.id))?;
+    let snapshot = Snapshot { cluster_id: view.id.clone(), millis, keys, stores, images };
     snapshot.summary().context("the apps or jobs of this server are damaged; restore a backup")?;
     Ok(snapshot)
 }

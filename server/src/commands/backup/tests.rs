@@ -85,7 +85,13 @@ fn backup_series_includes_only_this_clusters_scheduled_backups() {
 fn a_second_restore_of_a_backup_has_a_higher_epoch() {
     let first = restored_epoch(3, 1_800_000_000);
     assert!(restored_epoch(3, 1_800_000_600) > first + 100);
-    assert!(restored_epoch(first, 1_800_000_001) > first + 100);
+    let second = restored_epoch(first + 2, 1_800_000_060);
+    assert!(second > first + 10);
+    // The same backup again, an older one, and a lost store.
+    for saved in [first + 2, 3, 0] {
+        assert!(restored_epoch(saved, 1_800_000_120) > second + 10);
+    }
+    assert!(restored_epoch(first, 60) > first + 100, "the clock is not set");
 }
 
 fn host(ip: Ipv4Addr) -> HostOptions {
@@ -102,7 +108,13 @@ async fn snapshot_of_new_cluster(layout: &Layout) -> Snapshot {
         (component.name().to_owned(), contents.clone().into())
     });
     let keys = Keys::read(layout).unwrap();
-    Snapshot { cluster_id: member.view.id, millis: 5, keys, stores: stores.into() }
+    Snapshot {
+        cluster_id: member.view.id,
+        millis: 5,
+        keys,
+        stores: stores.into(),
+        images: Default::default(),
+    }
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Starts and stops the servers of `tepui dev`.
 
 use std::io::{ErrorKind, IsTerminal as _};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,6 +12,7 @@ use command_line::print;
 use command_line::process::ShutdownSignal;
 use coordination::{HostPort, Leader, Standalone};
 use ensemble::Ensemble;
+use image_registry::Registry;
 use model::Resources;
 use model::flags::{FlagGroup as _, FlagValues};
 use network::HostAddresses;
@@ -24,6 +25,7 @@ use web_console::Server;
 use super::agents::{AgentPlan, PUBLIC_ATTRIBUTE, PUBLIC_ROLE, RANDOM_PORTS};
 use super::edge::{Servers, start_dns, start_ensemble, start_gateway};
 use super::ports::{Port, start_on_free};
+use super::registry::{Sources, Surroundings};
 use super::{DevFlags, dcos_network};
 use crate::console;
 use crate::process::{AgentPart, Config, MarathonPart, MasterPart, Running, StartError};
@@ -130,7 +132,8 @@ impl Cluster {
     ) -> Result<Cluster, CommandError> {
         let [marathon_address, chronos_address] = [(); 2].map(|()| watch::Sender::new(None));
         let mut running = Running::default();
-        let leader = start_master(&mut running, flags, work, [&marathon_address, &chronos_address]).await?;
+        let sources = start_master(&mut running, flags, work, [&marathon_address, &chronos_address]).await?;
+        let leader = sources.master;
         let dns = start_dns(&mut running, flags, work, &leader).await?;
         // Schedulers start before the agents, so that they have requested or suppressed offers before there are any.
         let has_public_agents = plans.iter().any(|plan| plan.is_public);
@@ -143,6 +146,7 @@ impl Cluster {
             }
             let mut config = marathon::Config::from_flags(&own, HttpClient::new(), None)?;
             config.settings.random_ports = Some(RANDOM_PORTS);
+            config.service.open_store = Some(sources.marathon.clone());
             config.gateway = ingress.clone();
             Ok(Config { marathon: Some(MarathonPart { config, has_console: true }), ..Config::default() })
         })
@@ -154,8 +158,9 @@ impl Cluster {
             own.master.set(&leader);
             own.http_port.set(port);
             own.work_dir.set(work.join("chronos").display());
-            let chronos = Some(chronos::Config::from_flags(&own, HttpClient::new(), None)?);
-            Ok(Config { chronos, ..Config::default() })
+            let mut config = chronos::Config::from_flags(&own, HttpClient::new(), None)?;
+            config.service.open_store = Some(sources.chronos.clone());
+            Ok(Config { chronos: Some(config), ..Config::default() })
         })
         .await?;
         let chronos = running.chronos.as_ref().expect("it has just started").address();
@@ -268,23 +273,30 @@ async fn all_ended(agents: &mut Vec<agent::Running>, first_error: &mut Option<Ag
     }
 }
 
-/// Starts the master with the web console. The addresses of Marathon and Chronos arrive later through `schedulers`.
+/// Starts the master with the web console and the image registry. The addresses of Marathon and Chronos arrive later
+/// through `schedulers`.
 async fn start_master(
     running: &mut Running,
     flags: &DevFlags,
     work: &Path,
     schedulers: [&watch::Sender<Option<Leader>>; 2],
-) -> Result<HostPort, CommandError> {
+) -> Result<Sources, CommandError> {
+    let surroundings = Arc::new(Surroundings::default());
+    let registry = Registry::open(&work.join("pushed-images"), surroundings.clone()).map_err(failed)?;
     start_on_free(running, work, [Port::new(&flags.port, MASTER_PORT)], |[port]| {
         let mut part = MasterPart::new(master::Config::from_flags(&master_values(flags, work, port))?);
         let client = HttpClient::new();
         let schedulers = schedulers.map(|one| Some(Server::new(one.subscribe(), client.clone())));
+        part.config.image_registry = Some(registry.routes());
         part.config.console =
             Some(console::of_master(&part.config, part.election.leader(), client, schedulers));
         Ok(Config { master: Some(part), ..Config::default() })
     })
     .await?;
-    Ok(running.master.as_ref().expect("it has just started").advertised().clone())
+    let master = running.master.as_ref().expect("it has just started").advertised().clone();
+    let sources = Sources::open(work, master).map_err(failed)?;
+    tokio::spawn(registry.keep());
+    Ok(surroundings.sources.get_or_init(|| sources).clone())
 }
 
 /// Adds addresses to this host at which both the host and its containers reach the tasks of these agents. Without the
@@ -330,6 +342,7 @@ async fn start_agent(
         config.master = Some(coordination::MasterLocator::At(leader.clone()));
         config.last_acknowledgements = ACKNOWLEDGEMENT_TIMEOUT;
         config.host_ip = host_ip;
+        config.local_registry = Some((Ipv4Addr::LOCALHOST, leader.port).into());
         let agent =
             Some(AgentPart { config: config.clone(), master: Arc::new(Standalone::at(leader.clone())) });
         match Box::pin(running.start(Box::new(Config { agent, ..Config::default() }))).await {

@@ -6,6 +6,7 @@ mod cluster;
 mod dcos_network;
 mod edge;
 mod ports;
+mod registry;
 mod task_flags;
 
 use std::io::IsTerminal as _;

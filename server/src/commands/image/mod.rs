@@ -1,5 +1,6 @@
 //! `tepui image …`: manages an agent's image store, whether or not the agent is running, and pushes to registries.
 
+mod in_cluster;
 mod login;
 mod on_agents;
 mod progress;
@@ -77,7 +78,7 @@ pub fn describe(command: Command) -> Command {
         table.add_to(names::verb(name).about(about))
     };
     command
-        .about("Manage registry credentials, and the image store of this machine's agent")
+        .about("Manage registry credentials, the servers' images, and this machine's image store")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommands([
@@ -90,20 +91,26 @@ pub fn describe(command: Command) -> Command {
                 .after_help(login::HELP),
             verb(&login::FLAGS, "logout", "Remove a registry's credentials from a path")
                 .args(login::logout_arguments()),
-            verb(&REMOTE, "push", "Push an OCI layout or an image archive to a registry")
+            verb(&in_cluster::PUSH, "push", "Push an OCI layout or an image archive to a registry")
                 .args(push::arguments()),
-            verb(&REMOTE, "tags", "List the tags of a repository in a registry").arg(tags::argument()),
-            verb(&SHOW, "list", "List the images in the store"),
+            verb(&in_cluster::PUSH, "tags", "List the tags of a repository in a registry")
+                .arg(tags::argument()),
+            in_cluster::extend(verb(&in_cluster::SHOW, "list", "List the images in the store"))
+                .arg(commands::cluster_images::filter_argument()),
             verb(&SHOW, "show", "Show the details of an image in the store").arg(name()),
             verb(&SHOW, "history", "Show the build steps of an image").arg(name()),
-            verb(&SHOW, "delete", "Delete an image that no container uses").arg(name()),
+            in_cluster::extend(verb(&in_cluster::SHOW, "delete", "Delete an image that no container uses"))
+                .arg(name()),
             verb(&SHOW, "pin", "Protect an image from being pruned").arg(name()),
             verb(&SHOW, "unpin", "Allow an image to be pruned again").arg(name()),
-            verb(
-                &prune::TABLE,
+            in_cluster::extend(verb(
+                &in_cluster::PRUNE,
                 "prune",
                 "Remove unused layers and, with --all or --unused_for, unused images",
-            ),
+            ))
+            .mut_arg("unused_for", |flag| flag.conflicts_with("cluster"))
+            .arg(commands::cluster_images::path_argument()),
+            commands::cluster_images::QUOTA.command(),
             verb(&verify::TABLE, "verify", "Check everything in the store for damage"),
         ])
 }
@@ -127,6 +134,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     // A local pull doesn't read the flags of the context, whose cluster may be out of reach.
     if on_agents::is_selected(matches) {
         return on_agents::run(&invocation.flags(&on_agents::FLAGS, matches, Level::Command)?, matches);
+    }
+    if let Some(result) = in_cluster::run(invocation, verb, matches) {
+        return result;
     }
     let flags = invocation.flags(table(verb), matches, Level::Command)?;
     let image = matches.try_get_one::<String>("image").ok().flatten().map_or("", String::as_str);

@@ -1,19 +1,18 @@
 //! `tepui image pull --agents`: pulls an image on agents of the cluster, through the master.
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::bail;
 use clap::{Arg, ArgMatches};
-use client::{Master, Masters, Outage, Permissions, json_request, parse};
+use client::{Master, Permissions};
 use command_line::connection::{Connection, ConnectionFlags};
 use command_line::context::ContextFlag;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, usage};
 use command_line::print::{self, visible};
-use http::StatusCode;
+use commands::image_pull::follow;
 use model::flags::invalid_flag;
-use model::image_pull::{ALL_AGENTS, AgentPull, PullRequest, PullResponse, PullState, PullSummary, ROUTE};
+use model::image_pull::{ALL_AGENTS, PullRequest, PullState};
 use model::secrets::SecretPath;
 use security::access::{Path, Role};
 use serde_json::json;
@@ -42,9 +41,6 @@ const LOCAL_FLAGS: [&str; 9] = [
     "registry_token_services",
     "image_policy",
 ];
-const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// Time that an agent has to reconnect during its pull, for example to a new leader.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn arguments() -> [Arg; 3] {
     let argument = |name: &'static str, value: &'static str, help: &'static str| {
@@ -123,6 +119,7 @@ fn read_request(flags: &Flags, matches: &ArgMatches) -> Result<PullRequest, Comm
         secret: secret.map(|secret| secret.to_string()),
         path: path.transpose()?.map(|path| path.to_string()).unwrap_or_default(),
         agents,
+        ..PullRequest::default()
     })
 }
 
@@ -144,82 +141,4 @@ async fn default_path(master: &Master, secret: Option<&str>) -> Path {
         .chain(editable)
         .find(|path| widest.covers(path))
         .unwrap_or(widest)
-}
-
-/// Repeats the request until each agent has a result, and prints the results as they arrive.
-async fn follow(
-    masters: &Masters,
-    mut request: PullRequest,
-    is_quiet: bool,
-) -> anyhow::Result<Vec<AgentPull>> {
-    let mut results = Vec::new();
-    let mut outage: Option<Outage> = None;
-    let mut last_note = String::new();
-    // When all remaining agents were last reachable; none before the first response.
-    let mut reached: Option<Instant> = None;
-    loop {
-        let sent = send(masters, &request).await;
-        // Only a pull that has begun waits for a failover.
-        let response = match &mut outage {
-            Some(outage) => outage.tolerate(sent)?,
-            None => Some(sent?),
-        };
-        outage.get_or_insert_default();
-        if let Some(response) = response {
-            let may_return = reached.is_some_and(|at| at.elapsed() < RECONNECT_TIMEOUT);
-            let is_open = |pull: &AgentPull| {
-                pull.state == PullState::Pulling || pull.state == PullState::Unreachable && may_return
-            };
-            let (pulling, finished): (Vec<_>, Vec<_>) = response?.agents.into_iter().partition(is_open);
-            if pulling.iter().all(|pull| pull.state == PullState::Pulling) {
-                reached = Some(Instant::now());
-            }
-            if !is_quiet {
-                finished.iter().try_for_each(|pull| print::line(&visible(&describe(pull))))?;
-            }
-            results.extend(finished);
-            if pulling.is_empty() {
-                return Ok(results);
-            }
-            let summary = PullSummary::new(&request.image, pulling.len() + results.len(), pulling.iter());
-            let note = summary.rounded().to_string();
-            if !is_quiet && note != last_note && pulling.iter().any(|pull| pull.bytes > 0) {
-                print::note(visible(&note));
-                last_note = note;
-            }
-            request.agents = pulling.into_iter().map(|pull| pull.id).collect();
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Sends the request to the leader. The outer error may be temporary, the inner one is a refusal.
-async fn send(masters: &Masters, request: &PullRequest) -> anyhow::Result<anyhow::Result<PullResponse>> {
-    let reply = masters.leader().await?.request(&json_request(ROUTE, &json!(request))).await?;
-    let message = || visible(&reply.message());
-    Ok(match reply.status {
-        StatusCode::OK => parse(&reply.body).context("unexpected response of the master"),
-        StatusCode::NOT_FOUND => Err(anyhow!(
-            "the master at {} is older than this command and can't pull on agents; upgrade it",
-            reply.from
-        )),
-        StatusCode::UNAUTHORIZED => Err(anyhow!(client::needs_credentials("the master"))),
-        StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::CONFLICT => Err(anyhow!(message())),
-        status => bail!("{ROUTE} at {}: {status} {}", reply.from, message()),
-    })
-}
-
-/// The result on one agent, such as `a1: pulled 2.1 MiB from agent a2`.
-fn describe(pull: &AgentPull) -> String {
-    let AgentPull { hostname, total_bytes, message, source, .. } = pull;
-    match pull.state {
-        PullState::Present if *total_bytes == 0 => format!("{hostname}: already present"),
-        PullState::Present if source.is_empty() => {
-            format!("{hostname}: pulled {}", print::bytes(*total_bytes))
-        }
-        PullState::Present => {
-            format!("{hostname}: pulled {} from agent {source}", print::bytes(*total_bytes))
-        }
-        _ => format!("{hostname}: failed: {message}"),
-    }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, failed};
 use command_line::{connection, print};
+use commands::cluster_images::PruneScope;
 use images::{ImageStore, PrunePolicy, PruneReport};
 use model::shared_flags as shared;
 use serde_json::json;
@@ -16,12 +17,9 @@ model::flags! {
     pub struct PruneFlags {
         store: StoreFlags,
         docker_registry: shared::DockerRegistry,
-        /// Also remove all images that are not in use.
-        all: bool,
+        scope: PruneScope,
         /// Also remove images that have not been used for this long, such as 7days.
         unused_for: Option<Duration>,
-        /// Only print what would be removed.
-        dry_run: bool,
         json: connection::JsonFlag,
     }
 }
@@ -31,7 +29,8 @@ pub const TABLE: FlagSet = FlagSet::of::<PruneFlags>();
 /// Prunes the store and prints what was removed.
 pub async fn run(store: &ImageStore, flags: &Flags) -> Result<(), CommandError> {
     let own: PruneFlags = flags.typed();
-    let (all, dry_run) = (own.all.get()?, own.dry_run.get()?);
+    let all = own.scope.all.get()?;
+    let dry_run = own.scope.dry_run.get()?;
     let unused_for = if all { Some(Duration::ZERO) } else { own.unused_for.get()? };
     let policy = PrunePolicy { unused_for, dry_run, ..PrunePolicy::default() };
     let report = store.prune(policy).await.map_err(failed)?;

@@ -17,7 +17,10 @@ pub fn arguments() -> [Arg; 2] {
             .required(true)
             .value_name("SOURCE")
             .help("oci:DIR[:TAG], oci-archive:FILE[:TAG] or docker-archive:FILE[:NAME:TAG]"),
-        Arg::new("destination").required(true).value_name("IMAGE").help("host:port/name:tag"),
+        Arg::new("destination")
+            .required(true)
+            .value_name("IMAGE")
+            .help("host:port/name:tag, or tepui.internal/PATH/NAME:TAG for the cluster's servers"),
     ]
 }
 

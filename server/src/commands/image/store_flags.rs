@@ -64,7 +64,7 @@ pub async fn find_running(flags: &Flags, config: &mut StoreConfig) -> Result<(),
         [] if command_line::context::select(flags).is_ok_and(|context| context.is_some()) => {
             Err(failed(anyhow!(
                 "this machine has no image store, and each agent has its own; run this command as root on an agent, \
-             give --work_dir or --store, or pull with --agents"
+             give --work_dir or --store, or pull with --agents. For the servers' images, give list, delete or prune --cluster"
             )))
         }
         [] => Ok(()),

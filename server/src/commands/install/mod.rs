@@ -16,8 +16,10 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, anyhow};
 use clap::ArgMatches;
+use clap::parser::ValueSource;
 use command_line::flags::{CommonFlags, FlagSet, FlagSources, Flags, clean};
 use command_line::invocation::{CommandError, failed};
+use command_line::logging::Level;
 use command_line::print;
 use model::flags::{FlagType, FlagValues};
 
@@ -98,6 +100,11 @@ impl Installer {
         Ok(Some(Installer { unit, installation, running }))
     }
 
+    /// The ports of the running service. After an interrupted installation, its flags name others.
+    pub(super) fn listening_ports(&self) -> Vec<u16> {
+        if self.running.is_some() { systemd::listening_ports(&self.unit.service()) } else { Vec::new() }
+    }
+
     /// Writes the files, starts or restarts the service, and waits until it serves on `address`. `agent` are the
     /// flags of its agent, whose host check is reported.
     pub(super) async fn start(
@@ -163,6 +170,13 @@ fn report_host_check(flags: &agent::Flags, since: SystemTime) -> anyhow::Result<
     Ok(())
 }
 
+/// `--install` logs like a command, not like the service.
+pub(super) fn log_level(matches: &ArgMatches) -> Level {
+    let installs =
+        matches.value_source(InstallFlag::default().install.name()) == Some(ValueSource::CommandLine);
+    if installs { Level::Command } else { Level::Service }
+}
+
 /// Makes a repeated `--install` use the installed work directory.
 pub(super) fn keep_work_dir(unit: Unit, flags: &mut Flags) {
     let file = Path::new("/").join(unit.config_dir()).join(files::WORK_DIR);
@@ -200,6 +214,11 @@ fn settings(table: &FlagSet, flags: &Flags, matches: &ArgMatches) -> anyhow::Res
             None if flag.form == FlagType::Path && !value.is_empty() => absolute(Path::new(value))?,
             None => value.to_owned(),
         };
+        // The service reads some files only when it needs them.
+        if flag.form == FlagType::Path && flag.name.ends_with("ca_file") && !value.is_empty() {
+            std::fs::read(value.trim_start_matches("file://"))
+                .with_context(|| format!("--{}={value}", flag.name))?;
+        }
         settings.insert(flag.name, value);
     }
     Ok(settings)

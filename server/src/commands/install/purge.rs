@@ -7,10 +7,12 @@ use anyhow::Context as _;
 use cluster::Layout;
 
 // In these lists a final `*` matches any text. The entry by which a directory is recognized is removed last.
-const SERVER_ENTRIES: &str = "ensemble gateway keys reserve stores";
+const SERVER_ENTRIES: &str = "ensemble gateway keys pushed-images reserve stores";
 const AGENT_ENTRIES: &str = "audit.log* containers fetcher gpus images provisioner slaves volumes meta";
 const MEMBER_ENTRIES: &str = "executors.key fenced former-* host.json tls cluster.json";
-pub(super) const RUNTIME_DIR_ENTRIES: &str = "cgroups_roots client_containers containers dns_forwarder.log* host_check* isolation named_networks networks ports work_dir";
+/// The entries of a runtime directory by which a repeated `uninstall` finds the cgroups.
+pub(super) const CGROUP_ENTRIES: &str = "cgroups_roots work_dir";
+pub(super) const RUNTIME_DIR_ENTRIES: &str = "client_containers containers dns_forwarder.log* host_check* isolation named_networks networks ports resolver.log service_instances";
 
 fn has_agent(dir: &Path) -> bool {
     dir.join("meta/lock").exists() || dir.join("meta/slaves").exists()

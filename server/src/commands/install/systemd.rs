@@ -1,7 +1,8 @@
 //! Controls units with `systemctl`.
 
+use std::fs;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -64,7 +65,41 @@ pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Resul
     bail!("it doesn't serve on {address} after {START_TIMEOUT:?}; see `journalctl -u {service}`")
 }
 
+/// The TCP ports on which the main process of a service listens.
+pub(super) fn listening_ports(service: &str) -> Vec<u16> {
+    let shown = systemctl(&["show", "--property=MainPID", service]).unwrap_or_default();
+    shown.lines().find_map(|line| line.strip_prefix("MainPID=")).map(ports_of).unwrap_or_default()
+}
+
+fn ports_of(pid: &str) -> Vec<u16> {
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    let open: Vec<PathBuf> = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()).collect();
+    let port = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        // 0A is the state LISTEN.
+        let [_, local, _, "0A", _, _, _, _, _, inode, ..] = fields[..] else { return None };
+        let port = u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok()?;
+        open.contains(&PathBuf::from(format!("socket:[{inode}]"))).then_some(port)
+    };
+    let tables =
+        ["tcp", "tcp6"].map(|name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default());
+    tables.iter().flat_map(|table| table.lines()).filter_map(port).collect()
+}
+
 fn last_error(service: &str) -> Option<String> {
     let log = run("journalctl", &["--unit", service, "--lines=50", "--output=cat"]).ok()?;
     log.lines().rev().find_map(|line| line.strip_prefix("tepui: ")).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listening_ports_are_those_of_one_process() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        assert!(ports_of("self").contains(&port));
+        assert!(!ports_of(&std::os::unix::process::parent_id().to_string()).contains(&port));
+    }
 }

@@ -18,7 +18,9 @@ use runtime::protocol::Command as KeeperCommand;
 use runtime::{Isolation, KeeperHandle, Runtime, RuntimeConfig};
 
 use super::files::{MARKER, UNIT_DIR, WORK_DIR};
-use super::purge::{RUNTIME_DIR_ENTRIES, is_work_dir, remove, remove_entries, remove_work_dir};
+use super::purge::{
+    CGROUP_ENTRIES, RUNTIME_DIR_ENTRIES, is_work_dir, remove, remove_entries, remove_work_dir,
+};
 use super::systemd::{self, systemctl};
 use crate::commands::server::is_serving;
 
@@ -33,6 +35,8 @@ const RUNTIME_DIR: &str = "/run/tepui";
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time for keepers to exit after their containers.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for the DNS daemons to answer their last queries.
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(5);
 
 model::flags! {
     pub struct UninstallFlags {
@@ -159,8 +163,14 @@ fn clean_up_after_agent(runtime_dir: &Path) -> anyhow::Result<()> {
     config.earlier_cgroups_roots.clone_from(&roots);
     let runtime = Runtime::new(config, Runtime::probe(&Isolation::default())?)?;
     stop_containers(&runtime)?;
-    roots.iter().try_for_each(|root| runtime.host().layout.remove_root(root))?;
-    remove_entries(runtime_dir, RUNTIME_DIR_ENTRIES)
+    remove_entries(runtime_dir, RUNTIME_DIR_ENTRIES)?;
+    // The DNS daemons are in the keepers' cgroup, and exit only once their logs are gone.
+    let layout = &runtime.host().layout;
+    for root in &roots {
+        let remove = || Some(layout.remove_root(root)).filter(|_| !layout.has_keepers_cgroup(root));
+        runtime::wait_until(DAEMON_TIMEOUT, remove).transpose()?;
+    }
+    remove_entries(runtime_dir, CGROUP_ENTRIES)
 }
 
 /// Whether a keeper, or an agent that starts them, runs in this network namespace.

@@ -8,6 +8,7 @@ use command_line::invocation::CommandError;
 use coordination::{HostPort, Leader};
 use gateway::{ClusterServer, ClusterStore};
 use model::flags::{BadFlag, FlagGroup, FlagValues};
+use model::volumes::backups::Target;
 use sdk::http::HttpClient;
 use security::access::SERVER_PRINCIPAL;
 use serving::{HttpFlags, Pages};
@@ -74,6 +75,8 @@ pub struct Components<'a> {
     values: &'a FlagValues,
     defaults: Defaults,
     pub handle: Handle,
+    /// Set while this server's master leads.
+    pub backup_target: watch::Sender<Option<Target>>,
     sso: Pages,
 }
 
@@ -87,7 +90,14 @@ impl<'a> Components<'a> {
         let flags = ServerFlags::from(values);
         let key = handle.layout().key(KeyFile::Jwt);
         let sso = sso::Settings::from_flags(&flags.sso, key.to_str())?.map(sso::routes).transpose()?;
-        Ok(Components { flags, values, defaults, handle, sso: sso.unwrap_or_default() })
+        Ok(Components {
+            flags,
+            values,
+            defaults,
+            handle,
+            backup_target: watch::Sender::default(),
+            sso: sso.unwrap_or_default(),
+        })
     }
 
     fn flags_of<G: FlagGroup>(&self, part: &Part) -> G {
@@ -132,6 +142,7 @@ impl<'a> Components<'a> {
         own.authenticate_http_frameworks.set(true);
         let mut config = master::Config::from_flags(&own.values())?;
         config.starts_closed = true;
+        config.backup_target = self.backup_target.clone();
         config.open_registry = records.file(Component::Master);
         config.raise_loop_priority = Some(runtime::set_realtime_priority);
         config.console = Some(self.console(config.port, own.cluster.text()).merge(self.sso.clone()));

@@ -6,6 +6,7 @@ pub mod ensemble;
 mod flags;
 mod instructions;
 pub mod ports;
+mod registry;
 mod reserve;
 mod stores;
 
@@ -13,6 +14,7 @@ use std::fs::{self, Permissions};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::ExitCode;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -22,9 +24,9 @@ use cluster::{CreatedToken, Defaults, Handle, Layout, Membership, Service, Servi
 use command_line::cluster_api::ClusterApi;
 use command_line::flags::FlagSet;
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
-use command_line::logging::Level;
 use command_line::print;
 use command_line::process::ShutdownSignal;
+use image_registry::Registry;
 use model::flags::FlagValues;
 use serving::audit::AuditSettings;
 use serving::client_limits::RateLimits;
@@ -32,7 +34,7 @@ use tokio::task::JoinSet;
 
 use self::ensemble::{Access, Manager};
 use super::backup::{self, Schedule};
-use super::install::{Former, Installer, Unit, keep_work_dir, report_started};
+use super::install::{Former, Installer, Unit, keep_work_dir, log_level, report_started};
 use super::service::{LOGGING, raise_open_files};
 use super::{join, status};
 use crate::process::Running;
@@ -98,7 +100,7 @@ impl Options {
 /// Runs a server until a signal arrives. Tasks keep running.
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     gateway::sockets::inherit();
-    let mut values = invocation.flags(&TABLE, matches, Level::Service)?;
+    let mut values = invocation.flags(&TABLE, matches, log_level(matches))?;
     keep_work_dir(Unit::Server, &mut values);
     let token = join::token(&mut values);
     let layout =
@@ -123,7 +125,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         options.ensemble.check(&membership).map_err(failed)?;
         let settings = flags.settings(&membership.view)?;
         let running = installer.as_ref().and_then(|installer| installer.running.as_ref());
-        let own = running.map(|running| ports::in_use(&membership, running)).unwrap_or_default();
+        let mut own = running.map(|running| ports::in_use(&membership, running)).unwrap_or_default();
+        own.extend(installer.iter().flat_map(Installer::listening_ports));
         ports::check(&membership, settings.ports, &values.values, &own)?;
         if let Some(installer) = &installer {
             let agent = flags
@@ -179,8 +182,14 @@ async fn serve(
     let mut stop = ShutdownSignal::listen().map_err(failed)?;
     let stores = Stores::default();
     let access = Access::default();
-    let service = start_service(values, defaults, membership, routes(&stores, &access))?;
-    let handle = service.handle();
+    let surroundings = Arc::new(registry::Surroundings { handle: OnceLock::new(), stores: stores.clone() });
+    let images = membership.layout.image_registry(&membership.view.id);
+    let registry = Registry::open(&images, surroundings.clone());
+    let registry =
+        registry.with_context(|| format!("failed to open {}", images.display())).map_err(failed)?;
+    let service =
+        start_service(values, defaults, membership, routes(&stores, &access).merge(registry.routes()))?;
+    let handle = surroundings.handle.get_or_init(|| service.handle()).clone();
     let manager = Manager::start_with(&access, handle.clone(), options.ensemble).map_err(failed)?;
     let components = Components::new(values, defaults, handle.clone())?;
     let mut data_plane = Running::default();
@@ -190,6 +199,9 @@ async fn serve(
     report_started();
     let mut background = JoinSet::new();
     background.spawn(backup::framework_ids::keep_copies(handle.clone(), stores.clone()));
+    background.spawn(registry.clone().keep());
+    let targets = components.backup_target.subscribe();
+    background.spawn(registry.keep_backups(membership.view.id.clone(), targets, agent::run_restic));
     background.spawn(reserve::keep(membership.layout.clone(), membership.address));
     if defaults != membership.view.settings.defaults {
         background.spawn(store_defaults(handle.clone(), defaults));

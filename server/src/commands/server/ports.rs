@@ -147,6 +147,13 @@ pub(super) fn check(
 ) -> Result<(), CommandError> {
     let flags = &ServerFlags::from(values);
     let ingress = &ingress_flags(values);
+    let ingress_ip: IpAddr = ingress.ingress_address.get()?;
+    if UdpSocket::bind((ingress_ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
+        // Not a usage error: at boot the address may be late, and systemd then tries again.
+        return Err(failed(anyhow!(
+            "--ingress_address={ingress_ip}: this host doesn't have that address; give one that `ip address` shows"
+        )));
+    }
     gateway::sockets::close_obsolete(ingress);
     let check_tcp = |address: SocketAddr, flag: &'static str| {
         if in_use.contains(&address.port()) { Ok(()) } else { check_tcp(address, flag) }

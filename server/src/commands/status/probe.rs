@@ -188,7 +188,16 @@ async fn fetch_problems(http: &HttpClient, to: &HostPort, path: &str) -> anyhow:
         return Ok(Listing::Unsupported);
     }
     ensure!(response.status.is_success(), "{} {}", response.status, response.message());
-    Ok(Listing::Listed(serde_json::from_slice::<ProblemList>(&response.body)?.problems))
+    Ok(parse_listing(&response.body)?)
+}
+
+fn parse_listing(body: &[u8]) -> serde_json::Result<Listing> {
+    let body: serde_json::Value = serde_json::from_slice(body)?;
+    // Older masters respond to any path below `/overview` with that page.
+    if body.get("problems").is_none() {
+        return Ok(Listing::Unsupported);
+    }
+    Ok(Listing::Listed(serde_json::from_value::<ProblemList>(body)?.problems))
 }
 
 async fn get(http: &HttpClient, to: &HostPort, path: &str) -> anyhow::Result<HttpResponse> {
@@ -205,4 +214,16 @@ pub(super) fn parse(text: &str) -> Metrics {
         Some((name.to_owned(), value.parse().ok()?))
     };
     text.lines().filter_map(sample).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Listing, parse_listing};
+
+    #[test]
+    fn overview_of_an_older_master_is_no_failure() {
+        assert!(matches!(parse_listing(br#"{"agents": {}}"#), Ok(Listing::Unsupported)));
+        assert!(matches!(parse_listing(br#"{"problems": []}"#), Ok(Listing::Listed(_))));
+        assert!(parse_listing(br#"{"problems": 1}"#).is_err());
+    }
 }

@@ -56,7 +56,9 @@ impl Problem {
             (Problem::Unknown, TokenKind::Certificate) => "token is unknown, or was removed",
             (Problem::UsedUp, TokenKind::Certificate) => "token was used before, and works only once",
             (Problem::Expired, TokenKind::Certificate) => "token has expired",
-            (Problem::Unknown, _) => "join token is unknown: it was mistyped, or has expired long ago",
+            (Problem::Unknown, _) => {
+                "join token is unknown: it was mistyped, expired long ago, or predates a restore"
+            }
             (Problem::Revoked, _) => "join token was revoked",
             (Problem::UsedUp, _) => "join token is used up",
             (Problem::Expired, _) => "join token has expired",

@@ -139,6 +139,11 @@ impl Handle {
         Some(self.0.grants.current_access_policy().ok()?.rights(caller.subject()))
     }
 
+    /// The grants, without waiting for a master to send them.
+    pub fn current_policy(&self) -> Option<AccessPolicy> {
+        self.0.grants.current_access_policy().ok()
+    }
+
     pub(super) async fn policy(&self) -> Result<AccessPolicy, Refusal> {
         // This service starts before its master, so its first request for the grants usually fails.
         let _ = tokio::time::timeout(PROBE_TIMEOUT, self.0.grants.record_changed_from(None)).await;
@@ -256,7 +261,8 @@ impl Handle {
         exchange(self.client(), &host_port(server, self.ports().cluster), &request).await.ok()
     }
 
-    pub(super) fn peers(&self) -> Vec<IpAddr> {
+    /// The other servers.
+    pub fn peers(&self) -> Vec<IpAddr> {
         let mut servers = self.0.view.current().addresses();
         servers.retain(|server| *server != self.address());
         servers

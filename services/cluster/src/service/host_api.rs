@@ -29,8 +29,9 @@ use crate::messages::{
 };
 use crate::{ApiError, CERTIFICATE_LIFETIME, ClusterError, HostKind, KeyFile, Keys, Reason, Refusal, token};
 
+/// The last are the image registry's routes for agents.
 pub(super) const PATHS: &[&str] =
-    &[CA_PATH, LOGIN_PATH, JOIN_PATH, RENEW_PATH, REVOKED_PATH, VIEW_PATH, FENCE_PATH];
+    &[CA_PATH, LOGIN_PATH, JOIN_PATH, RENEW_PATH, REVOKED_PATH, VIEW_PATH, FENCE_PATH, "/hosts/v2/*"];
 
 pub(super) fn routes() -> Router<Handle> {
     Router::new()

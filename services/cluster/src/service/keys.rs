@@ -151,6 +151,8 @@ fn outdated_tokens(handle: &Handle, rotation: &Rotation) -> Option<Problem> {
     let end = rotation.overlap_end()?;
     let record = handle.0.grants.current_access_policy().ok()?.grants;
     let tokens = record.tokens.current(end).map(|(_, token)| token);
+    let accepted = token_key(handle).ok()?.accepted_ids();
+    let tokens = tokens.filter(|token| token.key.as_ref().is_none_or(|key| accepted.contains(key)));
     let count =
         tokens.filter(|token| token.kind == IssuedKind::Ci && token.created() < rotation.since).count();
     (count > 0).then(|| {

@@ -1,6 +1,7 @@
 //! `/ui/app/{id}`: an app with its deployment, instances, usage, log and versions, and the reason why instances wait
 //! or fail.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::definition::{Volume, is_pod};
@@ -40,6 +41,8 @@ pub struct AppPage {
     frame: Frame,
     app: App,
     row: AppRow,
+    /// Of the current definition, by image name.
+    digests: BTreeMap<String, String>,
     /// Marathon's framework id.
     framework: String,
     deployment: Option<Deployment>,
@@ -131,8 +134,10 @@ impl AppPage {
         let row = apps.into_iter().next().unwrap_or_default();
         let needs_reason =
             row.waiting > 0 || row.unhealthy > 0 || !row.headline.is_empty() || problem.is_some();
+        let config = data.app.version_info.last_config_change_at.as_ref();
         AppPage {
             frame,
+            digests: config.and_then(|config| details.digests.get(config)).cloned().unwrap_or_default(),
             app: data.app,
             row,
             framework: framework_id.unwrap_or_default(),
@@ -226,7 +231,7 @@ fn instance_status(one: &Instance) -> Status {
     }
 }
 
-fn facts(app: &App) -> Vec<(String, String)> {
+fn facts(app: &App, digests: &BTreeMap<String, String>) -> Vec<(String, String)> {
     let mut facts = vec![("Cpus".to_owned(), number(app.cpus)), ("Memory".to_owned(), megabytes(app.mem))];
     let mut add = |name: &str, value: String| {
         if !value.is_empty() {
@@ -234,6 +239,9 @@ fn facts(app: &App) -> Vec<(String, String)> {
         }
     };
     add("Image", app.image().unwrap_or_default().to_owned());
+    for (name, digest) in digests {
+        add("Digest", if digests.len() == 1 { digest.clone() } else { format!("{name}@{digest}") });
+    }
     add("Command", app.cmd.clone());
     for container in app.pod_containers() {
         let image = container.image.get().map_or("no image", |image| image.id.as_str());

@@ -1,4 +1,4 @@
-//! The merged log on an app's page: the last output of its instances, in the order in which it was written.
+//! The merged log on the page of an app or a stack: the last output of its instances, in the order in which it was written.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::session::PageRequest;
 use crate::time;
 
 /// Maximum number of tasks whose output is read.
-const MAX_TASKS: usize = 10;
+pub const MAX_TASKS: usize = 10;
 /// Maximum number of lines, and of characters in each.
 const MAX_LINES: usize = 300;
 const MAX_LINE_LENGTH: usize = 500;
@@ -48,7 +48,7 @@ struct Output {
 }
 
 /// A task of an app, with the ids that locate its sandbox.
-fn locate(framework: &str, app: &App, id: &str, agent: &str) -> Task {
+pub fn locate(framework: &str, app: &App, id: &str, agent: &str) -> Task {
     // The tasks `web.instance-UUID.CONTAINER` of a pod run in the executor `instance-web.UUID`.
     let instance = id.rsplit_once('.').and_then(|(instance, _)| instance.rsplit_once(".instance-"));
     let executor_id = match instance.filter(|_| app.pod.is_some()) {
@@ -66,6 +66,11 @@ fn locate(framework: &str, app: &App, id: &str, agent: &str) -> Task {
 
 /// Reads the output of the instances that `tepui app logs` prints.
 pub async fn read(request: &PageRequest, framework: &str, app: &App, details: &AppDetails) -> MergedLog {
+    read_tasks(request, tasks_of(framework, app, details), "tepui app logs").await
+}
+
+/// The tasks whose output belongs to an app's log, each with its label.
+pub fn tasks_of(framework: &str, app: &App, details: &AppDetails) -> Vec<(String, Task)> {
     let mut started: Vec<_> = app.tasks.iter().filter(|one| !one.started_at.is_empty()).collect();
     started.sort_by(|a, b| b.started_at.cmp(&a.started_at));
     let mut tasks = Vec::new();
@@ -77,23 +82,27 @@ pub async fn read(request: &PageRequest, framework: &str, app: &App, details: &A
         let ids = instance.containers.iter().map(|container| &container.id).chain(own);
         tasks.extend(ids.map(|id| locate(framework, app, id, &instance.slave_id)));
     }
+    tasks.into_iter().map(|task| (label(app, &task), task)).collect()
+}
+
+/// Reads the output of the first tasks. `command` prints that of all.
+pub async fn read_tasks(request: &PageRequest, mut tasks: Vec<(String, Task)>, command: &str) -> MergedLog {
     let mut notes = Vec::new();
     if tasks.len() > MAX_TASKS {
         notes.push(format!(
-            "Only {MAX_TASKS} of {} tasks are shown; tepui app logs prints all.",
+            "Only {MAX_TASKS} of {} tasks are shown; {command} prints all.",
             count(tasks.len())
         ));
         tasks.truncate(MAX_TASKS);
     }
-    let read_one = |task| async move {
-        let label = label(app, task);
-        match tokio::time::timeout(TIMEOUT, output(request, task, label.clone())).await {
+    let read_one = |(label, task): (String, Task)| async move {
+        match tokio::time::timeout(TIMEOUT, output(request, &task, label.clone())).await {
             Ok(output) => output.map_err(|why| format!("The log of {label} can't be read. {}", why.text())),
             Err(_) => Err(format!("The agent of {label} didn't answer in time.")),
         }
     };
     let mut outputs = Vec::new();
-    for output in join_all(tasks.iter().map(read_one).collect::<Vec<_>>()).await {
+    for output in join_all(tasks.into_iter().map(read_one).collect::<Vec<_>>()).await {
         match output {
             Ok(output) => outputs.push(output),
             Err(note) => notes.push(note),

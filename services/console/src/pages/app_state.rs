@@ -25,6 +25,8 @@ pub async fn read(request: &PageRequest, parameters: &[(&str, &str)]) -> Result<
 pub fn status(app: &AppRow, now: f64) -> Status {
     let status = match app.state.as_str() {
         "unhealthy" => Status::new(Look::Bad, format!("{} unhealthy", count(app.unhealthy))),
+        "failed" => Status::new(Look::Bad, "Failed"),
+        "finished" => Status::new(Look::Off, "Finished"),
         "crashing" => Status::new(Look::Bad, "Crash loop"),
         "delayed" if app.is_crash_looping => Status::new(Look::Bad, "Crash loop"),
         "delayed" => Status::new(Look::Warn, "Delayed after failures"),

@@ -11,11 +11,12 @@ use axum::response::Response;
 use bytes::Bytes;
 use client::delegated::{RequestError, warning_of};
 use http::{Method, StatusCode};
+use model::overview::STACK_LABEL;
 use serde_json::Value;
 use wire::query::{Query, encode};
 
 use super::app::{api_path, definition_path, id_of, pod_path};
-use super::{app_link, job, job_link, link, review};
+use super::{app_link, job, job_link, link, review, stack_link};
 use crate::forms::{Group, Kind, Subject};
 use crate::frame::{Frame, NavItem, error_page, go_to, page, warning};
 use crate::session::PageRequest;
@@ -39,6 +40,8 @@ pub struct EditPage {
     frame: Frame,
     /// Breadcrumbs: names and addresses of the pages above this one.
     crumbs: Vec<(String, String)>,
+    /// The stack that manages the app or job.
+    stack: Option<String>,
     errors: Vec<String>,
     /// URL of the sign-in page, if credentials are missing.
     sign_in: Option<String>,
@@ -86,7 +89,7 @@ impl Target {
                 let is_pod = now["pod"].is_object();
                 match request.parameter("version") {
                     Some(version) => {
-                        let past = format!("{path}/versions/{}", encode(version));
+                        let past = format!("{path}/versions/{}?embed=resolvedImages", encode(version));
                         let mut past: Value = marathon.get(&past).await?;
                         // As in `tepui app rollback`, the current number of instances is kept.
                         let scaling = if is_pod { &mut past["scaling"] } else { &mut past };
@@ -164,6 +167,7 @@ impl Target {
             // The page must not refresh while a user types.
             frame: Frame { is_live: false, ..frame },
             crumbs,
+            stack: base["labels"][STACK_LABEL].as_str().filter(|_| self.name.is_some()).map(str::to_owned),
             errors,
             sign_in,
             base: base.to_string(),

@@ -23,9 +23,12 @@ pub mod networks;
 mod review;
 pub mod roles;
 pub mod sign_in;
+pub mod stack_actions;
+mod stack_details;
 pub mod stacks;
 pub mod task;
 pub mod terminal;
+pub mod volumes;
 
 use axum::response::Response;
 use client::delegated::RequestError;

@@ -9,7 +9,9 @@ use client::delegated::RequestError;
 use http::StatusCode;
 use model::overview::{ALL_STACKS, Apps, Jobs, Networks, OverlayNetwork, STACK_LABEL, StackCounts};
 
+use super::app_log::MergedLog;
 use super::app_state::{self, ticks};
+use super::stack_details::{self, Details};
 use super::{Pager, ROWS, app_link, job_link, jobs, link, stack_link};
 use crate::amounts::{count, counted, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
@@ -108,6 +110,8 @@ struct StackPage {
     summary: Summary,
     members: Members,
     networks: Vec<OverlayNetwork>,
+    details: Details,
+    log: MergedLog,
     now: f64,
 }
 
@@ -144,11 +148,16 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
         let why = format!("No app or job that you may see has the label {STACK_LABEL}={name}.");
         return Err(RequestError::Refused(StatusCode::NOT_FOUND, why));
     };
-    Ok(StackPage { frame, summary, members, networks, now: time::now() })
+    let apps = stack_details::apps(request, name).await?;
+    let (details, log) = tokio::join!(
+        Box::pin(Details::read(request, name, &apps)),
+        Box::pin(stack_details::log(request, &apps, &members.apps, &members.jobs)),
+    );
+    Ok(StackPage { frame, summary, members, networks, details, log, now: time::now() })
 }
 
 pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
-    match read(&request, &name).await {
+    match Box::pin(read(&request, &name)).await {
         Ok(shown) => page(StatusCode::OK, &shown),
         Err(why) => error_page(&request, NavItem::Stacks, "stack", &why),
     }
@@ -175,10 +184,21 @@ mod tests {
         let list = StacksPage { frame: frame(), stacks, pager: Pager::default() }.render().unwrap();
         assert!(list.contains("2 need attention") && list.contains("/ui/stack/%22%3E"), "{list}");
         let summary = members.summaries().remove(evil).unwrap();
-        let page = StackPage { frame: frame(), summary, members, networks: Vec::new(), now: 0.0 };
+        let labels = json!({"tepui.publish": "18080", "tepui.requested_port": "8080"});
+        let web =
+            json!({"id": evil, "container": {"portMappings": [{"containerPort": 80, "labels": labels}]}});
+        let result = json!({"is_success": false, "message": evil, "user": "anna", "time": 0.0});
+        let details = Details::new(&[client::view(&web)], Some(from_value(result).unwrap()));
+        let log = MergedLog::default();
+        let page =
+            StackPage { frame: frame(), summary, members, networks: Vec::new(), details, log, now: 0.0 };
         assert_eq!(page.volumes()[evil], ["/shop/db"]);
         let html = page.render().unwrap();
-        assert!(html.contains("Crash loop") && html.contains("2 more"), "{html}");
+        for text in
+            ["Crash loop", "2 more", "18080/tcp", "8080 was unavailable", "every agent", "by anna, failed"]
+        {
+            assert!(html.contains(text), "{text}: {html}");
+        }
         assert!(!html.contains("<script>") && !list.contains("<script>"));
     }
 }

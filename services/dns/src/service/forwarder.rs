@@ -4,6 +4,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
@@ -37,6 +38,8 @@ pub(super) struct Forwarder {
     pub(super) peers: Option<watch::Receiver<Vec<IpAddr>>>,
     sets_truncated: bool,
     of_host: Mutex<(Option<Instant>, Arc<[SocketAddr]>)>,
+    /// Whether an outside name was refused. Until then, a host without any name server may be offline on purpose.
+    has_refused: AtomicBool,
     queries: Arc<Semaphore>,
 }
 
@@ -54,6 +57,7 @@ impl Forwarder {
             resolvers,
             own,
             peers: None,
+            has_refused: AtomicBool::new(false),
             sets_truncated,
             of_host: Mutex::new((None, [].into())),
             queries,
@@ -68,6 +72,10 @@ impl Forwarder {
     /// Forwards a query and returns the response, or `None` if the packet is not a query.
     pub(super) async fn forward(&self, name: &Name, query: &[u8], by_tcp: bool) -> Option<Vec<u8>> {
         let servers = self.servers_for(name).await;
+        // Bare names and reverse lookups also occur in a cluster that needs no resolver.
+        if servers.is_empty() && name.num_labels() > 1 && !name.to_ascii().ends_with(".arpa.") {
+            self.has_refused.store(true, Ordering::Relaxed);
+        }
         // Mesos-DNS: REFUSED without any server, SERVFAIL if no server responds.
         let code = if servers.is_empty() { ResponseCode::Refused } else { ResponseCode::ServFail };
         let answer = first_answer(&servers, query, by_tcp, self.resolvers.timeout).await;
@@ -105,9 +113,12 @@ impl Forwarder {
     /// Reports a host that has no resolver but the cluster; never returns.
     pub(super) async fn report_problems(self: Arc<Self>) {
         loop {
-            let has_none = self.resolvers.others.is_none() && self.host_resolvers().await.is_none();
-            let cause =
-                "names outside the cluster are refused, because the host's only name server is the cluster's";
+            let has_none = self.resolvers.others.is_none()
+                && self
+                    .host_resolvers()
+                    .await
+                    .is_none_or(|all| all.is_empty() && self.has_refused.load(Ordering::Relaxed));
+            let cause = "names outside the cluster are refused, because the host has no upstream name server";
             let remedy = "give the server --resolvers, or add an upstream name server to /etc/resolv.conf";
             let problem =
                 has_none.then(|| Problem::warning("no_resolvers", Subject::this_host(), cause, remedy));

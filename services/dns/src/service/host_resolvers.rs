@@ -3,6 +3,8 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use serving::address::name_servers;
+
 /// The host's own file, and those with the upstream servers of systemd-resolved and NetworkManager.
 const FILES: [&str; 3] =
     ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", "/run/NetworkManager/no-stub-resolv.conf"];
@@ -15,7 +17,7 @@ pub(super) struct HostResolvers([Vec<SocketAddr>; 3]);
 
 impl HostResolvers {
     pub(super) async fn read() -> HostResolvers {
-        let read = || FILES.map(|path| listed(&std::fs::read_to_string(path).unwrap_or_default()));
+        let read = || FILES.map(|path| name_servers(&std::fs::read_to_string(path).unwrap_or_default()));
         tokio::task::spawn_blocking(read).await.map(HostResolvers).unwrap_or_default()
     }
 
@@ -36,26 +38,9 @@ impl HostResolvers {
     }
 }
 
-/// The servers in a `resolv.conf`.
-fn listed(text: &str) -> Vec<SocketAddr> {
-    let server = |line: &str| {
-        let mut words = line.split_whitespace();
-        let address = (words.next() == Some("nameserver")).then(|| words.next())??;
-        crate::config::dns_server(address)
-    };
-    text.lines().filter_map(server).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn host_resolvers_are_parsed() {
-        let text = "# nameserver 10.0.0.9\nsearch a.example\n nameserver\t10.0.0.1 \r\nnameserver fd00::1\nnameserver\noptions x";
-        let servers: Vec<String> = listed(text).iter().map(ToString::to_string).collect();
-        assert_eq!(servers, ["10.0.0.1:53", "[fd00::1]:53"]);
-    }
 
     #[test]
     fn resolvers_that_query_the_cluster_are_skipped() {

@@ -42,6 +42,10 @@ impl Instances {
         Instances { all, turn: AtomicUsize::default() }
     }
 
+    pub(super) fn cookies(&self) -> impl Iterator<Item = &str> {
+        self.all.iter().map(|instance| instance.cookie.as_str())
+    }
+
     /// The cookie of the instance at an address.
     pub(super) fn cookie_at(&self, address: SocketAddr) -> Option<&str> {
         self.all.iter().find(|instance| instance.address == address).map(|instance| instance.cookie.as_str())

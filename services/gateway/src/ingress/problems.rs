@@ -68,12 +68,30 @@ async fn probe(address: SocketAddr) -> Option<(SocketAddr, String)> {
     }
 }
 
+fn unreachable_remedy(instance: SocketAddr) -> String {
+    let listens = "check that it listens on its port on all addresses";
+    // Connecting a UDP socket selects the source address, and sends nothing.
+    let own = std::net::UdpSocket::bind("0.0.0.0:0")
+        .and_then(|socket| socket.connect(instance).and_then(|()| socket.local_addr()));
+    let host = instance.ip();
+    let port = instance.port();
+    match own.map(|own| own.ip()) {
+        Ok(own) if own != host => format!(
+            "{listens}; if {host} has a firewall, run there `ufw prepend allow from {own} to any port {port} proto tcp`, \
+             `firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source address={own} port port={port} \
+             protocol=tcp accept'; firewall-cmd --reload` or `nft insert rule inet filter input ip saddr {own} tcp dport \
+             {port} accept`"
+        ),
+        _ => format!("{listens}, and that no firewall blocks it"),
+    }
+}
+
 fn unreachable_apps(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> Vec<Problem> {
     let problems = table.upstreams.iter().filter_map(|(app, instances)| {
         let (address, why) = instances.iter().find_map(|one| failures.get_key_value(&one.address))?;
         let cause = format!("the ingress can't connect to its instance at {address}: {why}");
-        let remedy = "check that it listens on its port on all addresses, and that no firewall between the hosts blocks it";
-        Some(app.problem("app_unreachable", cause, remedy))
+        let remedy = unreachable_remedy(*address);
+        Some(app.problem("app_unreachable", cause, &remedy))
     });
     problems.collect()
 }

@@ -14,6 +14,7 @@ mod logouts;
 mod named_cluster;
 mod pages;
 mod permissions;
+mod registry;
 mod revocation;
 mod routes;
 mod servers;
@@ -163,11 +164,18 @@ impl Operators {
         let is_private = cookies::has_session(request.headers())
             && !path.starts_with(isolation::PREFIX)
             && routes::find(path) != Route::ConsoleFile;
+        let is_registry = self.cluster_server.is_some() && model::cluster_images::is_distribution_path(path);
+        if is_registry {
+            registry::use_password_as_token(request.headers_mut());
+        }
         let respond = |request| async {
             serving::audit::set_is_change(false);
             self.respond(request, connection).await.unwrap_or_else(json_error)
         };
         let mut response = self.audit.record(request, connection.peer().ip(), respond).await;
+        if is_registry && response.status() == StatusCode::UNAUTHORIZED {
+            response = registry::challenge();
+        }
         if is_private {
             // Otherwise a page on another port could load the response as a script or an image.
             response
@@ -284,7 +292,7 @@ impl Operators {
             (Some(upstream), _) => [upstream].into(),
             (None, None) if server == ServerName::Cluster => {
                 return Err(unavailable(
-                    "Only the gateway of `tepui server` has /cluster/; clusters can't be linked",
+                    "Only the gateway of `tepui server` has /cluster/ and /v2/; clusters can't be linked",
                 ));
             }
             (None, None) => [self.logins.master.upstream()?].into(),

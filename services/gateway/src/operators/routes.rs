@@ -158,6 +158,14 @@ pub(super) fn find(path: &str) -> Route<'_> {
             path,
         });
     }
+    if model::cluster_images::is_distribution_path(path) {
+        return Route::Server(ServerRoute {
+            server: ServerName::Cluster,
+            prefix: "/",
+            root: "/",
+            path: &path[1..],
+        });
+    }
     if let Some(service) = path.strip_prefix("/service/").filter(|service| !service.is_empty()) {
         return Route::Service(service);
     }

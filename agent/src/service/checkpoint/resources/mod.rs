@@ -67,6 +67,7 @@ impl ResourcesFile {
     pub(super) fn load(&mut self) -> Result<SavedResources, CheckpointError> {
         let record: ResourcesRecord = match read_file(&self.file()) {
             Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                delete_destroyed(&self.paths, std::iter::empty());
                 return Ok(SavedResources::default());
             }
             read => read?,

@@ -13,7 +13,7 @@ use wire::v1::linux_info::IpcMode;
 
 use super::limits::{limits, rlimits};
 use super::start::Prepared;
-use super::{checks, command, environment, parameters, privileges, process};
+use super::{checks, command, declared, environment, parameters, privileges, process};
 use crate::config::{Config, Logger, Overhead};
 use crate::logic::{Launch, Program, SandboxName};
 use crate::rotation;
@@ -111,7 +111,7 @@ fn add_process(
     let inside = if image.is_some() { config.sandbox_directory.as_path() } else { prepared.sandbox };
     let own = environment::variables(config, launch, prepared, inside);
     let operator: Vec<(String, String)> = config.environment.clone().into_iter().collect();
-    spec.user = process::first_user(config, launch, of_image)?;
+    spec.user = declared::first_user(config, launch, of_image)?;
     if let Program::Shared(_) = launch.program {
         // The container sees no sandbox, not even its own: a symlink there could mislead the agent, which creates the
         // tasks' sandboxes inside it.

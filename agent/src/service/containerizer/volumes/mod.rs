@@ -87,6 +87,14 @@ pub(super) fn resolve(
                 mounts.managed.push(directory.clone());
                 volume.source = VolumeSource::Host(directory);
             }
+            // Many Compose files mount these. A directory in their place would break programs of the host.
+            (VolumeSource::Host(path), _)
+                if matches!(path.to_str(), Some("/etc/localtime" | "/etc/timezone"))
+                    && is_docker(start.task.container.as_ref())
+                    && !path.exists() =>
+            {
+                continue;
+            }
             (VolumeSource::Host(path), _) => {
                 *path = own_path(path, allowed, created_in).map_err(|error| refusal(path, error, launch))?;
             }
@@ -191,6 +199,14 @@ fn refusal(path: &Path, error: HostPathError, launch: &Launch) -> LaunchFailure 
         )),
         HostPathError::Failed(error) => failed(format!("Can't mount {path} of the agent's host: {error}")),
     }
+}
+
+/// The paths of a container's named volumes, and the ids of its persistent ones.
+pub(super) fn names(start: &Start) -> Vec<String> {
+    let named = WantedNamedVolumes::of(start).unwrap_or_default().claims;
+    let (own, of_parent) = persistent::resources_of(&start.launch);
+    let ids = own.volumes().chain(of_parent.volumes()).filter_map(|volume| volume.volume_id());
+    ids.map(str::to_owned).chain(named.iter().map(|claim| claim.path.to_string())).collect()
 }
 
 #[cfg(test)]

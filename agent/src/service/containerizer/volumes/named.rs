@@ -1,9 +1,14 @@
 //! Named volumes of a container: resolves their paths, claims them, and seeds new ones from the image.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use model::named_volumes::{NamedVolume, home, named_source};
-use model::volumes::{ExpectedVolumes, IDS_LABEL, read_label};
+use model::project_files::{COPIED_LABEL, CopiedDirectories, CopiedDirectory, SOURCE_PREFIX};
+use model::replicas::replica_of;
+use model::secrets::FileMode;
+use model::services::STACK_LABEL;
+use model::volumes::{ExpectedVolumes, IDS_LABEL, TERMS_LABEL, read_label};
 use model::{Role, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
 use wire::v1::volume::Mode;
@@ -12,13 +17,13 @@ use super::super::outcome::failed;
 use super::super::start::Start;
 use super::{Mounts, parse};
 use crate::logic::LaunchFailure;
-use crate::service::named_volumes::{Claim, NamedVolumeError, NamedVolumes};
+use crate::service::named_volumes::{Claim, NamedVolumeError, NamedVolumes, ProjectFile};
 use crate::service::paths::Paths;
 
 /// The named volumes that a container may mount. Both lists have the same order.
 #[derive(Default)]
 pub(in super::super) struct WantedNamedVolumes {
-    claims: Vec<Claim>,
+    pub(super) claims: Vec<Claim>,
     mounts: Vec<NamedMount>,
 }
 
@@ -45,6 +50,10 @@ impl WantedNamedVolumes {
         let role = start.launch.resources.allocated_role().map_or("*", Role::as_str);
         let home = home(workload.as_str(), role, start.confinement.restrictions().is_some());
         let ids: ExpectedVolumes = read_label(start.task.labels.as_ref(), IDS_LABEL);
+        let has_label =
+            |key: &str| start.task.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == key);
+        // A Marathon that states no terms predates the numbers of replicas, and gives all of them the first one's volumes.
+        let is_unnumbered = has_label(STACK_LABEL) && !has_label(TERMS_LABEL);
         let mut wanted = WantedNamedVolumes::default();
         for message in parse::messages(&start.task)? {
             let Some(source) = named_source(&message) else { continue };
@@ -52,7 +61,8 @@ impl WantedNamedVolumes {
             let volume = NamedVolume::from_wire(source).map_err(refuse)?;
             let path = volume.path(workload.as_str(), home).map_err(refuse)?;
             let expected = ids.get(&path.to_string()).cloned();
-            wanted.claims.push(Claim { path, creates: volume.creates, expected });
+            let is_exclusive = is_unnumbered && replica_of(path.relative()).is_some();
+            wanted.claims.push(Claim { path, creates: volume.creates, expected, is_exclusive });
             wanted.mounts.push(NamedMount {
                 target: message.container_path.as_str().into(),
                 read_only: message.mode() == Mode::Ro,
@@ -71,22 +81,56 @@ impl WantedNamedVolumes {
         self.claims.is_empty()
     }
 
-    /// Adds the volumes to a container's mounts. `layers` are those of its image, if it has one. Blocks.
+    /// Adds the volumes to a container's mounts. `layers` and the `declared` VOLUMEs are those of its image. Blocks.
     pub(in super::super) fn add_to(
         self,
         mut mounts: Mounts,
         paths: &Paths,
         start: &Start,
         layers: &[PathBuf],
+        declared: &[PathBuf],
     ) -> Result<Mounts, LaunchFailure> {
         let store = NamedVolumes::new(paths);
         store.claim(start.container(), &self.claims).map_err(|error| failure(&error))?;
+        let copied: CopiedDirectories = read_label(start.task.labels.as_ref(), COPIED_LABEL);
         for (claim, NamedMount { target, read_only, copies }) in self.claims.iter().zip(self.mounts) {
-            let seed = |into: &std::path::Path| {
+            let project = take_project_image(&mut mounts, &target);
+            let seed = |into: &Path| {
+                if let Some(project) = &project {
+                    let before = into.metadata().map(|about| about.permissions());
+                    let is_copied = images::extract_directory(project, Path::new("/"), into)?;
+                    // The top directory of a stored layer is private.
+                    if let Err(error) = before.and_then(|mode| std::fs::set_permissions(into, mode)) {
+                        tracing::warn!(volume = %claim.path, "failed to set the volume's mode: {error}");
+                    }
+                    return Ok(is_copied);
+                }
                 // A relative target is in the sandbox.
                 Ok(copies && target.is_absolute() && images::extract_directory(layers, &target, into)?)
             };
             let directory = store.open(&claim.path, seed).map_err(|error| failure(&error))?;
+            if let Some((at, about)) = target.to_str().and_then(|target| copied.get_key_value(target)) {
+                let files = take_files(&mut mounts, start, at, about);
+                let own = store.copy_project(&claim.path, about, &files).map_err(|error| failure(&error))?;
+                mounts.copied.entry(directory.clone()).or_default().extend(own);
+            }
+            if let Some(project) = &project {
+                let others = start.task.container.iter().flat_map(|container| &container.volumes);
+                let inside = others.filter_map(|other| {
+                    Path::new(&other.container_path).strip_prefix(&target).ok()?.to_str()
+                });
+                let except = inside.filter(|path| !path.is_empty()).map(str::to_owned).collect();
+                let about = CopiedDirectory { except, ..CopiedDirectory::default() };
+                store.copy_large_project(&claim.path, &about, project).map_err(|error| failure(&error))?;
+                mounts.owned_trees.push(directory.clone());
+            }
+            for inner in
+                declared.iter().filter(|_| !read_only).filter_map(|path| path.strip_prefix(&target).ok())
+            {
+                if store.add_directory(&claim.path, inner).map_err(|error| failure(&error))? {
+                    mounts.copied.entry(directory.clone()).or_default().insert(inner.to_owned());
+                }
+            }
             mounts.managed.push(directory.clone());
             mounts.owned.push(directory.clone());
             mounts.volumes.push(Volume { target, source: VolumeSource::Host(directory), read_only });
@@ -95,11 +139,45 @@ impl WantedNamedVolumes {
     }
 }
 
+/// Removes the image with the files for the volume at `target` from the mounts, and returns its layers.
+fn take_project_image(mounts: &mut Mounts, target: &Path) -> Option<Vec<PathBuf>> {
+    let at = Path::new(SOURCE_PREFIX).join(target.strip_prefix("/").ok()?);
+    let index = mounts.volumes.iter().position(|volume| volume.target == at)?;
+    let VolumeSource::Image(files) = &mounts.volumes[index].source else { return None };
+    let layers = layers_of(files);
+    mounts.volumes.remove(index);
+    Some(layers)
+}
+
+/// Removes the secret files that are copied into the volume at `target` from the mounts, and returns them.
+fn take_files(
+    mounts: &mut Mounts,
+    start: &Start,
+    target: &str,
+    about: &CopiedDirectory,
+) -> BTreeMap<String, ProjectFile> {
+    let modes: BTreeMap<PathBuf, u32> =
+        FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
+    let mut files = BTreeMap::new();
+    mounts.volumes.retain(|volume| {
+        let VolumeSource::Secret(secret) = &volume.source else { return true };
+        let Some(path) = about.path_of(target, &volume.target) else { return true };
+        let is_executable = modes.get(&volume.target).is_some_and(|mode| mode & 0o100 != 0);
+        files.insert(path.to_owned(), ProjectFile { content: secret.content().to_vec(), is_executable });
+        false
+    });
+    files
+}
+
 fn failure(error: &NamedVolumeError) -> LaunchFailure {
     failed(match error {
         NamedVolumeError::Missing(_) => format!(
             "{error}, and the task has the volume option create=false; run it on the agent that `tepui volume list` \
              shows, or use `tepui volume create`"
+        ),
+        NamedVolumeError::InUse(path) => format!(
+            "Another replica uses the volume {path}, and Marathon's leader is too old to give each its own; upgrade all \
+             servers"
         ),
         NamedVolumeError::Disk(_) => format!("Failed to prepare a named volume: {}", error_chain(error)),
         _ => error_chain(error),

@@ -3,6 +3,7 @@
 //! Mesos mounts them in the sandbox on the host, where other volumes can have them as their source. Here no mount is on
 //! the host, so such a volume gets the directory of the persistent one as its source.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
@@ -18,6 +19,7 @@ use super::parse::WantedVolume;
 use crate::config::Config;
 use crate::logic::{Launch, LaunchFailure, Program};
 use crate::service::paths::Paths;
+use crate::service::persistent_seal::PersistentSeal;
 use crate::service::volume_dirs::VolumeDir;
 
 /// A persistent volume that exists.
@@ -44,12 +46,16 @@ pub(crate) struct Mounts {
     pub(crate) volumes: Vec<Volume>,
     /// Sources that are chowned to the user of the container's command.
     pub(crate) owned: Vec<PathBuf>,
+    /// The files of a project in those sources, with their directories.
+    pub(crate) copied: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
+    /// Those with a large project directory, whose files are too many to list.
+    pub(crate) owned_trees: Vec<PathBuf>,
     /// Sources that the agent manages, unlike host paths.
     pub(crate) managed: Vec<PathBuf>,
 }
 
 /// The resources whose volumes a container mounts: its own, and its default executor's.
-fn resources_of(launch: &Launch) -> (Resources, Resources) {
+pub(super) fn resources_of(launch: &Launch) -> (Resources, Resources) {
     match &launch.program {
         Program::Task(_) | Program::Executor(_) => (launch.resources.clone(), Resources::none()),
         Program::GroupTask { executor, .. } => {
@@ -117,10 +123,16 @@ impl PersistentVolumes {
 
 fn find(config: &Config, paths: &Paths, volume: &Resource) -> Result<PersistentVolume, LaunchFailure> {
     let roots = [0, config.user_ids.base];
+    let id = volume.volume_id().unwrap_or_default();
+    if PersistentSeal::of(paths, volume.reserved_for().as_str(), id).is_set() {
+        return Err(failed(format!(
+            "The persistent volume '{id}' is being moved, or was replaced. Repeat an interrupted `tepui volume move`, \
+             or give the app its newer copy from `tepui volume list` with `tepui volume restore ID APP`"
+        )));
+    }
     let directory = VolumeDir::of(paths, volume).and_then(|directory| directory.find()).map_err(|error| {
-        let id = volume.volume_id().unwrap_or_default();
         let why = error.chain();
-        failed(format!("The persistent volume '{id}' is missing: {why}. Restore it, or destroy the volume"))
+        failed(format!("The persistent volume '{id}' is missing: {why}. Check that its disk is mounted"))
     })?;
     let mount = volume.kind.disk.as_ref().and_then(|disk| disk.volume.as_ref());
     Ok(PersistentVolume {

@@ -1,18 +1,21 @@
 //! Finds and measures what a team has on this agent's disk. All calls are blocking.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::ContainerId;
+use runtime::Runtime;
 use security::access::Path;
 
 use super::super::measure::{MeasureError, measure_with_inodes};
 use super::budget::{Item, SCARCE, TOLERANCE};
+use super::deleted::measure_deleted;
 use crate::logic::{RunId, View};
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
+use crate::service::transfers::staging;
 use crate::service::trash::Trash;
 use crate::service::volume_dirs::VolumeDir;
 
@@ -39,7 +42,13 @@ impl Sandboxes {
     }
 
     /// Measures the team's sandboxes, volumes and trash.
-    pub(super) fn measure_team(&mut self, team: &Path, view: &View, paths: &Paths) -> Vec<Item> {
+    pub(super) fn measure_team(
+        &mut self,
+        team: &Path,
+        view: &View,
+        paths: &Paths,
+        runtime: &Runtime,
+    ) -> Vec<Item> {
         self.0.retain(|run, _| view.is_live(&run.container) || paths.sandbox(run).exists());
         let named = NamedVolumes::new(paths);
         let mut items = Vec::new();
@@ -54,12 +63,17 @@ impl Sandboxes {
                 continue;
             }
             let mut bytes = size(&directory);
+            let mut processes = BTreeSet::new();
             for container in view.within(&run.container) {
+                if let Ok(id) = runtime::ContainerId::new(container.id.as_str()) {
+                    processes.extend(runtime.processes(&id).unwrap_or_default());
+                }
                 bytes += paths.writable_layers(&container.id).map(|layer| size(&layer)).sum::<u64>();
                 for volume in named.claimed_by(&container.id) {
                     volumes.entry(named.directory(&volume)).or_default().push(run.container.clone());
                 }
             }
+            bytes += measure_deleted(processes, &directory);
             items.push(Item { directory, bytes, writers: vec![run.container.clone()], is_garbage: false });
         }
         let is_own = |role: &str| team.covers(&Path::of(role));
@@ -75,6 +89,7 @@ impl Sandboxes {
                 volumes.entry(directory.path).or_default().extend(writer.clone());
             }
         }
+        volumes.extend(staging::of_team(paths, team).into_iter().map(|directory| (directory, Vec::new())));
         let trash = Trash::new(paths).list().into_iter().filter(|entry| is_own(&entry.role));
         for (directory, writers) in volumes.into_iter().chain(trash.map(|entry| (entry.path, Vec::new()))) {
             items.push(Item { bytes: size(&directory), directory, writers, is_garbage: false });

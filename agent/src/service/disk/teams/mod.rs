@@ -5,6 +5,7 @@
 //! Each team has its own task, so that one with many files doesn't delay the others.
 
 mod budget;
+mod deleted;
 mod items;
 mod monitor;
 
@@ -14,6 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use model::problems::{Problem, Subject};
+use runtime::Runtime;
 use security::access::{Path, Restrictions, Rule};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -39,9 +41,10 @@ pub(crate) const DISK_REMEDY: &str = "delete files in a task with `tepui run --u
 /// The disk usage of all teams on this agent.
 pub(crate) struct TeamDisks {
     teams: Mutex<BTreeMap<Path, Team>>,
-    min_free: MinFreeDisk,
+    pub(crate) min_free: MinFreeDisk,
     enforces_quota: bool,
     provisioner: Arc<Provisioner>,
+    pub(crate) runtime: Arc<Runtime>,
     /// Notified when a team needs a monitor.
     added: Notify,
     /// Notified when a team's quota is unknown.
@@ -60,6 +63,8 @@ struct Team {
     /// The volumes that tasks may still mount meanwhile.
     quiet: BTreeSet<PathBuf>,
     has_monitor: bool,
+    has_quota: bool,
+    is_measured: bool,
     /// Notified when the runs or the quota change.
     changed: Arc<Notify>,
 }
@@ -70,12 +75,13 @@ pub(crate) fn bounded_team(path: &Path, restrictions: Option<Restrictions<'_>>) 
 }
 
 impl TeamDisks {
-    pub(crate) fn new(config: &Config, provisioner: Arc<Provisioner>) -> TeamDisks {
+    pub(crate) fn new(config: &Config, provisioner: Arc<Provisioner>, runtime: Arc<Runtime>) -> TeamDisks {
         TeamDisks {
             teams: Mutex::default(),
             min_free: config.min_free_disk,
             enforces_quota: config.enforces_team_disk_quota || config.disk_quota.enforced,
             provisioner,
+            runtime,
             added: Notify::new(),
             report_now: Notify::new(),
         }
@@ -105,11 +111,20 @@ impl TeamDisks {
         lock(&self.teams).get(team)?.room
     }
 
+    /// Like [`TeamDisks::room`], but `None` until the team's usage and quota are known.
+    pub(crate) fn known_room(&self, team: &Path) -> Option<u64> {
+        let teams = lock(&self.teams);
+        let team = teams.get(team).filter(|it| it.is_measured && (it.has_quota || !self.enforces_quota))?;
+        let left = team.quota.limit.map(|limit| limit.saturating_sub(team.quota.used_elsewhere + team.used));
+        Some(left.into_iter().chain(team.room).min().unwrap_or(u64::MAX))
+    }
+
     /// Stores a monitor's result, and lists the teams beyond their limits as problems.
     fn record(&self, team: &Path, verdict: &Verdict, excess: Option<String>) {
         let mut teams = lock(&self.teams);
         let Some(team) = teams.get_mut(team) else { return };
         team.used = verdict.used;
+        team.is_measured = true;
         team.room = verdict.room;
         team.quiet.clone_from(&verdict.quiet);
         if std::mem::replace(&mut team.excess, excess) == team.excess {
@@ -128,11 +143,11 @@ impl TeamDisks {
     pub(crate) fn set_quotas(&self, quotas: TeamDiskQuotas) {
         let mut teams = lock(&self.teams);
         for (role, quota) in quotas.teams.into_iter().filter(|_| self.enforces_quota) {
-            let Some(team) = teams.get_mut(&Path::of(&role)).filter(|team| team.quota != quota) else {
-                continue;
-            };
-            team.quota = quota;
-            team.changed.notify_one();
+            let Some(team) = teams.get_mut(&Path::of(&role)) else { continue };
+            team.has_quota = true;
+            if std::mem::replace(&mut team.quota, quota) != quota {
+                team.changed.notify_one();
+            }
         }
     }
 

@@ -57,7 +57,8 @@ impl Monitor {
             let space = self.space().await;
             let view = self.context.reader.view().await?;
             let measuring = spawn_blocking(move || {
-                let items = self.sandboxes.measure_team(&self.team, &view, &self.context.paths);
+                let items =
+                    self.sandboxes.measure_team(&self.team, &view, &self.context.paths, &self.disks.runtime);
                 (self, items)
             });
             let items;

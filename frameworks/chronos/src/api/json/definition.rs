@@ -179,6 +179,9 @@ fn container_json(container: &Container) -> Value {
     let volumes = container.volumes.iter().map(|volume| {
         let mut shown =
             json!({"hostPath": volume.host_path, "containerPath": volume.container_path, "mode": volume.mode});
+        if let Some(image) = &volume.image {
+            shown["image"] = json!(image);
+        }
         if let Some(external) = &volume.external {
             let options: Vec<_> =
                 external.options.iter().map(|(key, value)| json!({"key": key, "value": value})).collect();

@@ -43,7 +43,8 @@ impl View {
     fn condition(&self, name: &JobName, job: &JobState) -> &'static str {
         if job.is_running() {
             "running"
-        } else if job.is_off() {
+        } else if job.record.disabled || job.is_off() && job.stack().is_empty() {
+            // The one-shot jobs of stacks have no scheduled runs, and show their last result instead.
             "disabled"
         } else if job.record.errors_since_success > 0 {
             "failing"

@@ -95,9 +95,16 @@ fn volume(item: &Field<'_>) -> Option<Volume> {
     if container_path.is_none() {
         item.refuse("a volume needs a 'containerPath'");
     }
+    let host_path = item.get("hostPath").loose_text().filter(|path| !path.is_empty());
+    let external = ExternalVolume::read(item);
+    let image = item.get("image").loose_text().filter(|name| !name.is_empty());
+    if image.is_some() && (host_path.is_some() || external.is_some()) {
+        item.refuse("a volume with an 'image' has no 'hostPath' or 'external'");
+    }
     Some(Volume {
-        host_path: item.get("hostPath").loose_text().filter(|path| !path.is_empty()),
-        external: ExternalVolume::read(item),
+        host_path,
+        external,
+        image,
         container_path: container_path?,
         mode: item.get("mode").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]).unwrap_or_default(),
         ..Volume::default()

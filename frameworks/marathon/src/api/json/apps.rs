@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use model::Timestamp;
+use model::image_pull::ResolvedImages;
 use scheduling::time;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -26,6 +27,12 @@ pub struct Embed {
     pub last_task_failure: bool,
     pub task_stats: bool,
     pub readiness: bool,
+    /// What its image names were resolved to.
+    pub images: bool,
+    /// Only for tepui's clients, since others fail on unknown keys.
+    pub progress: bool,
+    /// The progress, if instances have finished.
+    pub exits: bool,
 }
 
 impl Embed {
@@ -37,6 +44,9 @@ impl Embed {
         last_task_failure: false,
         task_stats: false,
         readiness: false,
+        images: false,
+        progress: false,
+        exits: false,
     };
     /// Marathon's parts for a single app.
     pub const SINGLE: Embed = Embed { tasks: true, last_task_failure: true, ..Embed::LIST };
@@ -95,6 +105,9 @@ impl<'a> SpecJson<'a> {
         if count == Count::All {
             spec.to_mut().labels.insert(INSTANCES_LABEL.to_owned(), count.to_string());
         }
+        if !spec.pins.is_empty() {
+            spec.to_mut().pins.images.clear();
+        }
         let residency =
             || json!({"relaunchEscalationTimeoutSeconds": 3600, "taskLostBehavior": "WAIT_FOREVER"});
         SpecJson { ports, uris, residency: spec.is_resident().then(residency), spec }
@@ -118,6 +131,10 @@ struct AppStatus {
     task_stats: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     readiness_check_results: Option<Vec<Value>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resolved_images: Option<ResolvedImages>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    progress: Option<Value>,
 }
 
 #[derive(Serialize)]
@@ -180,6 +197,10 @@ impl View {
             tasks: embed.tasks.then(|| self.tasks_json(now, id)),
             last_task_failure: failure.map(|failure| last_task_failure(id, failure)),
             task_stats: embed.task_stats.then(|| self.task_stats(now, id, goal)),
+            progress: (embed.progress
+                || embed.exits && (app.record.exits.finished() > 0 || app.record.rolled_back.is_some()))
+            .then(|| json!(self.progress(now, id))),
+            resolved_images: embed.images.then(|| goal.spec.pins.images.clone()),
             readiness_check_results: embed.readiness.then(|| self.readiness_results(id, app)),
         }
     }

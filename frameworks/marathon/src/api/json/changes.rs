@@ -1,5 +1,6 @@
 //! The JSON of differences between definitions of an app or a pod: each field with its old and new value.
 
+use model::image_pull::RESOLVED_FIELD;
 use model::overview::{FieldChange, VersionChanges};
 use scheduling::json::field_changes;
 use serde_json::json;
@@ -42,7 +43,17 @@ fn changes(old: (&Spec, Count), new: (&Spec, Count)) -> Vec<FieldChange> {
         }
         let mut fields = serde_json::to_value(spec).unwrap_or_default();
         fields["instances"] = json!(count);
+        fields[RESOLVED_FIELD].take();
         fields
     };
-    field_changes(&fields(old), &fields(new))
+    let mut changes = field_changes(&fields(old), &fields(new));
+    let (before, after) = (old.0.digests(), new.0.digests());
+    // Another name has another digest, of course.
+    for name in new.0.pins.images.keys().filter(|name| old.0.images().any(|other| other == *name)) {
+        let (old, new) = (json!(before.get(name)), json!(after.get(name)));
+        if old != new {
+            changes.push(FieldChange { field: format!("digest of {name}"), old, new });
+        }
+    }
+    changes
 }

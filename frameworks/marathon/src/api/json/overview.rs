@@ -81,6 +81,7 @@ impl View {
             apps: shown.collect(),
             stacks: if query.stack.is_empty() { BTreeMap::new() } else { count_by_stack(&found) },
             details: id.map(|id| AppDetails {
+                digests: self.digests(id),
                 deployment: self.deployment_of(id),
                 why: self.why(now, id),
                 volumes: self.volumes(id),
@@ -103,7 +104,10 @@ impl View {
         AppRow {
             id: id.to_string(),
             stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
-            named_volumes: spec.external_volumes().map(|volume| volume.name.clone()).collect(),
+            named_volumes: spec
+                .external_volumes()
+                .flat_map(|volume| of_replicas(&volume.name, instances))
+                .collect(),
             is_pod: spec.is_pod(),
             state: state.to_owned(),
             is_deploying,
@@ -172,4 +176,12 @@ impl View {
             actions: actions.collect(),
         })
     }
+}
+
+/// A volume of a definition, or those of the first replicas if each has its own.
+fn of_replicas(volume: &str, instances: u32) -> impl Iterator<Item = String> {
+    const MAX_LISTED: u32 = 100;
+    let count =
+        if model::replicas::replica_of(volume).is_some() { instances.clamp(1, MAX_LISTED) } else { 1 };
+    (1..=count).map(move |replica| model::replicas::for_replica(volume, replica))
 }

@@ -103,6 +103,7 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
     };
     spec.resource_limits = ResourceLimits::read(app, spec.cpus, spec.mem);
     spec.secrets = super::secrets::read(app, &id);
+    super::pins::read(app, &mut spec);
     spec.upgrade_strategy = upgrade_strategy(&app.get("upgradeStrategy"), &spec);
     spec.unreachable_strategy = unreachable_strategy(&app.get("unreachableStrategy"), &spec);
     spec.health_checks = checks::health(app, &spec);

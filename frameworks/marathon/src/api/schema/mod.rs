@@ -12,6 +12,7 @@ mod group;
 mod interfaces;
 mod known_networks;
 mod network;
+mod pins;
 mod pod;
 mod pod_container;
 mod ports;

@@ -87,6 +87,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
         kill_selection: kill_selection(&scheduling.get("killSelection")),
         ..default
     };
+    super::pins::read(pod, &mut spec);
     spec.upgrade_strategy = upgrade_strategy(&scheduling.get("upgrade"), &spec);
     spec.unreachable_strategy = unreachable_strategy(&scheduling.get("unreachableStrategy"), &spec);
     scaling.get("kind").word(&[("fixed", ())]);

@@ -5,12 +5,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::services::{PUBLISH_LABEL, STACK_LABEL, searches_stack};
 use model::virtual_addresses;
 use routing::labels::{self, PortChoice};
 
 use super::{HealthCheck, Spec};
 
 impl Spec {
+    /// Whether the app is a Compose service with a service address or a published port.
+    pub(crate) fn is_balanced_service(&self) -> bool {
+        let Some(stack) = self.labels.get(STACK_LABEL) else { return false };
+        let mut parameters = self.container.iter().flat_map(|it| &it.docker).flat_map(|it| &it.parameters);
+        parameters.any(|one| searches_stack(stack, &one.key, &one.value))
+            || self.port_mappings().iter().any(|mapping| mapping.labels.contains_key(PUBLISH_LABEL))
+    }
+
     /// Whether a VIP or the gateway leads to a port of the app.
     pub(crate) fn is_exposed(&self) -> bool {
         let definitions = self.port_definitions.iter().flatten().map(|definition| &definition.labels);
@@ -71,7 +80,7 @@ pub(crate) fn exposes(
     port: &BTreeMap<String, String>,
     index: usize,
 ) -> bool {
-    port.keys().any(|key| virtual_addresses::is_label(key))
+    port.keys().any(|key| virtual_addresses::is_label(key) || key == PUBLISH_LABEL)
         || task.keys().any(|key| names_port(key, index))
         || service_port(task) == Some(index)
         || is_in_gateway_group(task, index)

@@ -1,16 +1,45 @@
-//! The images that a definition needs from registries.
+//! The images that a definition needs, and the digests that its instances run.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::image_pull::{ImageInfo, ResolvedImages, is_local, is_tag};
 use model::secrets::{SecretTarget, SecretUse};
+use serde::{Deserialize, Serialize};
 
 use super::{PodContainer, Spec};
 
-/// Prefixes of images that are files on the agent.
-const LOCAL_PREFIXES: [&str; 3] = ["oci:", "oci-archive:", "docker-archive:"];
+/// The images of a version. An entry without a digest gets that of the first instance that runs. Definitions of earlier
+/// releases have no entries, and agents resolve their tags.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Pins {
+    pub images: ResolvedImages,
+    /// In a request: the names whose images it leaves to Marathon.
+    #[serde(skip)]
+    pub open: BTreeSet<String>,
+    /// In a request: whether the user asks for the current images of the tags.
+    #[serde(skip)]
+    pub pull: bool,
+}
+
+impl PartialEq for Pins {
+    fn eq(&self, other: &Pins) -> bool {
+        self.images == other.images
+    }
+}
+
+impl Eq for Pins {}
+
+impl Pins {
+    pub fn is_empty(&self) -> bool {
+        self.images.is_empty()
+    }
+}
 
 /// An image, and how it is pulled.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct WantedImage {
-    /// The name as in the definition.
+    /// Its name.
     pub name: String,
     /// Whether the registry is asked even if the agent has the image.
     pub force: bool,
@@ -19,8 +48,55 @@ pub struct WantedImage {
 }
 
 impl Spec {
-    /// The images of its containers and volumes, without local ones and duplicates.
+    pub(crate) fn pins_images(&self) -> bool {
+        self.options().pin_images != Some(false)
+    }
+
+    pub(crate) fn set_image(&mut self, name: String, mut image: ImageInfo) {
+        if !self.pins_images() {
+            image.digest.clear();
+        }
+        self.pins.images.insert(name, image);
+    }
+
+    /// The name of an image in a task, and whether its pull is forced. A digest can't move, and runs wherever it is
+    /// stored even if the registry has deleted it.
+    pub(crate) fn launched_image(&self, name: &str, force: bool) -> (String, bool) {
+        let pinned = self.pins.images.get(name).map(|image| image.pin(name)).filter(|pinned| pinned != name);
+        pinned.map_or_else(|| (name.to_owned(), force), |pinned| (pinned, false))
+    }
+
+    /// Whether a tag should have a digest, but couldn't be resolved so far.
+    pub(crate) fn lacks_digest(&self, name: &str) -> bool {
+        self.pins.images.get(name).is_some_and(|it| it.digest.is_empty())
+            && is_tag(name)
+            && self.pins_images()
+    }
+
+    /// The known digests by image name.
+    pub(crate) fn digests(&self) -> BTreeMap<String, String> {
+        let known = self.pins.images.iter().filter(|(_, image)| !image.digest.is_empty());
+        known.map(|(name, image)| (name.clone(), image.digest.clone())).collect()
+    }
+
+    /// An entry for each image, so that a definition with these gets none from another version.
+    pub(crate) fn resolved_images(&self) -> ResolvedImages {
+        self.images()
+            .map(|name| (name.to_owned(), self.pins.images.get(name).cloned().unwrap_or_default()))
+            .collect()
+    }
+
+    /// The images that agents pull for it from registries.
     pub(in crate::logic) fn registry_images(&self) -> Vec<WantedImage> {
+        let launched = |image: WantedImage| {
+            let (name, force) = self.launched_image(&image.name, image.force);
+            WantedImage { name, force, ..image }
+        };
+        self.wanted_images().into_iter().filter(|image| !is_local(&image.name)).map(launched).collect()
+    }
+
+    /// The images of its containers and volumes as it names them, without duplicates.
+    pub(crate) fn wanted_images(&self) -> Vec<WantedImage> {
         let wanted = |name: &str, force: bool, container: Option<&PodContainer>| {
             let is_for_pull = |one: &SecretUse| one.target == SecretTarget::PullConfig;
             let secret = self.secret_uses(container).into_iter().find(is_for_pull).map(|one| one.source);
@@ -40,7 +116,6 @@ impl Spec {
                 self.images().map(|name| wanted(name, force, None)).collect()
             }
         };
-        images.retain(|image| !LOCAL_PREFIXES.iter().any(|prefix| image.name.starts_with(prefix)));
         images.sort();
         images.dedup();
         images

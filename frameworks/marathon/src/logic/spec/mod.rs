@@ -32,7 +32,7 @@ pub use container::{
     PortMapping, Volume, VolumeMode,
 };
 pub(crate) use exposure::exposes;
-pub use images::WantedImage;
+pub use images::{Pins, WantedImage};
 pub(crate) use networks::{BRIDGE_NAME, IP_ADDRESS};
 pub use numbers::Share;
 pub(crate) use options::{MAX_DRAIN_DELAY, MAX_READY_DELAY};
@@ -122,6 +122,9 @@ pub struct Spec {
     /// Limits above the requested resources.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource_limits: Option<ResourceLimits>,
+    /// What its image names referred to. Stored, but not shown: strict clients fail on unknown keys.
+    #[serde(rename = "resolvedImages", skip_serializing_if = "Pins::is_empty")]
+    pub pins: Pins,
 }
 
 impl Default for Spec {
@@ -159,6 +162,7 @@ impl Default for Spec {
             unreachable_strategy: UnreachableStrategy::default(),
             task_kill_grace_period_seconds: None,
             resource_limits: None,
+            pins: Pins::default(),
         }
     }
 }
@@ -189,6 +193,18 @@ impl Spec {
     /// The options in the labels, which were validated when the app was accepted.
     pub(super) fn options(&self) -> Options {
         Options::read(&self.labels).unwrap_or_default()
+    }
+
+    /// Whether `tepui apply` made it from a Compose service, in the current format.
+    pub(super) fn is_compose_service(&self) -> bool {
+        self.labels.contains_key(api::labels::STACK_FORMAT_LABEL)
+    }
+
+    /// Whether clients expect the app to keep running.
+    pub(super) fn is_server(&self) -> bool {
+        !self.port_mappings().is_empty()
+            || self.fixed_ports().next().is_some()
+            || self.labels.keys().any(|label| label.starts_with("traefik.http."))
     }
 
     /// The service ports, by which load balancers identify the app: one for each definition or mapping.

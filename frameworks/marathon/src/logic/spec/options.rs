@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::labels::INSTANCES_LABEL;
+use api::labels::RESTART_LABEL;
 use model::endpoints::PORT_VARIABLES_LABEL;
+use model::image_pull::PIN_LABEL;
 use model::time::{format_duration, parse_duration};
 
 const PREFIX: &str = "TEPUI_";
@@ -14,7 +16,11 @@ const DEPLOYMENT_TIMEOUT: &str = "TEPUI_DEPLOYMENT_TIMEOUT";
 const DEPLOYMENT_FAILURES: &str = "TEPUI_DEPLOYMENT_FAILURES";
 const ON_FAILURE: &str = "TEPUI_DEPLOYMENT_ON_FAILURE";
 const PULL_FIRST: &str = "TEPUI_PULL_FIRST";
-const NAMES: [&str; 8] = [
+const RESTART_WINDOW: &str = "TEPUI_RESTART_WINDOW";
+const HEALTH_RETRIES: &str = "TEPUI_HEALTH_RETRIES";
+const UPDATE_PARALLELISM: &str = "TEPUI_UPDATE_PARALLELISM";
+const UPDATE_ORDER: &str = "TEPUI_UPDATE_ORDER";
+const NAMES: [&str; 14] = [
     INSTANCES_LABEL,
     DRAIN_DELAY,
     READY_DELAY,
@@ -22,7 +28,13 @@ const NAMES: [&str; 8] = [
     DEPLOYMENT_FAILURES,
     ON_FAILURE,
     PULL_FIRST,
+    PIN_LABEL,
     PORT_VARIABLES_LABEL,
+    RESTART_LABEL,
+    RESTART_WINDOW,
+    HEALTH_RETRIES,
+    UPDATE_PARALLELISM,
+    UPDATE_ORDER,
 ];
 
 /// The longest time between the notice to load balancers and the KILL.
@@ -44,8 +56,27 @@ pub struct Options {
     /// A deployment is aborted if more launches of the app fail.
     pub deployment_failures: Option<u32>,
     pub on_failure: OnFailure,
+    pub restart: RestartPolicy,
+    /// The restart attempts are counted anew after this time.
+    pub restart_window: Option<Duration>,
+    /// Failures in a row after which an instance is unhealthy, if its check never kills it.
+    pub health_retries: Option<u32>,
+    /// How many instances are replaced at a time; 0 means all. It overrides `upgradeStrategy`.
+    pub update_parallelism: Option<u32>,
+    /// Whether these stop before their replacements start. By default only a single instance does.
+    pub stops_first: Option<bool>,
     /// Whether old instances stay until their agents have the new images; by default they do.
     pub pull_first: Option<bool>,
+    /// Whether all instances of a version run one digest; by default they do.
+    pub pin_images: Option<bool>,
+}
+
+/// Which instances are launched again after they exit. By default all are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RestartPolicy {
+    pub is_success_final: bool,
+    /// Restarts per instance.
+    pub max_attempts: Option<u32>,
 }
 
 /// The action after a deployment was aborted.
@@ -70,7 +101,15 @@ impl Options {
                     .map(|timeout| options.deployment_timeout = Some(timeout)),
                 DEPLOYMENT_FAILURES => number(value).map(|most| options.deployment_failures = Some(most)),
                 ON_FAILURE => on_failure(value).map(|then| options.on_failure = then),
+                PIN_LABEL => boolean(value).map(|is_on| options.pin_images = Some(is_on)),
                 PULL_FIRST => boolean(value).map(|is_on| options.pull_first = Some(is_on)),
+                RESTART_LABEL => restart(value).map(|policy| options.restart = policy),
+                RESTART_WINDOW => {
+                    time(value, MAX_DEPLOYMENT_TIMEOUT).map(|window| options.restart_window = Some(window))
+                }
+                HEALTH_RETRIES => number(value).map(|retries| options.health_retries = Some(retries)),
+                UPDATE_PARALLELISM => number(value).map(|batch| options.update_parallelism = Some(batch)),
+                UPDATE_ORDER => stops_first(value).map(|stops| options.stops_first = Some(stops)),
                 // Jobs have it, too, so `scheduling` reads it.
                 PORT_VARIABLES_LABEL => Ok(()),
                 _ => Err(format!("there is no such option; valid options are {}", NAMES.join(", "))),
@@ -88,6 +127,27 @@ fn number(text: &str) -> Result<u32, String> {
 fn boolean(text: &str) -> Result<bool, String> {
     let parsed = text.trim().to_ascii_lowercase().parse();
     parsed.map_err(|_| format!("must be 'true' or 'false', not '{text}'"))
+}
+
+fn restart(text: &str) -> Result<RestartPolicy, String> {
+    let mut parts = text.splitn(2, ':');
+    let condition = parts.next().unwrap_or_default().trim().to_ascii_lowercase();
+    // Docker: 0 means no limit.
+    let max_attempts = parts.next().map(number).transpose()?.filter(|most| *most > 0);
+    match condition.as_str() {
+        "always" => Ok(RestartPolicy { is_success_final: false, max_attempts }),
+        "on-failure" => Ok(RestartPolicy { is_success_final: true, max_attempts }),
+        "no" => Ok(RestartPolicy { is_success_final: true, max_attempts: Some(0) }),
+        _ => Err(format!("must be 'always', 'no', 'on-failure' or 'on-failure:ATTEMPTS', not '{text}'")),
+    }
+}
+
+fn stops_first(text: &str) -> Result<bool, String> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "stop-first" => Ok(true),
+        "start-first" => Ok(false),
+        _ => Err(format!("must be 'stop-first' or 'start-first', not '{text}'")),
+    }
 }
 
 fn on_failure(text: &str) -> Result<OnFailure, String> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::PathId;
+use api::labels::STOPPED_FOR_VOLUME_LABEL;
 use model::overview::Explanation;
 use model::problems::{Problem, Subject};
 use model::{TaskState, Timestamp};
@@ -25,9 +26,28 @@ pub fn problem_kind(state: &str) -> Option<&'static str> {
     match state {
         "unhealthy" => Some("app_unhealthy"),
         "delayed" | "crashing" => Some("app_failing"),
+        "failed" => Some("app_exited"),
         "waiting" => Some("app_waiting"),
         _ => None,
     }
+}
+
+/// The problem of an app that isn't restarted. A success is one only if clients expect the app to serve.
+fn exit_problem(id: &PathId, app: &AppState, spec: &Spec) -> Option<Problem> {
+    (spec.is_server() || app.record.exits.failed() > 0).then(|| {
+        let last = app.ended_instances().next().and_then(|one| one.message.lines().next());
+        let cause = format!("its restart policy doesn't restart it: {}", last.unwrap_or("it has exited"));
+        let remedy = format!("see `tepui app logs {id}`; `tepui app restart {id}` starts it again");
+        let subject = Subject::new(if spec.is_pod() { "pod" } else { "app" }, id);
+        Problem::warning("app_exited", subject, cause, remedy).owned_by(id)
+    })
+}
+
+fn rollback_problem(id: &PathId, app: &AppState) -> Option<Problem> {
+    let why = app.record.rolled_back.as_ref()?.lines().next().unwrap_or_default();
+    let cause = format!("its last update was rolled back: {why}");
+    let remedy = "fix or revert the change, and run `tepui apply`";
+    Some(Problem::warning("app_rolled_back", Subject::new("app", id), cause, remedy).owned_by(id))
 }
 
 impl InstanceState {
@@ -51,6 +71,8 @@ impl View {
         let counts = self.task_counts(now, id);
         let spec = &goal.spec;
         let instances = goal.count.number().unwrap_or(app.agents);
+        let exits = &app.record.exits;
+        let instances = instances.saturating_sub(exits.finished());
         let (waiting, since) = app.missing.unwrap_or((0, now));
         let delay = app.backoff.until.since(now);
         let is_deploying = app.record.rollout.is_some();
@@ -61,6 +83,10 @@ impl View {
             "delayed"
         } else if lost > 0 || waiting > 0 && now.since(since) > OFFER_DELAY {
             "waiting"
+        } else if exits.failed() > 0 {
+            "failed"
+        } else if instances == 0 && exits.finished() > 0 {
+            "finished"
         } else if app.is_crash_looping(now) {
             "crashing"
         } else if is_deploying {
@@ -85,6 +111,17 @@ impl View {
             if self.is_held(id) {
                 continue;
             }
+            if goal.count.number() == Some(0) && goal.spec.labels.contains_key(STOPPED_FOR_VOLUME_LABEL) {
+                let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
+                let cause = "it is stopped while its volume is moved or replaced";
+                let remedy = "if that `tepui volume` command was interrupted, repeat it";
+                problems.push(Problem::warning("volume_moving", subject, cause, remedy).owned_by(id));
+                continue;
+            }
+            if matches!(self.app_state(now, id, app, goal), "finished" | "failed") {
+                problems.extend(exit_problem(id, app, &goal.spec));
+                continue;
+            }
             // There is no grace period: requests fail while the only instance starts, too.
             let is_down = goal.count.number() != Some(0)
                 && !self.instances_of(id).any(|(_, instance)| instance.can_serve());
@@ -97,7 +134,10 @@ impl View {
                 _ if is_down => ("app_down", "down: "),
                 Some(kind) => (kind, ""),
                 None if is_overdue => ("deployment_stuck", "its deployment has not finished in 10 minutes: "),
-                None => continue,
+                None => {
+                    problems.extend(rollback_problem(id, app));
+                    continue;
+                }
             };
             let cause = self.cause(now, id, app, problems.len() < MAX_EXPLAINED);
             let remedy = match app.restarts.is_recent(now) {
@@ -119,8 +159,9 @@ impl View {
 
     fn cause(&self, now: Timestamp, id: &PathId, app: &AppState, with_offers: bool) -> String {
         let goal = app.record.active.as_ref().filter(|_| app.missing.is_some());
-        if let Some(obstacle) = goal.and_then(|goal| self.volumes.places(&self.settings, id, goal).obstacle())
-        {
+        if let Some(obstacle) = goal.and_then(|goal| {
+            self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal).obstacle()
+        }) {
             return obstacle;
         }
         let failure = app.last_failure.as_ref().filter(|_| app.restarts.is_recent(now));

@@ -64,10 +64,22 @@ impl View {
             Explanation::new(format!("waits until the apps that it depends on run: {others}"))
         } else if counts.tasks_staged > 0 {
             self.starting(id, counts.tasks_staged)
+        } else if app.record.exits.finished() > 0 {
+            let finished = app.record.exits.finished();
+            Explanation::new(format!(
+                "{finished} of its instances have exited, and its restart policy doesn't restart them"
+            ))
+            .with_remedy(format!(
+                "`tepui app logs {id}` shows their output, and `tepui app restart {id}` starts them again."
+            ))
         } else if let Some(explained) = restored() {
             explained
         } else {
             match goal.count.number().unwrap_or(app.agents) {
+                0 if goal.count.number().is_none() => {
+                    Explanation::new("it runs on every agent that fits, and none does")
+                        .with_remedy(format!("Compare `tepui app show {id}` with `tepui agents list`."))
+                }
                 0 => Explanation::new("suspended, scaled to 0 instances")
                     .with_remedy(format!("`tepui app scale {id} 1` starts one.")),
                 wanted => Explanation::new(format!(
@@ -195,7 +207,8 @@ impl View {
     /// Adds for each agent why it doesn't fit.
     fn add_agents(&self, now: Timestamp, id: &PathId, spec: &Spec, explained: Explanation) -> Explanation {
         let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
-        let places = goal.map(|goal| self.volumes.places(&self.settings, id, goal));
+        let places =
+            goal.map(|goal| self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal));
         if let Some(obstacle) = places.as_ref().and_then(|places| places.obstacle()) {
             return explained.with_remedy(format!("No agent fits, because {obstacle}."));
         }
@@ -206,13 +219,28 @@ impl View {
                 "Its volume {path} was last on {hosts}; `tepui volume create {path} AGENT` starts over elsewhere."
             ))
         });
-        let explained = match places.map(|places| places.placement) {
-            Some(Ok(placement)) if placement.only.is_some() => {
-                explained.with_remedy(format!("Its named volumes are on {placement}."))
+        let mut offers = self.check_offers(now, id);
+        // The agents with the volumes matter most.
+        offers.sort_by_key(|(_, why)| *why == Some(Unfit::LacksVolumes));
+        let placement = places.and_then(|places| places.placement.ok()).unwrap_or_default();
+        let mut explained = explained;
+        if let Some(holders) = &placement.only {
+            explained = explained.with_remedy(format!("Its named volumes are on {placement}."));
+            // An old offer that fits would have been used if the agent had repeated it.
+            let is_silent = offers.iter().all(|(last, why)| {
+                why.map_or(now.since(last.at) > OFFER_DELAY, |why| why == Unfit::LacksVolumes)
+            });
+            if is_silent {
+                let rows = holders.iter().take(MAX_AGENTS).map(|(agent, host)| ExplanationRow {
+                    place: host.clone(),
+                    agent_id: Some(agent.clone()),
+                    reason: "it has the app's named volumes, but sends no offer; it may be down, deactivated or full".to_owned(),
+                });
+                return with_table(explained, ["Agent", "In the way"], rows)
+                    .with_remedy("`tepui agents list` shows its state.")
+                    .with_remedy(Unfit::LacksVolumes.remedy());
             }
-            _ => explained,
-        };
-        let offers = self.check_offers(now, id);
+        }
         let unfit = offers.iter().filter_map(|(last, why)| Some((*last, (*why)?)));
         let unfit: Vec<(&LastOffer, Unfit)> = unfit.collect();
         if offers.is_empty() {
@@ -221,7 +249,7 @@ impl View {
             );
         }
         if unfit.len() < offers.len() {
-            return explained.with_remedy("An agent fits, so this should take only moments.");
+            return explained.with_remedy("An agent's last offer fits. If nothing starts, `tepui agents list` shows whether that agent still takes tasks.");
         }
         let rows: Vec<ExplanationRow> = if unfit.len() > MAX_AGENTS {
             let mut alike: BTreeMap<&str, usize> = BTreeMap::new();

@@ -5,6 +5,7 @@ mod explanation;
 mod groups;
 mod moves;
 mod problems;
+mod progress;
 mod pulls;
 mod queue;
 mod restored;

@@ -5,7 +5,7 @@ use model::overview::{AgentMoves, InstanceMove};
 use model::{AgentId, Timestamp};
 
 use crate::logic::moves::stops_first;
-use crate::logic::plan::capacity_bounds;
+use crate::logic::plan::update_bounds;
 use crate::logic::spec::{Constraint, Operator, Spec};
 use crate::logic::state::{InstanceState, View};
 
@@ -44,14 +44,18 @@ impl View {
         let Some(count) = goal.count.number() else {
             return (MOVING, "its app runs on all agents, so it stops without a replacement".to_owned());
         };
-        let (floor, _) = capacity_bounds(count, &spec.upgrade_strategy);
+        let (floor, _) = update_bounds(count, spec);
         if instance.record.reservation.is_some() {
-            let why = "its persistent volumes are on this agent; if it is stopped, it waits until the agent is active again";
+            let why = "its persistent volumes are on this agent; `tepui volume move` moves it with them. If it is stopped, it waits until the agent is active again";
             (STUCK, why.to_owned())
         } else if let Some(constraint) = self.pinning_constraint(spec, instance) {
             (STUCK, format!("only this agent meets its constraint {constraint}; change that, or {stop}"))
-        } else if self.volumes.places(&self.settings, app, goal).has_at_most(count as usize) {
-            let how = "to move it, copy their data and add a hostname constraint that excludes this agent";
+        } else if self
+            .volumes
+            .places(&self.settings, &self.apps, &self.instances, app, goal)
+            .has_at_most(count as usize)
+        {
+            let how = "`tepui volume move` moves it with them";
             (STUCK, format!("its named volumes are on this agent; {how}, or {stop}"))
         } else if stops_first(spec, count) && floor >= count {
             let why = "it must stop before its replacement starts, which minimumHealthCapacity forbids";

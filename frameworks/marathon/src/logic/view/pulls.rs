@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::PathId;
 use model::Timestamp;
-use model::image_pull::{PullState, PullSummary};
+use model::image_pull::{PullState, PullSummary, unpinned};
 use sdk::explanation::Explanation;
 
 use super::explanation::{MAX_INSTANCES, agent_row, with_table};
@@ -20,7 +20,7 @@ impl ImagePull {
     }
 
     fn summary(&self) -> PullSummary {
-        PullSummary::new(&self.image.name, self.agents.len(), self.awaited().map(|on| &on.status))
+        PullSummary::new(unpinned(&self.image.name), self.agents.len(), self.awaited().map(|on| &on.status))
     }
 }
 
@@ -76,7 +76,7 @@ impl View {
             agent_row(&on.agent, on.agent.host.clone(), state)
         };
         let headline = match pull.has_failed {
-            true => format!("no agent can pull {}", pull.image.name),
+            true => format!("no agent can pull {}", unpinned(&pull.image.name)),
             false => pull.summary().to_string(),
         };
         let rows = pull.awaited().take(MAX_INSTANCES).map(row);

@@ -86,7 +86,7 @@ impl View {
         };
         let spread = Spread::new(&self.instances, &self.reservations, id, &app.record, goal);
         let avoided = self.failing_agents.avoided(now, &self.instances);
-        let places = self.volumes.places(&self.settings, id, goal);
+        let places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal);
         let why = |offer: &Offer| {
             let is_avoided =
                 || (!places.is_bound() && avoided.has(&offer.agent.id, id)).then_some(Mismatch::LaunchesFail);

@@ -6,6 +6,7 @@ use model::problems::{Problem, Subject};
 
 use super::explanation::instances;
 use crate::logic::state::View;
+use crate::logic::survivors::Hold;
 
 impl View {
     pub(super) fn restore_problems(&self, _: Timestamp) -> Vec<Problem> {
@@ -21,14 +22,8 @@ impl View {
     pub(super) fn restore_problem(&self, id: &PathId) -> Option<Problem> {
         let subject = Subject::new("app", id);
         let problem = if let Some(hold) = self.survivors.holds.get(id) {
-            let cause = format!(
-                "is held, because {} has used its volume {} since the restored backup was taken",
-                hold.user, hold.volume
-            );
-            let remedy = format!(
-                "if it was replaced, run `tepui app delete {id}`; to start it on that volume, `tepui app restart {id}`"
-            );
-            Problem::critical("app_held", subject, cause, remedy)
+            self.run_spec(id).filter(|(_, goal)| goal.count.number() != Some(0))?;
+            Problem::critical("app_held", subject, hold.cause(), Hold::remedy(id))
         } else if let Some(task) = self.survivors.tasks.get(id).and_then(|tasks| tasks.keys().next()) {
             let what = instances(self.survivors.count(id), "runs", "run");
             let cause = format!("{what} unmanaged, because the restored backup lacks its definition");

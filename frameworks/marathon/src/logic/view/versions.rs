@@ -1,9 +1,22 @@
 //! Earlier versions of apps and pods.
 
+use api::labels::{STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
 use api::{PathId, Version};
 
-use crate::logic::spec::{Count, SharedSpec};
-use crate::logic::state::{AppState, View};
+use crate::logic::spec::{Count, SharedSpec, Spec};
+use crate::logic::state::{PastGoal, View};
+
+/// Counts the restarts that `tepui apply` makes without a change.
+const GENERATION_LABEL: &str = "tepui.stack.generation";
+
+/// A definition without the labels that stops and restarts of a stack change.
+fn without_marks(spec: &Spec) -> Spec {
+    let mut spec = spec.clone();
+    spec.labels.remove(STOPPED_LABEL);
+    spec.labels.remove(STOPPED_FOR_VOLUME_LABEL);
+    spec.labels.remove(GENERATION_LABEL);
+    spec
+}
 
 impl View {
     /// The versions of an app, the newest first.
@@ -19,16 +32,29 @@ impl View {
     }
 
     /// The version that a rollback of an app returns to. During a deployment it is the last one that the app reached,
-    /// and after it the newest one with another definition that the app reached.
+    /// and after it the newest one with another definition that the app reached. Starts and restarts of a Compose service
+    /// are skipped.
     pub fn rollback_version(&self, id: &PathId) -> Option<Version> {
         let (app, goal) = self.run_spec(id)?;
         let versions = &app.record.versions;
+        let current = without_marks(&goal.spec);
+        let is_stopped = |spec: &Spec| spec.labels.contains_key(STOPPED_LABEL);
         if let Some(rollout) = app.record.rollout.as_ref().filter(|rollout| !rollout.cancelled) {
-            let version = rollout.earlier_goals().next()?.version;
-            return versions.iter().any(|past| past.version == version).then_some(version);
+            let before = rollout.earlier_goals().next()?;
+            let is_restart = before.config != goal.config
+                && before.count == goal.count
+                && without_marks(&before.spec) == current;
+            let is_skipped = goal.spec.is_compose_service() && (is_restart || is_stopped(&before.spec));
+            if !is_skipped {
+                return versions.iter().any(|past| past.version == before.version).then_some(before.version);
+            }
         }
-        let differs = |app: &AppState, config| app.specs.get(&config).is_some_and(|spec| *spec != goal.spec);
-        let earlier = versions.iter().find(|past| !past.unfinished && differs(app, past.config));
+        let differs = |past: &PastGoal| {
+            app.specs
+                .get(&past.config)
+                .is_some_and(|spec| !is_stopped(spec) && without_marks(spec) != current)
+        };
+        let earlier = versions.iter().find(|past| !past.unfinished && differs(past));
         earlier.map(|past| past.version)
     }
 }

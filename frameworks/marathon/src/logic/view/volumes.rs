@@ -2,6 +2,7 @@
 
 use api::{InstanceId, PathId};
 use model::overview::VolumeRow;
+use model::volumes::transfers::VolumeRef;
 use model::{Milli, Resource, Timestamp};
 use sdk::explanation::Explanation;
 
@@ -137,6 +138,19 @@ impl View {
             }));
         }
         rows
+    }
+
+    /// The volumes that an app has left for others, even if they are lost or their instance is still stopping.
+    pub fn replaced_volumes(&self, app: &PathId) -> Vec<VolumeRef> {
+        let mut volumes = Vec::new();
+        for (id, one) in self.reservations_of(app) {
+            // The volumes that a restore has just created have the mark as well.
+            if one.replaced && (one.stage == Stage::Used || one.instance != id.uuid) {
+                let names = one.volumes.keys().map(|name| one.label(id).volume_id(name));
+                volumes.extend(names.map(|name| VolumeRef { role: one.role.clone(), name }));
+            }
+        }
+        volumes
     }
 
     /// The id of an app's task, or of a pod's instance.

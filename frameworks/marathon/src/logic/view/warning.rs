@@ -8,7 +8,7 @@ use model::Timestamp;
 use crate::logic::agents::places;
 use crate::logic::constraints::Spread;
 use crate::logic::place::Mismatch;
-use crate::logic::plan::capacity_bounds;
+use crate::logic::plan::update_bounds;
 use crate::logic::spec::Operator;
 use crate::logic::state::{LastOffer, View};
 use crate::logic::unfit::Unfit;
@@ -49,7 +49,7 @@ impl View {
             return None;
         }
         let places = places(goal, fitting.into_iter());
-        let (floor, _) = capacity_bounds(count, &spec.upgrade_strategy);
+        let (floor, _) = update_bounds(count, spec);
         if count > places {
             return Some(format!(
                 "Only {places} of its {count} instances can run on the known agents, one on each"

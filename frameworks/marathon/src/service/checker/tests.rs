@@ -40,6 +40,7 @@ fn running(app: &Value, port: u16) -> (InstanceId, View) {
         agent: None,
         state: TaskState::Running,
         is_agent_gone: false,
+        is_interrupted: false,
         facts: None,
         healthy: None,
         message: String::new(),

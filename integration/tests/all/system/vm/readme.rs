@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use integration::docs::{Page, matches, repository};
 use integration::images::busybox;
-use integration::machine::{ADDRESSES, Forward, IPV6_ADDRESS, Machine, ROUTER_ADDRESS, STEP_TIMEOUT};
+use integration::machine::{
+    ADDRESSES, Forward, IPV6_ADDRESS, Machine, ROUTER_ADDRESS, STEP_TIMEOUT, download,
+};
 use integration::{CommandOutput, FreshHost, Network, OrFail, Registry, needs, within};
 use serde_json::json;
 
@@ -69,6 +71,7 @@ fn the_readme_works_through_nat_and_its_cluster_survives_a_power_failure() {
 impl Trial {
     fn start() -> Trial {
         let start = Instant::now();
+        download();
         let network = Network::with_hosts(3);
         let router = network.host(0);
         let registry = Registry::start();

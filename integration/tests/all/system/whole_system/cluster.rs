@@ -25,7 +25,7 @@ pub const ADD_DEFAULT_ROUTE: &str = "ip route replace default dev eth0";
 const CUT_FORWARDED: &str = "nft 'add chain ip faults forward { type filter hook forward priority 0; }; \
      add rule ip faults forward ip saddr @cut drop'";
 /// Precedes the command of a server or an agent, so that it can be killed without its containers.
-const RECORD_PID: &str = "echo $$ >service.pid; exec";
+pub const RECORD_PID: &str = "echo $$ >service.pid; exec";
 
 pub struct System {
     /// The machine of a member of the team `shop`, who is not root there.

@@ -1,6 +1,6 @@
 //! The state that the steps so far must lead to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::WORKERS;
 use super::workloads::{App, INITIAL_INSTANCES, INITIAL_VERSION};
@@ -18,8 +18,8 @@ pub struct Expected {
     pub isolated: Option<usize>,
     /// An agent that was removed and has not rejoined.
     pub removed: Option<usize>,
-    /// A removed agent is back, with the persistent volumes that their apps have given up.
-    pub has_rejoined: bool,
+    /// The ids of the persistent volumes that removed agents have brought back, after their apps gave them up.
+    pub returned_volumes: BTreeSet<String>,
     /// An app that must not run, since its volume is missing.
     pub waiting: Option<App>,
     pub is_master_isolated: bool,
@@ -31,6 +31,8 @@ pub struct Expected {
     pub volumes: BTreeMap<App, String>,
     /// The earlier volumes of each app, oldest first.
     given_up_volumes: BTreeMap<App, Vec<String>>,
+    /// The database's lines that were newer than a restored backup. Only a replaced copy has them.
+    pub rolled_back: BTreeSet<u64>,
     /// Names of files in the volumes of other apps.
     pub kept_files: Vec<String>,
 }

@@ -50,7 +50,7 @@ impl Run {
         eventually("the instance has exited", || processes_with(&variable).is_empty().then_some(()));
     }
 
-    fn isolate(&self, agent: usize) {
+    pub fn isolate(&self, agent: usize) {
         let mut others: Vec<Host> = self.system.agents.iter().map(|host| host.network.clone()).collect();
         let isolated = others.remove(agent);
         others.push(self.system.server.network.clone());

@@ -24,14 +24,23 @@ impl Run {
             // The hard case: Marathon first sees the old volume in the offers that the next restart asks for.
             self.wait_until_offers_are_suppressed();
         }
-        self.join(agent);
+        self.rejoin_with_volumes(agent);
         self.expected.removed = None;
-        self.expected.has_rejoined = true;
         self.expected.waiting = None;
         for disturb in [Run::restart, Run::kill_instance, Run::restart] {
             self.converge();
             App::STATEFUL.into_iter().for_each(|app| disturb(self, app));
         }
+    }
+
+    pub fn rejoin_with_volumes(&mut self, agent: usize) {
+        let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
+        let volumes =
+            entries(self.system.volumes_of(agent).join("roles")).flat_map(|role| entries(role.path()));
+        self.expected
+            .returned_volumes
+            .extend(volumes.filter_map(|volume| volume.file_name().into_string().ok()));
+        self.join(agent);
     }
 
     /// The database waits for its named volume. A persistent volume is given up, so the archive starts on an empty one.

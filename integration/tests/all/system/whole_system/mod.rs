@@ -20,6 +20,7 @@ mod invariants;
 mod operations;
 mod plan;
 mod restore;
+mod volumes;
 mod workloads;
 
 use std::env;
@@ -29,6 +30,7 @@ use integration::{OrFail, needs};
 
 use self::clients::Clients;
 use self::cluster::System;
+pub(super) use self::cluster::{RECORD_PID, kill_service};
 use self::expected::Expected;
 use self::plan::Step;
 
@@ -66,6 +68,8 @@ impl Run {
             Step::RecreateStack => self.recreate_stack(),
             Step::Drain(target) => self.drain(self.agent_of(target)),
             Step::RestoreOldBackup => self.restore_old_backup(),
+            Step::MoveVolume => self.move_volume(),
+            Step::LoseHost => self.lose_host(),
             Step::KillServer => self.kill_server(),
             Step::KillAgent(target) => self.kill_agent(self.agent_of(target)),
             Step::KillInstance(app) => self.kill_instance(app),
@@ -101,7 +105,7 @@ fn data_and_traffic_survive_the_second_plan() {
 }
 
 fn run_plan(offset: u64) {
-    needs!("dig");
+    needs!("dig", "restic");
     let seed = number_from_env("SYSTEM_SEED").unwrap_or(1) + offset;
     let count =
         number_from_env("SYSTEM_STEPS").unwrap_or(if testkit::is_soak() { SOAK_STEPS } else { STEPS });

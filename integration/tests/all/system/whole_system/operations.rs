@@ -46,7 +46,9 @@ impl Run {
 
     pub fn exceed_quota(&mut self) {
         let instances = self.expected.instances;
-        let stuck = apply(&self.system, &self.expected.version, QUOTA_INSTANCES + 2);
+        let refused = apply(&self.system, &self.expected.version, QUOTA_INSTANCES + 2).wait().expect(1);
+        assert!(refused.stderr.contains("the quota of shop"), "{}", refused.stderr);
+        self.system.member.run(&format!("tepui app scale /shop/web {} --no-wait", QUOTA_INSTANCES + 2));
         self.expected.instances = QUOTA_INSTANCES;
         self.expected.is_deployment_stuck = true;
         self.converge();
@@ -55,7 +57,7 @@ impl Run {
         });
         self.expected.instances = instances;
         self.apply_expected();
-        self.expect_failure(stuck);
+        self.expected.is_deployment_stuck = false;
     }
 
     /// Waits for a `tepui apply` whose stuck deployment was replaced.

@@ -43,6 +43,8 @@ pub enum Step {
     Rename(Target),
     Reinstall(Target),
     DetachDisk(Disk),
+    MoveVolume,
+    LoseHost,
 }
 
 impl Step {
@@ -82,6 +84,14 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     random.shuffle(&mut steps);
     // Late, so that much has happened since the backup.
     steps.insert(steps.len().saturating_sub(pick(&mut random, [0, 1, 3])), Step::RestoreOldBackup);
+    // In addition and last, because these separate the stateful apps. Only a move after a loss has a backup target.
+    steps.extend(match seed % 2 {
+        0 => [Step::MoveVolume, Step::LoseHost],
+        _ => [Step::LoseHost, Step::MoveVolume],
+    });
+    if testkit::is_soak() {
+        steps.extend([Step::RestoreOldBackup, Step::LoseHost, Step::MoveVolume, Step::RestoreOldBackup]);
+    }
     steps
 }
 

@@ -87,6 +87,7 @@ fn agent(capability: &str) -> AgentFacts {
         capabilities: vec![capability.to_owned()],
         runs_executors: true,
         enforces_policies: true,
+        pulls_from_servers: true,
     }
 }
 

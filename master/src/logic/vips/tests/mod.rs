@@ -18,6 +18,7 @@ use crate::logic::{
 
 mod endpoints;
 mod isolation;
+mod services;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const SECOND: Duration = Duration::from_secs(1);
@@ -35,6 +36,7 @@ struct Cluster {
     /// Number of messages about VIPs.
     sent: usize,
     isolation: Vec<(LinkId, link::Isolation)>,
+    services: Vec<link::Services>,
 }
 
 fn settings() -> Settings {
@@ -98,6 +100,7 @@ impl Cluster {
             tables: BTreeMap::new(),
             sent: 0,
             isolation: Vec::new(),
+            services: Vec::new(),
         };
         cluster.step(Event::Elected(Box::default()));
         for number in 1..=agents {
@@ -117,6 +120,7 @@ impl Cluster {
                 Effect::ToAgent { link, message } => match *message {
                     Body::Ping(_) => pings.push(link),
                     Body::VirtualAddresses(message) => self.apply(link, message),
+                    Body::Services(message) => self.services.push(message),
                     Body::Isolation(message) => self.isolation.push((link, *message)),
                     _ => {}
                 },

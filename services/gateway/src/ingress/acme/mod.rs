@@ -91,6 +91,8 @@ struct Failure {
     remedy: String,
     /// Of the certificate that it had then.
     validity: Option<Validity>,
+    /// The first instances that served the name afterwards. None if replacing them doesn't end the backoff.
+    instances: Option<BTreeSet<String>>,
 }
 
 /// Orders certificates, one after the other.
@@ -188,6 +190,7 @@ impl AcmeClient {
         let validity_of = |name: &str| certificates.of_name(name).map(|certificate| certificate.validity);
         self.failures
             .retain(|name, failure| names.contains(name.as_str()) && failure.validity == validity_of(name));
+        self.retry_restarted(table);
         let problems = self.failures.iter().filter_map(|(name, Failure { cause, remedy, .. })| {
             table.certificate_problem("certificate_order_failed", name, cause, remedy)
         });
@@ -201,6 +204,18 @@ impl AcmeClient {
         match self.schedule.next(now(), names) {
             Step::Wait(pause) if !self.failures.is_empty() => Step::Wait(pause.min(RECHECK_INTERVAL)),
             step => step,
+        }
+    }
+
+    /// Ends the backoff of refused names whose app has been restarted.
+    fn retry_restarted(&mut self, table: &RoutingTable) {
+        for (name, failure) in &mut self.failures {
+            let Some(before) = &mut failure.instances else { continue };
+            let current = table.instances_of(name);
+            let is_replaced = !before.is_subset(&current) && !current.is_subset(before);
+            if before.is_empty() || is_replaced && self.schedule.skip_backoff(now(), name) {
+                *before = current;
+            }
         }
     }
 
@@ -274,14 +289,17 @@ impl AcmeClient {
             }
             OrderError::Limited(_) | OrderError::UnknownAccount => "wait",
             OrderError::Server(_) => {
-                "check --acme_directory and the connection to it; a private CA needs --acme_ca_file"
+                "check --acme_directory and the connection to it, which uses HTTPS_PROXY if set; a private CA needs --acme_ca_file"
             }
         };
         let next = Timestamp::ZERO + Duration::from_secs(now()) + pause;
+        let may_skip = matches!(error, OrderError::Refused(_)) && retry_at == 0;
+        let or_app = if may_skip { " or, twice an hour, of the name's app" } else { "" };
         Some(Failure {
             cause: format!("no certificate from {}: {error}", self.settings.directory),
-            remedy: format!("{advice}. The next try is at {next}, or after a restart of that server"),
+            remedy: format!("{advice}. The next try is at {next}, or after a restart of that server{or_app}"),
             validity,
+            instances: may_skip.then(BTreeSet::new),
         })
     }
 

@@ -16,6 +16,8 @@ const MAX_ORDERS: usize = 250;
 const ORDERS_TIME: u64 = 3 * 3600;
 /// Initial backoff for a name. Let's Encrypt allows five failures per name and hour.
 const FIRST_PAUSE: u64 = 5 * 60;
+/// Maximum orders of a name per hour that skip its backoff.
+const MAX_EARLY_ORDERS: usize = 2;
 /// Initial backoff for a name that has hit a rate limit.
 const LIMIT_PAUSE: u64 = 3600;
 const MAX_PAUSE: u64 = 86_400;
@@ -95,6 +97,8 @@ pub(super) struct Schedule {
     server_pause: NextAttempt,
     /// Times of the last orders.
     orders: VecDeque<u64>,
+    /// The backoffs that were skipped in the last hour.
+    skipped: Vec<(u64, String)>,
 }
 
 impl Schedule {
@@ -158,6 +162,17 @@ impl Schedule {
         };
         pause.until = time.clamp(now + FIRST_SERVER_PAUSE, now + MAX_RETRY_AFTER);
         Duration::from_secs(pause.until - now)
+    }
+
+    /// Ends the backoff of a name, unless that has happened too often. Returns whether it did.
+    pub(super) fn skip_backoff(&mut self, now: u64, name: &str) -> bool {
+        self.skipped.retain(|(time, _)| time + 3600 > now);
+        let is_allowed = self.skipped.iter().filter(|(_, other)| other == name).count() < MAX_EARLY_ORDERS;
+        if is_allowed {
+            self.skipped.push((now, name.to_owned()));
+            self.pauses.entry(name.to_owned()).or_default().until = now;
+        }
+        is_allowed
     }
 
     /// Takes back the last order, because this gateway didn't get the name's lock.
@@ -228,6 +243,18 @@ mod tests {
         assert_eq!(schedule.name_failed(NOW, "a", false).as_secs(), DAY);
         assert_eq!(schedule.name_failed(NOW, "b", true).as_secs(), 3600);
         assert_eq!(schedule.next(NOW, std::iter::empty()), wait(600));
+    }
+
+    #[test]
+    fn backoff_is_skipped_twice_an_hour() {
+        let mut schedule = Schedule::default();
+        let is_ordered = [0, 1, 2, 3600].map(|seconds| {
+            let now = NOW + seconds;
+            schedule.name_failed(now, "a", false);
+            schedule.skip_backoff(now, "a");
+            matches!(schedule.next(now, std::iter::once(without_certificate("a"))), Step::Order(..))
+        });
+        assert_eq!(is_ordered, [true, true, false, true]);
     }
 
     #[test]

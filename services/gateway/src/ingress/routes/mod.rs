@@ -5,7 +5,7 @@ mod builder;
 mod claims;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -98,6 +98,12 @@ impl RoutingTable {
         let Some(routes) = self.https.exact.get(host) else { return Some(problem) };
         let (_, widest) = routes.iter().rfind(|(_, route)| route.has_tasks)?;
         Some(widest.workload.path.iter().fold(problem, Problem::owned_by))
+    }
+
+    /// Identifies the instances that serve a host name.
+    pub(super) fn instances_of(&self, host: &str) -> BTreeSet<String> {
+        let routes = self.https.exact.get(host).into_iter().flatten();
+        routes.flat_map(|(_, route)| route.instances.cookies()).map(str::to_owned).collect()
     }
 
     pub(super) fn len(&self) -> usize {

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use integration::OrFail;
 
-use super::{ALWAYS, Check, Observed, Run, compare, ensure};
+use super::{ALWAYS, App, Check, Observed, Run, compare, ensure};
 
 pub(super) fn check_volume(run: &Run, observed: &Observed) -> Check {
     let given_up = run.expected.given_up_volumes(observed.app);
@@ -31,7 +31,8 @@ pub(super) fn check_lines(run: &Run, observed: &Observed) -> Check {
     acknowledged.iter().try_for_each(|line| {
         let is_kept =
             volumes.get(&line.writer.volume).is_some_and(|lines| lines.contains(&line.number.to_string()));
-        ensure(is_kept, || format!("an acknowledged line is lost: {line:?}"))
+        let is_rolled_back = observed.app == App::Database && run.expected.rolled_back.contains(&line.number);
+        ensure(is_kept || is_rolled_back, || format!("an acknowledged line is lost: {line:?}"))
     })
 }
 

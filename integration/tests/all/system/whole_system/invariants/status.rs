@@ -73,7 +73,7 @@ pub(super) fn check_no_silent_outage(run: &Run, observed: &Observed) -> Check {
     // The outage may just be ending.
     let start = Instant::now();
     while run.clients.failing_since(observed.app) == Some(since)
-        && run.system.problems().is_ok_and(|all| all.iter().all(is_about_returned_volume))
+        && run.system.problems().is_ok_and(|all| all.iter().all(|one| is_about_returned_volume(run, one)))
     {
         ensure(start.elapsed() < limit, || "its requests fail, but status lists no problem".to_owned())?;
         thread::park_timeout(POLL_INTERVAL);
@@ -82,8 +82,8 @@ pub(super) fn check_no_silent_outage(run: &Run, observed: &Observed) -> Check {
 }
 
 /// Status rightly lists a volume that came back after its app had given it up. That explains no outage.
-fn is_about_returned_volume(problem: &model::problems::Problem) -> bool {
-    problem.kind == "volume_orphaned"
+fn is_about_returned_volume(run: &Run, problem: &model::problems::Problem) -> bool {
+    problem.kind == "volume_orphaned" && run.expected.returned_volumes.contains(&problem.subject.name)
 }
 
 /// A problem that stayed would hide each later outage from the check above.
@@ -93,10 +93,7 @@ pub(super) fn check_problems_are_over(run: &Run, observed: &Observed) -> Check {
     }
     let mut problems = run.system.problems()?;
     // Apps whose instances were killed on purpose count as crashing for some minutes.
-    problems.retain(|one| one.kind != "app_failing");
-    if run.expected.has_rejoined {
-        problems.retain(|one| !is_about_returned_volume(one));
-    }
+    problems.retain(|one| one.kind != "app_failing" && !is_about_returned_volume(run, one));
     compare("problems", &problems, &Vec::new())
 }
 

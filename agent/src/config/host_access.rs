@@ -1,0 +1,59 @@
+//! `--host_access`: what workloads may use without further flags if they could take it anyway, as root on the host.
+
+use model::flags::BadFlag;
+use runtime::{Capability, Controller};
+
+use super::Config;
+use crate::Flags;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HostAccess {
+    Paths,
+    Capabilities,
+    Privileged,
+    Devices,
+    Namespaces,
+}
+
+impl HostAccess {
+    pub(super) fn read(flags: &Flags) -> Result<Vec<HostAccess>, BadFlag> {
+        let text = flags.host_access.text().unwrap_or_default().to_ascii_lowercase();
+        let parse = |word: &str| match word {
+            "paths" => Ok(HostAccess::Paths),
+            "capabilities" => Ok(HostAccess::Capabilities),
+            "privileged" => Ok(HostAccess::Privileged),
+            "devices" => Ok(HostAccess::Devices),
+            "namespaces" => Ok(HostAccess::Namespaces),
+            _ => Err(flags
+                .host_access
+                .invalid("expected none, or some of paths,capabilities,privileged,devices,namespaces")),
+        };
+        text.split(',').map(str::trim).filter(|word| !matches!(*word, "" | "none")).map(parse).collect()
+    }
+
+    /// Lifts the corresponding limit of a configuration.
+    pub(crate) fn allow(self, config: &mut Config) {
+        match self {
+            HostAccess::Paths => config.host_volumes.dirs.push("/".into()),
+            HostAccess::Capabilities => config.privileges.bounding = Capability::all(),
+            HostAccess::Privileged => config.privileges.allow_privileged = true,
+            HostAccess::Devices => config.devices.allowed.push("/dev".to_owned()),
+            HostAccess::Namespaces => {
+                config.shares_pid = true;
+                config.shares_ipc = true;
+            }
+        }
+    }
+}
+
+impl Config {
+    /// Replaces our stricter defaults by Docker's, if tasks may request any capability. Images use them for `ping` and `sudo`.
+    pub(crate) fn use_docker_privileges(&mut self) {
+        if self.host_access.contains(&HostAccess::Capabilities) && self.user_namespace.is_none() {
+            let mknod = self.isolation.controllers.contains(&Controller::Devices).then_some("MKNOD");
+            let names = mknod.into_iter().chain(["NET_RAW"]);
+            self.privileges.default.extend(names.filter_map(|name| name.parse::<Capability>().ok()));
+            self.isolation.no_new_privileges = false;
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! What an image declares or assumes, and gets in a container of type DOCKER: USER, STOPSIGNAL, writable VOLUMEs, PID 1
+//! and `HOSTNAME`. The task's own settings take precedence. Mesos ignores all of these for the type MESOS.
+//!
+//! HEALTHCHECK and lasting VOLUMEs need a scheduler, so `tepui apply` puts them into the definitions of a stack.
+
+use std::path::{Path, PathBuf};
+
+use images::ImageConfig;
+use model::docker::signal;
+use model::replicas::mount_point;
+use model::user::of_task;
+use runtime::{ContainerKind, ContainerSpec, Network, Volume, VolumeSource};
+use wire::v1;
+
+use super::parameters;
+use super::process::is_docker;
+use crate::config::Config;
+use crate::logic::Launch;
+
+/// File names of programs that expect to be PID 1.
+const INIT_NAMES: [&str; 8] =
+    ["catatonit", "docker-init", "dumb-init", "my_init", "s6-svscan", "systemd", "tini", "tini-static"];
+/// The same for s6-overlay and the init of a distribution. Elsewhere, `init` is often a setup script.
+const INIT_PATHS: [&str; 4] = ["/init", "/s6-init", "/sbin/init", "/usr/sbin/init"];
+
+/// The user of a container's first process; none for the agent's own user.
+///
+/// Mesos: the command's user, else the framework's; the image's is ignored. Containers of type DOCKER prefer the image's
+/// to the framework's, as Docker does. An empty name means no user, never root.
+pub(super) fn first_user(
+    config: &Config,
+    launch: &Launch,
+    image: Option<&ImageConfig>,
+) -> Result<Option<String>, String> {
+    if !config.switch_user {
+        return Ok(None);
+    }
+    let task = parameters::apply(&launch.task())?;
+    let own = task.command.as_ref().and_then(|command| command.user.as_deref());
+    let as_docker = config.images.use_user || is_docker(task.container.as_ref());
+    let image = image.filter(|_| as_docker && !config.images.ignore_runtime);
+    let user = of_task(own, of_task(image.and_then(|image| image.user.as_deref()), &launch.framework.user));
+    if user.is_empty() {
+        return Err("No user to run the task as: set user in its CommandInfo or in FrameworkInfo".to_owned());
+    }
+    // Root needs no name: an image may have no user named root.
+    Ok((user != "root").then(|| user.to_owned()))
+}
+
+/// Completes a spec that has its command, host name and volumes.
+pub(super) fn apply(
+    config: &Config,
+    task: &v1::TaskInfo,
+    image: Option<&ImageConfig>,
+    spec: &mut ContainerSpec,
+) -> Result<(), String> {
+    if spec.kind != ContainerKind::Command {
+        return Ok(());
+    }
+    let options = parameters::options(task)?;
+    let declared = volumes(config, task, image);
+    let image = image.filter(|_| is_honoured(config, task));
+    let has_init = image.is_some() && spec.program().is_some_and(is_init);
+    spec.own_init = spec.isolation.pid && !options.init.unwrap_or(!has_init);
+    spec.volumes.extend(options.anonymous_volumes.iter().map(|path| writable(path.into())));
+    let Some(image) = image else { return Ok(()) };
+
+    spec.stop_signal = spec.stop_signal.or_else(|| signal(image.stop_signal.as_deref()?.trim()));
+    // The shell that Mesos puts around a command passes no signal on.
+    spec.stops_main_process = !task.command.as_ref().is_some_and(v1::CommandInfo::shell);
+    for target in declared {
+        let around = spec.volumes.iter().filter(|other| target.starts_with(&other.target));
+        let needs_mount = match around.max_by_key(|other| other.target.components().count()) {
+            // A tmpfs above it would hide the directory.
+            Some(other) => {
+                other.target != target && !other.read_only && matches!(other.source, VolumeSource::Memory(_))
+            }
+            None => spec.read_only_rootfs,
+        };
+        if needs_mount {
+            spec.volumes.push(writable(target));
+        }
+    }
+    if !matches!(spec.isolation.network, Network::Container(_))
+        && !spec.env.iter().any(|(name, _)| name == "HOSTNAME")
+    {
+        let of_host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let name = spec.hostname.clone().filter(|_| spec.isolation.uts).unwrap_or_else(of_host);
+        spec.env.push(("HOSTNAME".to_owned(), name));
+    }
+    Ok(())
+}
+
+fn is_honoured(config: &Config, task: &v1::TaskInfo) -> bool {
+    is_docker(task.container.as_ref()) && !config.images.ignore_runtime
+}
+
+/// The mount points of the image's VOLUMEs.
+pub(super) fn volumes(config: &Config, task: &v1::TaskInfo, image: Option<&ImageConfig>) -> Vec<PathBuf> {
+    let all = image.filter(|_| is_honoured(config, task)).into_iter().flat_map(|image| &image.volumes);
+    all.filter_map(|path| mount_point(path)).map(PathBuf::from).collect()
+}
+
+fn is_init(program: &str) -> bool {
+    INIT_PATHS.contains(&program) || INIT_NAMES.iter().any(|name| Path::new(program).ends_with(name))
+}
+
+fn writable(target: PathBuf) -> Volume {
+    Volume { target, source: VolumeSource::Rootfs, read_only: false }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::spec::tests::defaults;
+    use super::*;
+
+    fn spec_of(kind: &str, program: &str, parameters: &str) -> ContainerSpec {
+        let json = format!(r#"{{"type":"{kind}","docker":{{"image":"a","parameters":[{parameters}]}}}}"#);
+        let container: v1::ContainerInfo = wire::json::from_slice(json.as_bytes()).unwrap();
+        let task = v1::TaskInfo { container: Some(container), ..Default::default() };
+        let volumes = vec!["/data/".to_owned(), "/sys/fs/cgroup".to_owned()];
+        let image =
+            ImageConfig { stop_signal: Some("SIGQUIT".to_owned()), volumes, ..ImageConfig::default() };
+        let mut spec = ContainerSpec::new(runtime::ContainerId::new("c").unwrap(), vec![program.to_owned()]);
+        spec.read_only_rootfs = true;
+        spec.hostname = Some("web".to_owned());
+        apply(&defaults(), &task, Some(&image), &mut spec).unwrap();
+        spec
+    }
+
+    #[test]
+    fn only_the_type_docker_gets_what_its_image_declares() {
+        let docker = spec_of("DOCKER", "/sbin/tini", "");
+        assert!(docker.own_init && docker.stops_main_process);
+        assert_eq!((docker.stop_signal, docker.volumes), (Some(3), vec![writable("/data".into())]));
+        assert_eq!(docker.env, [("HOSTNAME".to_owned(), "web".to_owned())]);
+        let mesos = spec_of("MESOS", "/sbin/tini", "");
+        assert!(!mesos.own_init && !mesos.stops_main_process && mesos.stop_signal.is_none());
+        assert!(mesos.volumes.is_empty() && mesos.env.is_empty());
+    }
+
+    #[test]
+    fn the_init_parameter_overrides_the_detection() {
+        assert!(!spec_of("DOCKER", "/app/init", "").own_init);
+        assert!(spec_of("DOCKER", "nginx", r#"{"key":"init","value":"false"}"#).own_init);
+        assert!(!spec_of("DOCKER", "/init", r#"{"key":"init","value":"true"}"#).own_init);
+    }
+}

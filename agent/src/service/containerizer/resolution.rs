@@ -1,0 +1,34 @@
+//! Describes a resolved image name for the master.
+
+use std::error::Error as _;
+
+use images::{PullError, Resolved};
+use model::error_chain;
+use model::image_pull::{ImageInfo, Resolution, is_local};
+use serde_json::json;
+
+pub(super) fn of(name: &str, outcome: Result<Resolved, PullError>) -> Resolution {
+    let (image, failure) = match outcome {
+        Err(error) => (None, Some(error)),
+        Ok(Resolved { digest, config, failure }) => {
+            let image = ImageInfo {
+                digest: if is_local(name) { String::new() } else { digest.to_string() },
+                platform: config.platform,
+                volumes: config.volumes,
+                healthcheck: serde_json::from_value(config.healthcheck).ok(),
+                stop_signal: config.stop_signal,
+            };
+            (Some(image), failure)
+        }
+    };
+    if json!(image).to_string().len() > ImageInfo::MAX_BYTES {
+        let message = format!("its VOLUME and HEALTHCHECK have more than {} bytes", ImageInfo::MAX_BYTES);
+        return Resolution { message, ..Resolution::default() };
+    }
+    Resolution {
+        image,
+        message: failure.as_ref().and_then(|error| Some(error_chain(error.source()?))).unwrap_or_default(),
+        is_timeout: failure.as_ref().is_some_and(PullError::is_timeout),
+        is_outage: failure.is_some_and(|error| error.is_outage()),
+    }
+}

@@ -1,0 +1,43 @@
+//! Reports the persistent volumes whose directories are gone, as when their disk is not mounted.
+
+use std::time::Duration;
+
+use model::Resource;
+use model::problems::{Problem, Subject};
+use tokio::task::spawn_blocking;
+
+use crate::api::AgentContext;
+use crate::service::paths::Paths;
+use crate::service::volume_dirs::VolumeDir;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Leaves room for the host's other problems.
+const MAX_REPORTED: usize = 20;
+
+/// Runs until the agent stops.
+pub(crate) async fn watch_persistent_volumes(context: AgentContext) {
+    let mut before = Vec::new();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Some(total) = context.reader.view().await.map(|view| view.total.clone()) else { return };
+        let paths = context.paths.clone();
+        let check = move || -> Vec<Problem> {
+            total.volumes().filter_map(|volume| check_volume(&paths, volume)).take(MAX_REPORTED).collect()
+        };
+        let Ok(found) = spawn_blocking(check).await else { return };
+        // A volume that is being created or destroyed lacks its directory for a moment.
+        serving::problems::set(
+            "persistent volumes",
+            found.iter().filter(|one| before.contains(*one)).cloned(),
+        );
+        before = found;
+    }
+}
+
+fn check_volume(paths: &Paths, volume: &Resource) -> Option<Problem> {
+    let error = VolumeDir::of(paths, volume).ok()?.find().err()?;
+    let subject = Subject::new("volume", volume.volume_id()?);
+    let cause = format!("it is missing: {}", error.chain());
+    let remedy = "mount its disk; if the data is lost, `tepui app wipe` starts its instance over";
+    Some(Problem::critical("volume_missing", subject, cause, remedy).owned_by(volume.reserved_for()))
+}

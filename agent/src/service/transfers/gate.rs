@@ -1,0 +1,57 @@
+//! Holds back the launches that mount a volume while it is copied. Volumes are named by path or persistence id.
+
+use std::sync::{LazyLock, Mutex};
+
+use tokio::sync::watch;
+
+use crate::sync::lock;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Launch,
+    Copy,
+}
+
+static USES: Mutex<Vec<(String, Purpose)>> = Mutex::new(Vec::new());
+static RELEASES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+
+/// Keeps uses with the other purpose away from some volumes.
+pub(crate) struct Guard(Vec<String>, Purpose);
+
+fn try_enter(volumes: &[String], purpose: Purpose) -> Option<Guard> {
+    let mut uses = lock(&USES);
+    if uses.iter().any(|(volume, other)| *other != purpose && volumes.contains(volume)) {
+        return None;
+    }
+    uses.extend(volumes.iter().map(|volume| (volume.clone(), purpose)));
+    Some(Guard(volumes.to_vec(), purpose))
+}
+
+/// Waits until none of the volumes is being copied.
+pub(crate) async fn launch(volumes: Vec<String>) -> Guard {
+    let mut releases = RELEASES.subscribe();
+    loop {
+        if let Some(guard) = try_enter(&volumes, Purpose::Launch) {
+            return guard;
+        }
+        // The sender is static.
+        let _ = releases.changed().await;
+    }
+}
+
+/// `None` while a container with one of the volumes is starting.
+pub(super) fn try_copy(volumes: &[String]) -> Option<Guard> {
+    try_enter(volumes, Purpose::Copy)
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        for volume in &self.0 {
+            let mut uses = lock(&USES);
+            if let Some(index) = uses.iter().position(|(one, purpose)| one == volume && *purpose == self.1) {
+                uses.swap_remove(index);
+            }
+            RELEASES.send_replace(());
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Runs the jobs that copy the data of volumes: backups, restores, exports and imports. Each has a thread.
+//!
+//! Jobs outlive their requests and the leading master, but not this process. Their data is staged in
+//! `volumes/destroyed`, which the next start empties, and reaches a volume only by a rename.
+
+mod archive;
+mod backups;
+mod catalogue;
+pub(crate) mod gate;
+mod holes;
+mod job;
+pub(crate) mod other_data;
+mod restic;
+mod restic_errors;
+mod snapshot;
+pub(crate) mod staging;
+mod steps;
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use model::volumes::transfers::{Order, Progress, Step, VolumeRef};
+use runtime::Runtime;
+
+use super::checkpoint::CheckpointError;
+use super::disk::TeamDisks;
+use super::named_volumes::NamedVolumeError;
+use super::{AgentPolicy, Handle, Paths};
+use crate::config::MinFreeDisk;
+use crate::sync::lock;
+use job::Job;
+
+/// Maximum number of running jobs of one top-level path.
+const MAX_JOBS: usize = 8;
+/// The same, with the finished ones whose results are still kept.
+const MAX_KEPT_JOBS: usize = 500;
+/// How long a request waits for the end of its job.
+const POLL_TIME: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// Longest interval at which a job checks what it waits for.
+const TICK: Duration = Duration::from_millis(10);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TransferError {
+    /// With the cause and the remedy.
+    #[error("{0}")]
+    Refused(String),
+    #[error(transparent)]
+    Restic(#[from] restic_errors::ResticError),
+    #[error(transparent)]
+    Archive(#[from] images::VolumeArchiveError),
+    #[error(transparent)]
+    Volume(#[from] NamedVolumeError),
+    #[error(transparent)]
+    Disk(#[from] CheckpointError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl TransferError {
+    /// A full disk has the same message wherever it is noticed.
+    fn describe(&self) -> String {
+        let first: &(dyn Error + 'static) = match self {
+            TransferError::Io(error) => error,
+            other => other,
+        };
+        let is_full = std::iter::successors(Some(first), |error| (*error).source())
+            .filter_map(|error| error.downcast_ref::<io::Error>())
+            .any(|error| error.kind() == io::ErrorKind::StorageFull);
+        if is_full { staging::DISK_FULL.to_owned() } else { model::error_chain(self) }
+    }
+}
+
+type Result<T> = std::result::Result<T, TransferError>;
+
+fn refused(why: impl Into<String>) -> TransferError {
+    TransferError::Refused(why.into())
+}
+
+pub(crate) struct Transfers {
+    paths: Paths,
+    reader: Handle,
+    policy: AgentPolicy,
+    disks: Arc<TeamDisks>,
+    runtime: Arc<Runtime>,
+    min_free: MinFreeDisk,
+    executor: tokio::runtime::Handle,
+    jobs: Mutex<BTreeMap<(VolumeRef, String), Arc<Job>>>,
+    /// Held by the one job that uploads, downloads or prunes.
+    restic_turn: Mutex<()>,
+    /// Held by the one job that freezes containers.
+    pause_turn: Mutex<()>,
+}
+
+impl Transfers {
+    pub(crate) fn start(
+        paths: &Paths,
+        reader: &Handle,
+        policy: &AgentPolicy,
+        disks: Arc<TeamDisks>,
+    ) -> Arc<Transfers> {
+        let transfers = Arc::new(Transfers {
+            paths: paths.clone(),
+            reader: reader.clone(),
+            policy: policy.clone(),
+            runtime: disks.runtime.clone(),
+            min_free: disks.min_free,
+            disks,
+            executor: tokio::runtime::Handle::current(),
+            jobs: Mutex::default(),
+            restic_turn: Mutex::default(),
+            pause_turn: Mutex::default(),
+        });
+        transfers.runtime.release_program(restic::PROGRAM);
+        let weak = Arc::downgrade(&transfers);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(SWEEP_INTERVAL).await;
+                let Some(transfers) = weak.upgrade() else { return };
+                lock(&transfers.jobs).retain(|_, job| !job.is_abandoned());
+            }
+        });
+        transfers
+    }
+
+    /// Starts a job unless it exists, and returns its progress.
+    pub(crate) async fn advance(self: &Arc<Self>, order: Order) -> Result<Progress> {
+        if order.transfer.step == Step::Cancel {
+            let removed = lock(&self.jobs).remove(&(order.transfer.volume, order.transfer.job));
+            if let Some(job) = removed {
+                job.cancel();
+            }
+            return Ok(Progress { outcome: Some(Ok(String::new())), ..Progress::default() });
+        }
+        let (job, is_new) = self.find_or_start(order)?;
+        let mut progress = job.progress.subscribe();
+        // A new stream waits for its client.
+        if !is_new || !job.has_stream() {
+            let _ = tokio::time::timeout(POLL_TIME, progress.wait_for(|now| now.outcome.is_some())).await;
+        }
+        Ok(Progress { is_new, ..Progress::clone(&progress.borrow()) })
+    }
+
+    fn find_or_start(self: &Arc<Self>, order: Order) -> Result<(Arc<Job>, bool)> {
+        let transfer = &order.transfer;
+        let key = (transfer.volume.clone(), transfer.job.clone());
+        let mut jobs = lock(&self.jobs);
+        // A move keeps its first volumes while it copies the others.
+        jobs.iter()
+            .filter(|((_, name), job)| *name == transfer.job && job.is_staged())
+            .for_each(|(_, job)| job.touch());
+        match jobs.get(&key) {
+            Some(job) if job.join(transfer) => return Ok((job.clone(), false)),
+            Some(job) if job.is_running() => {
+                return Err(refused(format!(
+                    "another transfer of {} is running; try again later",
+                    transfer.volume
+                )));
+            }
+            _ => {}
+        }
+        let repository = transfer.volume.repository();
+        let related = jobs.iter().filter(|((volume, _), _)| volume.repository() == repository);
+        let is_full = related.clone().count() >= MAX_KEPT_JOBS
+            || related.filter(|(_, job)| job.is_running()).count() >= MAX_JOBS;
+        if is_full && transfer.step != Step::Unseal {
+            return Err(refused("this agent has too many transfers for this path; try again later"));
+        }
+        let (job, stream) = Job::open(transfer)?;
+        let job = Arc::new(job);
+        let (transfers, own) = (self.clone(), job.clone());
+        std::thread::Builder::new().name("transfer".to_owned()).spawn(move || {
+            let outcome = transfers.run(&order, &own, &stream).map_err(|error| error.describe());
+            if let Err(why) = &outcome {
+                tracing::warn!(volume = %order.transfer.volume, "a transfer has failed: {why}");
+            }
+            own.touch();
+            // Before the stream closes, so that its reader can tell a failure from the end.
+            own.progress.send_modify(|now| now.outcome = Some(outcome));
+            drop(stream);
+        })?;
+        jobs.insert(key, job.clone());
+        Ok((job, true))
+    }
+
+    /// The job with this [run](Progress::run).
+    pub(crate) fn find(&self, volume: &VolumeRef, run: &str) -> Result<Arc<Job>> {
+        let jobs = lock(&self.jobs);
+        let found = jobs.iter().find(|((own, _), job)| own == volume && job.progress.borrow().run == run);
+        let ((_, name), job) = found.ok_or_else(|| {
+            refused("the transfer has expired, or its agent has restarted; repeat the command")
+        })?;
+        jobs.iter().filter(|((_, other), _)| other == name).for_each(|(_, job)| job.touch());
+        Ok(job.clone())
+    }
+}

@@ -1,0 +1,204 @@
+//! Runs restic, from version 0.14 on. It retries some errors for many minutes, so it is killed when it makes no progress.
+
+use std::collections::VecDeque;
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{ChildStderr, ChildStdout, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use model::volumes::backups::Target;
+use runtime::Runtime;
+use serde_json::Value;
+
+use super::job::Job;
+use super::restic_errors::{Cause, ResticError, is_futile_retry};
+use super::snapshot::{Process, program};
+use super::{Result, TransferError, refused};
+
+pub(super) const PROGRAM: &str = "restic";
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Less I/O than this is only retries and status lines.
+const MIN_PROGRESS: u64 = 256 << 10;
+const LOCK_RETRY: Duration = Duration::from_secs(3);
+const MAX_OUTPUT: usize = 16 << 20;
+const MAX_ERROR_LINES: usize = 50;
+const MAX_FUTILE_RETRIES: usize = 3;
+/// The limit of the cgroup that all runs share.
+const MAX_MEMORY: u64 = 2 << 30;
+
+pub(super) struct Restic<'a> {
+    pub(super) job: &'a Job,
+    /// None on a server, which manages no cgroups.
+    pub(super) runtime: Option<&'a Runtime>,
+    pub(super) target: &'a Target,
+    pub(super) repository: String,
+    pub(super) cache: PathBuf,
+    /// How long it may make no progress.
+    pub(super) patience: Duration,
+    /// How long it waits for the lock of another agent.
+    pub(super) lock_timeout: Duration,
+}
+
+/// The bytes that a process has read and written, sockets included.
+fn count_io(pid: u32) -> u64 {
+    let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+    text.lines().filter_map(|line| line.split_once("char: ")?.1.parse::<u64>().ok()).sum()
+}
+
+/// Returns the last lines, and counts the futile retries while they happen.
+fn read_errors(pipe: ChildStderr, futile: &AtomicUsize) -> String {
+    let mut lines = VecDeque::new();
+    for line in BufReader::new(pipe).split(b'\n').map_while(std::io::Result::ok) {
+        let line = String::from_utf8_lossy(&line).into_owned();
+        futile.fetch_add(usize::from(is_futile_retry(&line)), Ordering::Relaxed);
+        if lines.len() == MAX_ERROR_LINES {
+            lines.pop_front();
+        }
+        lines.push_back(line);
+    }
+    Vec::from(lines).join("\n")
+}
+
+/// The id in the output of `restic backup --json`.
+pub(super) fn snapshot_id(output: &str) -> Option<String> {
+    output
+        .lines()
+        .find_map(|line| Some(serde_json::from_str::<Value>(line).ok()?["snapshot_id"].as_str()?.to_owned()))
+}
+
+impl Restic<'_> {
+    pub(super) fn run(&self, arguments: &[&str]) -> Result<String> {
+        self.run_in(Path::new("/"), arguments, &|| Ok(()))
+    }
+
+    /// Returns the output without status lines. `check` is called periodically, and can stop restic.
+    pub(super) fn run_in(
+        &self,
+        directory: &Path,
+        arguments: &[&str],
+        check: &dyn Fn() -> Result<()>,
+    ) -> Result<String> {
+        let mut locked = None;
+        loop {
+            match self.attempt(directory, arguments, check) {
+                Err(TransferError::Restic(error))
+                    if error.cause == Cause::Locked
+                        && locked.get_or_insert_with(Instant::now).elapsed() < self.lock_timeout =>
+                {
+                    self.job.wait(LOCK_RETRY, || Ok(false))?;
+                    // This removes only the locks of dead processes.
+                    self.attempt(directory, &["unlock"], check)?;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Like [`Restic::run_in`], without waiting for locks.
+    fn attempt(
+        &self,
+        directory: &Path,
+        arguments: &[&str],
+        check: &dyn Fn() -> Result<()>,
+    ) -> Result<String> {
+        let mut command = program(PROGRAM)?;
+        command
+            .args(arguments)
+            .current_dir(directory)
+            .envs(env::var_os("TMPDIR").map(|directory| ("TMPDIR", directory)))
+            .envs(&self.target.env)
+            .env(
+                "RESTIC_REPOSITORY",
+                format!("{}/{}", self.target.url.trim_end_matches('/'), self.repository),
+            )
+            .env("RESTIC_PASSWORD", &self.target.passphrase)
+            .env("RESTIC_CACHE_DIR", &self.cache)
+            .env("RESTIC_PROGRESS_FPS", "1")
+            .env("GOMEMLIMIT", "1GiB")
+            .stdout(Stdio::piped());
+        let mut process = Process(command.spawn()?);
+        // If the host runs out of memory, the kernel should kill restic rather than a task.
+        let _ = fs::write(format!("/proc/{}/oom_score_adj", process.0.id()), "1000");
+        let stdout = process.0.stdout.take();
+        let stderr = process.0.stderr.take();
+        let futile = &AtomicUsize::new(0);
+        let (ended, output, errors) = std::thread::scope(|scope| {
+            let output = scope.spawn(move || stdout.map(|pipe| self.read_output(pipe)).unwrap_or_default());
+            let errors =
+                scope.spawn(move || stderr.map(|pipe| read_errors(pipe, futile)).unwrap_or_default());
+            let ended = self.supervise(process, futile, check);
+            (ended, output.join().unwrap_or_default(), errors.join().unwrap_or_default())
+        });
+        if let Some(runtime) = self.runtime {
+            runtime.release_program(PROGRAM);
+        }
+        match ended? {
+            Some(status) if status.success() => return Ok(output),
+            Some(status) if errors.is_empty() => return Err(ResticError::other(&status.to_string()).into()),
+            _ => {}
+        }
+        // With exit code 3, restic has saved a snapshot that lacks files.
+        if let Some(id) = snapshot_id(&output) {
+            self.run(&["forget", &id])?;
+        }
+        let errors = self.target.login().iter().fold(errors, |errors, login| errors.replace(login, ""));
+        Err(ResticError::explain(&errors, &self.target.shown()).into())
+    }
+
+    fn read_output(&self, pipe: ChildStdout) -> String {
+        let before = self.job.progress.borrow().bytes;
+        let mut output = String::new();
+        for line in BufReader::new(pipe).lines().map_while(std::io::Result::ok) {
+            // Some versions clear the line first, even without a terminal.
+            let line = line.trim_start_matches('\r').trim_start_matches("\x1b[2K");
+            if line.starts_with(r#"{"message_type":"status""#) {
+                let status: Value = serde_json::from_str(line).unwrap_or_default();
+                self.job
+                    .progress
+                    .send_modify(|now| now.bytes = before + status["bytes_done"].as_u64().unwrap_or(0));
+            } else if output.len() < MAX_OUTPUT {
+                output.extend([line, "\n"]);
+            }
+        }
+        output
+    }
+
+    /// `None` if restic has stalled.
+    fn supervise(
+        &self,
+        mut process: Process,
+        futile: &AtomicUsize,
+        check: &dyn Fn() -> Result<()>,
+    ) -> Result<Option<ExitStatus>> {
+        let pid = process.0.id();
+        let cgroups =
+            self.runtime.map(|runtime| runtime.confine_program(PROGRAM, pid, MAX_MEMORY)).transpose();
+        if let Err(error) = &cgroups {
+            tracing::warn!("restic runs without a memory limit: {}", model::error_chain(error));
+        }
+        let mut mark = 0;
+        let mut marked = Instant::now();
+        while !self.job.wait(CHECK_INTERVAL, || Ok(process.0.try_wait()?.is_some()))? {
+            check()?;
+            let done = count_io(pid) + self.job.progress.borrow().bytes;
+            if done >= mark + MIN_PROGRESS {
+                mark = done;
+                marked = Instant::now();
+            }
+            if marked.elapsed() > self.patience || futile.load(Ordering::Relaxed) >= MAX_FUTILE_RETRIES {
+                return Ok(None);
+            }
+        }
+        let status = process.0.wait()?;
+        if !status.success()
+            && cgroups.ok().flatten().is_some_and(|it| it.oom_kills().is_ok_and(|kills| kills > 0))
+        {
+            return Err(refused(
+                "restic was OOM-killed: it may use 2 GB; free memory on the agent, or keep fewer backups",
+            ));
+        }
+        Ok(Some(status))
+    }
+}

@@ -1,0 +1,167 @@
+//! Finds the cause in restic's error output. Exit codes name it only from version 0.17 on, and only some.
+
+use serde_json::Value;
+
+const MAX_DETAIL: usize = 400;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Cause {
+    Passphrase,
+    Locked,
+    Full,
+    Denied,
+    Certificate,
+    Unreachable,
+    NoRepository,
+    Damaged,
+    Other,
+}
+
+/// The first row with a matching text counts.
+const SIGNS: [(Cause, &[&str]); 8] = [
+    (Cause::Passphrase, &["wrong password"]),
+    (Cause::Locked, &["already locked"]),
+    (Cause::Full, &["no space left", "quota exceeded", "Insufficient Storage", "minimum free"]),
+    (
+        Cause::Denied,
+        &["(401)", "(403)", "Access Denied", "Access Key Id", "request signature", "no credentials"],
+    ),
+    (Cause::Damaged, &["ciphertext verification failed", "repository contains errors"]),
+    (Cause::Certificate, &["x509:"]),
+    (Cause::Unreachable, &["dial tcp", "connection reset", "i/o timeout", "handshake timeout"]),
+    (
+        Cause::NoRepository,
+        &[
+            "config: no such file",
+            "<config/> does not exist",
+            "bucket does not exist",
+            "config file: Stat: The specified key",
+            "repository does not exist",
+        ],
+    ),
+];
+
+/// A failed run of restic.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct ResticError {
+    pub(super) cause: Cause,
+    message: String,
+}
+
+fn cause_of(text: &str) -> Cause {
+    let row = SIGNS.iter().find(|(_, signs)| signs.iter().any(|sign| text.contains(sign)));
+    row.map_or(Cause::Other, |(cause, _)| *cause)
+}
+
+/// Whether a line announces a retry that is unlikely to help. Version 0.18 goes on with those for 15 minutes.
+pub(super) fn is_futile_retry(line: &str) -> bool {
+    line.contains("retrying after")
+        && (line.contains("(<config") || matches!(cause_of(line), Cause::Full | Cause::Denied))
+}
+
+/// A line without its JSON wrapper and prefixes.
+fn detail_of(line: &str) -> String {
+    let json: Value = serde_json::from_str(line).unwrap_or_default();
+    let text = json["message"].as_str().or(json["error"]["message"].as_str()).unwrap_or(line);
+    let text = text.lines().next().unwrap_or_default();
+    let retried = text.split_once("retrying after ").and_then(|(_, rest)| rest.split_once(": "));
+    let prefixes =
+        ["Fatal: ", "repository does not exist: ", "unable to open config file: ", "Stat: ", "ignoring "];
+    let text = prefixes.into_iter().fold(retried.map_or(text, |(_, why)| why), str::trim_start_matches);
+    text.trim_end_matches('.').chars().take(MAX_DETAIL).collect()
+}
+
+impl ResticError {
+    pub(super) fn other(why: &str) -> ResticError {
+        ResticError { cause: Cause::Other, message: format!("restic has failed: {why}") }
+    }
+
+    /// Explains the error output of a run on the target `url`.
+    pub(super) fn explain(errors: &str, url: &str) -> ResticError {
+        let lines = || errors.lines().rev().filter(|line| !line.trim().is_empty());
+        // A restore ends with only the number of its errors.
+        let fatal = lines().find(|line| line.contains("Fatal:") && !line.contains("There were"));
+        let known = fatal.into_iter().chain(lines()).find(|line| cause_of(line) != Cause::Other);
+        let line = known.or(fatal).or_else(|| lines().next_back());
+        let cause = line.map_or(Cause::Unreachable, cause_of);
+        let detail = line.map_or_else(|| "no response".to_owned(), detail_of);
+        let message = match cause {
+            Cause::Passphrase => {
+                format!("the passphrase is wrong for {url}; give the right one to `tepui volume target set`")
+            }
+            Cause::Locked => format!(
+                "the target {url} is busy: {detail}; try again later (the lock of a lost host expires in 30 minutes)"
+            ),
+            Cause::Full if detail.contains("restic-temp-pack") => {
+                "the agent's temporary directory is full; free some space".to_owned()
+            }
+            Cause::Full if detail.starts_with("error for") || detail.contains("restic-cache") => {
+                "the agent's disk is full; free some space".to_owned()
+            }
+            Cause::Full => format!("the target {url} is full; free some space there"),
+            Cause::Denied => format!(
+                "the target {url} refuses the credentials: {detail}; give the right ones to `tepui volume target set`"
+            ),
+            Cause::Certificate => format!(
+                "the certificate of the target {url} is not trusted: {detail}; install its CA on the agents"
+            ),
+            Cause::Unreachable => format!("the target {url} is unreachable: {detail}"),
+            Cause::NoRepository => format!("the target {url} is not mounted, or has lost its data: {detail}"),
+            Cause::Damaged => format!(
+                "data in the target {url} is damaged: {detail}; use another backup, and run `restic check --read-data`"
+            ),
+            Cause::Other => format!("restic has failed on {url}: {detail}"),
+        };
+        ResticError { cause, message }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The outputs are those of restic 0.14 and 0.18.
+    #[test]
+    fn each_failure_gives_one_line_with_its_cause() {
+        let fatal = |why: &str| {
+            format!(
+                "Fatal: unable to open config file: {why}\nIs there a repository at the following location?\nT\n"
+            )
+        };
+        let retry = |why: &str| format!("Stat(<config/>) returned error, retrying after 1.18s: {why}\n");
+        for (why, expected) in [
+            ("Stat: The specified bucket does not exist", "lost its data: The specified bucket"),
+            ("stat /t/root/config: no such file or directory", "not mounted"),
+            ("unexpected HTTP response (401): 401 Unauthorized", "refuses the credentials"),
+            (
+                "Stat: The Access Key Id you provided does not exist in our records.",
+                "refuses the credentials",
+            ),
+            ("dial tcp 127.0.0.1:9: connect: connection refused", "T is unreachable: dial tcp"),
+            ("http: server gave HTTP response to HTTPS client", "failed on T: http: server gave"),
+        ] {
+            assert!(is_futile_retry(&retry(why)));
+            for errors in [fatal(why), retry(why).repeat(3)] {
+                let message = ResticError::explain(&errors, "T").to_string();
+                assert!(message.contains(expected) && !message.contains('\n'), "{message}");
+            }
+        }
+        for (errors, expected) in [
+            (
+                r#"{"message_type":"exit_error","code":12,"message":"Fatal: wrong password or no key found"}"#,
+                "passphrase",
+            ),
+            ("Fatal: unable to save snapshot: write /t/data/c1: no space left on device", "target T is full"),
+            (
+                "ignoring error for /data/f: no space left on device\nFatal: There were 4 errors",
+                "agent's disk",
+            ),
+            ("ignoring error for /data/f: ciphertext verification failed", "T is damaged"),
+            ("", "unreachable: no response"),
+        ] {
+            assert!(ResticError::explain(errors, "T").to_string().contains(expected), "{errors}");
+        }
+        assert!(!is_futile_retry("Save(<data/9e5b>) returned error, retrying after 1s: connection reset"));
+    }
+}

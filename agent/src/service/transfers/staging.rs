@@ -1,0 +1,136 @@
+//! Directories for data in transit, which only root can enter, and the space that they may take.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use model::file_names::encode;
+use model::volumes::transfers::VolumeRef;
+use security::access;
+
+use super::job::Job;
+use super::{Result, Transfers, refused};
+use crate::service::Paths;
+use crate::service::checkpoint::{Directories, remove_tree};
+use crate::service::disk::{bounded_team, spare_bytes};
+use crate::service::random::random;
+use crate::service::volume_dirs::{DESTROYED, VOLUME_MODE};
+
+const QUOTA_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const DISK_FULL: &str = "the agent's disk is too full for a copy of the volume; free some space";
+
+pub(super) fn describe_shortage(needed: u64, spare: u64) -> String {
+    format!(
+        "the agent's disk is too full for a copy of the volume, which needs at least {} MB: it has {} MB above \
+         --min_free_disk; free some space",
+        needed.div_ceil(1 << 20),
+        spare >> 20
+    )
+}
+
+/// A directory with `data` in it. It is deleted when dropped.
+pub(super) struct Staging(pub(super) PathBuf);
+
+fn suffix(team: &access::Path) -> String {
+    format!("@{}", encode(team.as_str()))
+}
+
+/// The directories with a team's incoming data, which counts against its quota.
+pub(crate) fn of_team(paths: &Paths, team: &access::Path) -> Vec<PathBuf> {
+    let suffix = suffix(team);
+    let entries = fs::read_dir(paths.work_dir().join(DESTROYED)).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).filter(|path| path.to_string_lossy().ends_with(&suffix)).collect()
+}
+
+impl Staging {
+    pub(super) fn create(root: &Path, team: Option<&access::Path>) -> Result<Staging> {
+        let name = format!("{}{}", hex::encode(random::<8>()), team.map(suffix).unwrap_or_default());
+        let staging = Staging(root.join(DESTROYED).join(name));
+        Directories::default().make(&staging.data())?;
+        fs::set_permissions(staging.data(), Permissions::from_mode(VOLUME_MODE))?;
+        Ok(staging)
+    }
+
+    pub(super) fn data(&self) -> PathBuf {
+        self.0.join("data")
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        let directory = std::mem::take(&mut self.0);
+        let delete = move || {
+            if let Err(error) = remove_tree(&directory) {
+                tracing::warn!("{}; the next start tries again", error.chain());
+            }
+        };
+        // A job's own thread waits, so that the next job finds the space free.
+        match tokio::runtime::Handle::try_current() {
+            Ok(executor) => drop(executor.spawn_blocking(delete)),
+            Err(_) => delete(),
+        }
+    }
+}
+
+/// The space that incoming data may take.
+pub(super) struct Allowance<'a> {
+    transfers: &'a Transfers,
+    pub(super) team: Option<access::Path>,
+    quota: u64,
+    disk: u64,
+}
+
+impl Allowance<'_> {
+    /// Checks the total size of the data. Other writers may have taken the space meanwhile.
+    pub(super) fn check(&self, bytes: u64) -> Result<()> {
+        if bytes > self.disk && self.disk < self.quota {
+            return Err(refused(describe_shortage(bytes, self.disk)));
+        }
+        if self.transfers.spare(self.transfers.paths.work_dir()) == 0 {
+            return Err(refused(DISK_FULL));
+        }
+        let room = self.team.as_ref().and_then(|team| self.transfers.disks.room(team));
+        if bytes <= self.quota && room != Some(0) {
+            return Ok(());
+        }
+        let left = if bytes > self.quota { self.quota } else { 0 };
+        Err(refused(format!(
+            "the data exceeds the team's disk quota: it needs at least {} MB, and {} MB are left. A copy that it \
+             replaces counts too; delete and purge other volumes, or ask an admin for more quota",
+            bytes.div_ceil(1 << 20),
+            left >> 20
+        )))
+    }
+}
+
+impl Transfers {
+    pub(super) fn spare(&self, path: &Path) -> u64 {
+        spare_bytes(self.min_free, path)
+    }
+
+    /// The team whose limits apply to a volume.
+    pub(super) fn team_of(&self, volume: &VolumeRef) -> Option<access::Path> {
+        let path = access::Path::of_role(&volume.role, None);
+        let grants = self.policy.now().grants;
+        bounded_team(&path, grants.restrictions_at(&path))
+    }
+
+    /// Prepares for a volume's incoming data.
+    pub(super) fn reserve(&self, job: &Job, volume: &VolumeRef) -> Result<(Staging, Allowance<'_>)> {
+        let team = self.team_of(volume);
+        let staging = Staging::create(self.paths.work_dir(), team.as_ref())?;
+        let mut quota = Some(u64::MAX);
+        if let Some(team) = &team {
+            self.disks.track(team.clone(), None);
+            job.wait(QUOTA_TIMEOUT, || {
+                quota = self.disks.known_room(team);
+                Ok(quota.is_some())
+            })?;
+        }
+        let quota =
+            quota.ok_or_else(|| refused("the agent doesn't know the team's disk quota yet; try again"))?;
+        let disk = self.spare(&staging.0);
+        Ok((staging, Allowance { transfers: self, team, quota, disk }))
+    }
+}

@@ -1,0 +1,56 @@
+//! `tepui compose build`: builds the images of services, without deploying them.
+
+use clap::{ArgMatches, Command};
+use command_line::flags::{FlagSet, Flags, all_values, repeatable};
+use command_line::invocation::CommandResult;
+use command_line::print;
+use compose::Options;
+
+use super::{redundant, services_argument, switch};
+use crate::stack::build_only::{self, Request};
+use crate::stack::{BuilderFlags, ServerFlags};
+
+model::flags! {
+    pub struct ComposeBuildFlags {
+        tools: BuilderFlags,
+        servers: ServerFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ComposeBuildFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Build the images of services on this machine, without deploying them")
+        .after_help(
+            "The images are for the agents' platform. `up --build` then takes them from the builder's cache.",
+        )
+        .args([
+            switch("no_cache", "Run all steps again"),
+            switch("pull", "Pull the base images again"),
+            switch("quiet", "Print less of the builder's output").short('q'),
+            switch("push", "Also push the images, with the tag latest"),
+            switch("with_dependencies", "Also build the dependencies of the named services"),
+            repeatable("build_arg", "NAME=VALUE", "A build argument for this command only; repeatable"),
+        ])
+        .args(redundant(["force_rm", "parallel"]))
+        .arg(services_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
+    let arguments = all_values(matches, "build_arg");
+    if !arguments.is_empty() {
+        print::note(
+            "tepui: warning: `up` builds again without --build_arg; to deploy a value, put it in build.args",
+        );
+    }
+    let switches = ["no_cache", "pull", "quiet"].into_iter().filter(|name| matches.get_flag(name));
+    let switches = switches.map(|name| format!("--{}", name.replace('_', "-")));
+    let request = Request {
+        services: all_values(matches, "service"),
+        with_dependencies: matches.get_flag("with_dependencies"),
+        push: matches.get_flag("push"),
+        flags: switches.chain(arguments.iter().map(|pair| format!("--build-arg={pair}"))).collect(),
+    };
+    build_only::execute(flags, options.clone(), &request)
+}

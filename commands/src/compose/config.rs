@@ -1,0 +1,88 @@
+//! `tepui compose config`: prints a project as it is loaded. It needs no cluster.
+
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Command};
+use command_line::invocation::{CommandResult, failed, finish};
+use command_line::print::{self, visible};
+use compose::Options;
+use serde_json::Value;
+
+use super::{args, invalid, switch, warn};
+
+pub(super) fn command() -> Command {
+    let format = Arg::new("format").long("format").value_parser(["yaml", "json"]).default_value("yaml");
+    Command::new("config")
+        .about("Validate a Compose project and print it with its variables substituted and its files merged")
+        .args(args())
+        .arg(format.value_name("FORMAT").help("Output format"))
+        .arg(switch("quiet", "Only validate").short('q'))
+        .arg(switch("services", "Print only the names of the services"))
+}
+
+pub(super) fn run(matches: &ArgMatches, options: &Options) -> CommandResult {
+    let project = compose::load(options).map_err(invalid).map_err(failed)?;
+    warn(&project.warnings);
+    if matches.get_flag("quiet") {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if matches.get_flag("services") {
+        return finish(project.services.keys().try_for_each(|name| print::line(&visible(name))));
+    }
+    if matches.get_one::<String>("format").is_some_and(|format| format == "json") {
+        return finish(print::json(&project.to_json()));
+    }
+    let mut text = String::new();
+    write_yaml(&project.to_json(), "", &mut text);
+    finish(print::line(text.trim_start()))
+}
+
+/// Appends a value in block style to a line that ends with its key or dash.
+fn write_yaml(value: &Value, indent: &str, text: &mut String) {
+    let inner = format!("{indent}  ");
+    match value {
+        Value::Object(map) if !map.is_empty() => {
+            for (key, value) in map {
+                let is_item_start = text.ends_with(" -") && map.keys().next() == Some(key);
+                *text += &if is_item_start { " ".to_owned() } else { format!("\n{indent}") };
+                *text += &format!("{}:", yaml_string(key));
+                write_yaml(value, &inner, text);
+            }
+        }
+        Value::Array(items) if !items.is_empty() => {
+            for item in items {
+                *text += &format!("\n{indent}-");
+                write_yaml(item, &inner, text);
+            }
+        }
+        Value::String(string) => *text += &format!(" {}", yaml_string(string)),
+        other => *text += &format!(" {other}"),
+    }
+}
+
+/// Quotes a string unless every version of YAML reads it as the same string.
+fn yaml_string(text: &str) -> String {
+    let keywords = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
+    let is_plain = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
+        && !text.ends_with(':')
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "/_-.:=@".contains(c))
+        && !keywords.iter().any(|keyword| keyword.eq_ignore_ascii_case(text));
+    if is_plain { text.to_owned() } else { Value::from(text).to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn printed_yaml_reads_back_the_same() {
+        let texts = json!(["", "022", "no", "null", "a:", "a: b", "a #b", "x\ny\"", "nginx:1", "-", "<<"]);
+        let value = json!({"a": {"1": texts, "<<": {}, "c": [], "d": null}, "e": [{"f": 1.5, "g": {"h": true}}, [1]]});
+        let mut text = String::new();
+        write_yaml(&value, "", &mut text);
+        assert!(text.contains("\ne:\n  - f: 1.5\n    g:\n      h: true\n"), "{text}");
+        assert_eq!(compose::parse("printed", text.as_bytes()).unwrap()[0].to_json(), value, "{text}");
+    }
+}

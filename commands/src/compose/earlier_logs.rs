@@ -1,0 +1,52 @@
+//! Finds the terminated instances that Docker would count as runs of the same container, and so keep in its log.
+
+use std::collections::BTreeSet;
+
+use api::labels::INSTANCES_LABEL;
+use api::{InstanceId, Version};
+use client::stack_apps::STOPPED_LABEL;
+use client::{Marathon, Master, Task, VersionHistory, app_path};
+use futures_util::future::join_all;
+use model::overview::{FieldChange, VersionChanges};
+
+use super::project::Scope;
+use crate::stack::{MAX_PARALLEL, silent_agents};
+
+/// Maximum number of terminated instances of a service.
+const MAX_INSTANCES: usize = 10;
+
+/// The ids of their tasks. Those that can't be read are left out.
+pub(super) async fn find(
+    marathon: &Marathon,
+    master: &Master,
+    scope: &Scope,
+) -> anyhow::Result<BTreeSet<String>> {
+    let mut tasks = master.tasks().await?;
+    let silent = silent_agents(master).await;
+    tasks.retain(|task| task.is_terminal() && !silent.contains_key(&task.slave_id));
+    let services: Vec<Vec<&Task>> = scope.tasks(&tasks).into_values().collect();
+    let mut found = BTreeSet::new();
+    for batch in services.chunks(MAX_PARALLEL) {
+        let ids = join_all(batch.iter().map(|tasks| of_service(marathon, tasks))).await;
+        found.extend(ids.into_iter().flatten().flatten());
+    }
+    Ok(found)
+}
+
+async fn of_service(marathon: &Marathon, tasks: &[&Task]) -> Option<Vec<String>> {
+    let app = InstanceId::of_task(&tasks.last()?.id)?.app;
+    let history: VersionHistory =
+        marathon.get(&format!("{}/versions?embed=changes", app_path(&app))).await.ok()?;
+    let since = last_recreation(&history.changes)?.parse::<Version>().ok()?.millis() as f64 / 1000.0;
+    let is_later = |task: &&&Task| task.statuses.iter().all(|status| status.timestamp >= Some(since));
+    Some(tasks.iter().rev().filter(is_later).take(MAX_INSTANCES).map(|task| task.id.clone()).collect())
+}
+
+/// The newest version that is more than a restart, stop or start. `versions` begins with the newest.
+fn last_recreation(versions: &[VersionChanges]) -> Option<&str> {
+    let is_count = |FieldChange { field, .. }: &FieldChange| {
+        field == "instances" || field.contains(STOPPED_LABEL) || field.contains(INSTANCES_LABEL)
+    };
+    let edit = versions.iter().find(|one| one.replaces_instances && !one.changes.iter().all(is_count));
+    Some(edit.or(versions.last())?.version.as_str())
+}

@@ -1,0 +1,83 @@
+//! `tepui compose ls`: lists the stacks of the cluster.
+
+use std::collections::BTreeMap;
+
+use clap::{ArgMatches, Command};
+use client::stack_apps::StackApps;
+use command_line::flags::Flags;
+use command_line::invocation::{CommandResult, finish};
+use command_line::print::{self, TextTable, visible};
+use compose::Options;
+use compose::stack::LABEL;
+use serde_json::{Value, json};
+
+use super::project::Scope;
+use super::ps::app_rows;
+use super::services::all_jobs;
+use super::{format_argument, is_json, redundant, switch, with_clients};
+use crate::stack::Clients;
+use crate::stack::record::INTERRUPTED;
+
+pub(super) use super::ps::FLAGS;
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("List the stacks of the cluster, including stopped ones; also `ls`")
+        .args([switch("quiet", "Print only names").short('q'), format_argument()])
+        .args(redundant(["all"]).map(|all| all.short('a')))
+}
+
+/// The name, status, last result and origin of each stack.
+async fn rows(clients: &Clients) -> anyhow::Result<Vec<[String; 4]>> {
+    let mut stacks = BTreeMap::<String, BTreeMap<&str, usize>>::new();
+    let name_of = |object: &Value| object["labels"][LABEL].as_str().unwrap_or_default().to_owned();
+    let mut rolled_back = Vec::new();
+    for app in clients.marathon.get::<StackApps>(StackApps::PATH).await?.apps {
+        rolled_back.extend(app.progress.rolled_back.is_some().then(|| name_of(&app.json)));
+        let states = stacks.entry(name_of(&app.json)).or_default();
+        for row in app_rows(&Scope::default(), &app) {
+            *states.entry(row.state).or_default() += 1;
+        }
+    }
+    for job in all_jobs(clients).await? {
+        *stacks.entry(name_of(&job)).or_default().entry("jobs").or_default() += 1;
+    }
+    let records = clients.master.stacks().await?;
+    let now = jiff::Timestamp::now().as_duration().as_secs_f64();
+    let rows = stacks.into_iter().map(|(name, states)| {
+        // A stack has no record if only earlier versions have applied it.
+        let record = records.iter().find(|record| record.name == name).cloned().unwrap_or_default();
+        let states: Vec<String> =
+            states.iter().rev().map(|(state, count)| format!("{state}({count})")).collect();
+        let result = match record.last_result {
+            _ if record.lease.is_some_and(|lease| lease.expires > now) => "in progress",
+            _ if rolled_back.contains(&name) => "rolled back",
+            Some(last) if last.is_success => "succeeded",
+            Some(last) if last.message == INTERRUPTED => INTERRUPTED,
+            Some(_) => "failed",
+            None => "",
+        };
+        let origin = record.origin;
+        let origin = if origin.repository.is_empty() { origin.directory } else { origin.repository };
+        [name, states.join(", "), result.to_owned(), origin]
+    });
+    Ok(rows.collect())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches, _: &Options) -> CommandResult {
+    let rows = with_clients(flags, async |clients| rows(clients).await)?;
+    if matches.get_flag("quiet") {
+        return finish(rows.iter().try_for_each(|[name, ..]| print::line(&visible(name))));
+    }
+    if is_json(matches) {
+        let objects = rows.iter().map(
+            |[name, status, result, origin]| json!({"Name": name, "Status": status, "LastApply": result, "Origin": origin}),
+        );
+        return finish(print::json(&objects.collect()));
+    }
+    let mut table = TextTable::new(&["NAME", "STATUS", "LAST APPLY", "ORIGIN"]);
+    for row in rows {
+        table.row(row);
+    }
+    finish(table.print())
+}

@@ -1,0 +1,183 @@
+//! `tepui compose logs`: prints the output of a stack's services, each line after the name of its replica.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::ensure;
+use clap::{ArgMatches, Command};
+use client::{Master, Outage, Task};
+use command_line::connection::{self, Connection, with_master};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::CommandResult;
+use command_line::print::{self, visible};
+use compose::Options;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::project::{Scope, replicas};
+use super::{earlier_logs, redundant, services_argument, switch};
+use crate::logs::{self, LogOptions, report};
+use crate::task::logs::print_task;
+
+model::flags! {
+    pub struct LogsFlags {
+        master: connection::MasterFlag,
+        marathon: connection::MarathonFlag,
+        logs: logs::LogFlags,
+        connection: connection::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
+
+/// Interval for finding new tasks.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) fn describe(command: Command) -> Command {
+    logs::describe(command)
+        .about("Print the output of services")
+        .after_help(
+            "Without --tail, this includes up to 10 earlier instances since a service was last changed.",
+        )
+        .arg(no_prefix_argument())
+        .args(redundant(["no_color"]))
+        .arg(services_argument())
+}
+
+pub(super) fn no_prefix_argument() -> clap::Arg {
+    switch("no_log_prefix", "Don't begin lines with the service's name")
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
+    let mut logs = StackLogs {
+        scope: Scope::read(matches, options)?,
+        options: LogOptions::read(flags)?.merged(),
+        has_prefix: !matches.get_flag("no_log_prefix"),
+        ..StackLogs::default()
+    };
+    let marathon = Connection::new(flags).marathon();
+    with_master(flags, async |master| {
+        logs.scope.check_origin(&master).await?;
+        // The limit of lines applies to each instance.
+        if let Some(marathon) = marathon.ok().filter(|_| !logs.options.has_tail()) {
+            logs.earlier = Box::pin(earlier_logs::find(&marathon, &master, &logs.scope)).await?;
+        }
+        Box::pin(logs.print(&master)).await
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+#[derive(Default)]
+pub(crate) struct StackLogs {
+    pub scope: Scope,
+    pub options: LogOptions,
+    pub has_prefix: bool,
+    /// The ids of terminated tasks to print first.
+    pub earlier: BTreeSet<String>,
+}
+
+/// A task with output.
+struct Source<'a> {
+    task: &'a Task,
+    prefix: Option<String>,
+    /// Whether it is printed even if it began before the command.
+    is_current: bool,
+}
+
+impl StackLogs {
+    fn sources<'a>(&self, all: &'a [Task]) -> Vec<Source<'a>> {
+        let services = self.scope.tasks(all);
+        let width = services.keys().map(|name| name.len() + "-1 ".len()).max().unwrap_or_default();
+        let mut sources = Vec::new();
+        for (service, tasks) in &services {
+            let active = replicas(tasks);
+            let last = tasks.iter().rfind(|task| task.is_terminal());
+            let last = last.filter(|task| active.is_empty() || task.state == "TASK_FAILED");
+            let last = last.filter(|task| !self.earlier.contains(&task.id));
+            for &task in tasks.iter().filter(|task| task.container_id().is_some()) {
+                let index = active.iter().position(|one| one.id == task.id);
+                let name = format!("{}-{}", visible(service), index.unwrap_or_default() + 1);
+                let is_current = index.is_some() || last.is_some_and(|last| last.id == task.id);
+                let prefix = self.has_prefix.then(|| format!("{name:width$} | "));
+                sources.push(Source { task, prefix, is_current });
+            }
+        }
+        sources
+    }
+
+    pub async fn print(&self, master: &Master) -> anyhow::Result<()> {
+        let tasks = master.tasks().await?;
+        let sources = self.sources(&tasks);
+        for Source { task, prefix, .. } in
+            sources.iter().filter(|source| self.earlier.contains(&source.task.id))
+        {
+            let (_end, ended) = watch::channel(true);
+            report(
+                print_task(master.clone(), (*task).clone(), self.options.clone(), prefix.clone(), ended)
+                    .await,
+            )?;
+        }
+        if self.options.follows {
+            return self.follow(master, async || None).await;
+        }
+        if sources.is_empty() {
+            print::note(format_args!("{}: nothing has started; see `tepui compose ps -a`", self.scope.stack));
+        }
+        let mut lost = 0;
+        for Source { task, prefix, .. } in sources.into_iter().filter(|source| source.is_current) {
+            let (_end, ended) = watch::channel(true);
+            let copied = print_task(master.clone(), task.clone(), self.options.clone(), prefix, ended).await;
+            lost += usize::from(copied.is_err());
+            report(copied)?;
+        }
+        ensure!(lost == 0, "the output of {lost} of the instances can't be read");
+        Ok(())
+    }
+
+    /// Prints the output of present and future tasks until there is a `result`.
+    pub async fn follow<T>(&self, master: &Master, result: impl AsyncFn() -> Option<T>) -> anyhow::Result<T> {
+        let mut seen = BTreeMap::<String, watch::Sender<bool>>::new();
+        let mut copies = JoinSet::new();
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
+        let mut outage = Outage::default();
+        let mut is_first = true;
+        let result = loop {
+            tokio::select! {
+                _ = tick.tick() => {}
+                Some(copied) = copies.join_next() => {
+                    report(copied?)?;
+                    continue;
+                }
+            }
+            let result = result().await;
+            let Some(tasks) = outage.tolerate(master.tasks().await)? else { continue };
+            let sources = self.sources(&tasks);
+            for (id, end) in &seen {
+                let runs = sources.iter().any(|source| source.task.id == *id && !source.task.is_terminal());
+                end.send_if_modified(|ended| !std::mem::replace(ended, !runs) && !runs);
+            }
+            for Source { task, prefix, is_current } in sources {
+                seen.entry(task.id.clone()).or_insert_with(|| {
+                    let (end, ended) = watch::channel(task.is_terminal());
+                    let options = if is_first { self.options.clone() } else { self.options.clone().whole() };
+                    if is_current || !is_first {
+                        copies.spawn(print_task(master.clone(), task.clone(), options, prefix, ended));
+                    }
+                    end
+                });
+            }
+            is_first = false;
+            if let Some(result) = result {
+                break result;
+            }
+        };
+        for end in seen.values() {
+            end.send_replace(true);
+        }
+        while let Some(copied) = copies.join_next().await {
+            report(copied?)?;
+        }
+        Ok(result)
+    }
+}

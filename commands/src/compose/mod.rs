@@ -1,0 +1,178 @@
+//! `tepui compose …`: Docker Compose's commands, as a thin layer over those for stacks, apps and tasks. The arguments that
+//! select a project are also those of `apply`, `diff` and `delete`.
+
+mod build;
+mod config;
+mod down;
+mod earlier_logs;
+mod exec;
+mod list;
+pub(crate) mod logs;
+mod one_off;
+pub(crate) mod project;
+mod ps;
+mod pull;
+mod restart;
+mod run;
+mod services;
+mod start;
+mod stop;
+mod up;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use command_line::flags::{FlagSet, Flags, all_values, repeatable};
+use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
+use command_line::logging::Level;
+use command_line::names;
+use command_line::print::{self, visible};
+use compose::{Options, Problem, Problems};
+
+use crate::stack::Clients;
+
+/// A subcommand that needs a cluster. Unlike the members of other groups, it also gets the arguments before its name.
+struct Verb {
+    name: &'static str,
+    flags: FlagSet,
+    describe: fn(Command) -> Command,
+    run: fn(&Flags, &ArgMatches, &Options) -> CommandResult,
+}
+
+macro_rules! verbs {
+    ($($name:ident),*) => {
+        &[$(Verb { name: stringify!($name), flags: $name::FLAGS, describe: $name::describe, run: $name::run }),*]
+    };
+}
+
+const VERBS: &[Verb] = verbs![up, down, ps, logs, exec, run, restart, stop, start, pull, build, list];
+
+/// The arguments that select a project.
+pub fn args() -> [Arg; 4] {
+    let files = "A file, a directory, or - for standard input; repeatable. Default: compose.yaml or docker-compose.yml, \
+                 and its override file";
+    [
+        repeatable("file", "PATH", files).short('f'),
+        Arg::new("project_name").long("project_name").short('p').value_name("NAME").help(
+            "Name of the stack, or TEAM/NAME. Default: the name in the Compose file, or else the directory's",
+        ),
+        repeatable(
+            "profile",
+            "NAME",
+            "Also use the Compose services of this profile, or * for all; repeatable",
+        ),
+        repeatable(
+            "env_file",
+            "PATH",
+            "Read the variables of Compose files from here instead of .env; repeatable",
+        ),
+    ]
+}
+
+/// The values of [`args`], with the current directory and the environment.
+pub fn options(matches: &ArgMatches) -> Result<Options, CommandError> {
+    let mut options = default_options()?;
+    add_args(&mut options, matches);
+    Ok(options)
+}
+
+fn default_options() -> Result<Options, CommandError> {
+    let variables = std::env::vars_os();
+    Ok(Options {
+        directory: std::env::current_dir().context("failed to find the current directory").map_err(failed)?,
+        environment: variables
+            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+            .collect(),
+        ..Options::default()
+    })
+}
+
+fn add_args(options: &mut Options, matches: &ArgMatches) {
+    options.files.extend(all_values(matches, "file").into_iter().map(PathBuf::from));
+    options.env_files.extend(all_values(matches, "env_file").into_iter().map(PathBuf::from));
+    options.profiles.extend(all_values(matches, "profile"));
+    options.name = matches.get_one::<String>("project_name").cloned().or(options.name.take());
+}
+
+/// Prints warnings to standard error.
+pub fn warn(warnings: &[Problem]) {
+    for warning in warnings {
+        print::note(format_args!("tepui: warning: {}", visible(&warning.to_string())));
+    }
+}
+
+/// The error for invalid files, one line per problem.
+pub fn invalid(problems: Problems) -> anyhow::Error {
+    let lines: Vec<String> = problems.to_string().lines().map(visible).collect();
+    anyhow!(lines.join("\ntepui: "))
+}
+
+/// A flag without a value that only the command line sets.
+fn switch(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+}
+
+/// Flags of Docker Compose that ask for what happens anyway.
+fn redundant<const N: usize>(names: [&'static str; N]) -> [Arg; N] {
+    names.map(|name| switch(name, "No effect").hide(true))
+}
+
+fn services_argument() -> Arg {
+    Arg::new("service").num_args(0..).value_name("SERVICE").help("Names of services. Default: all")
+}
+
+/// `--format` of the commands that print a table.
+fn format_argument() -> Arg {
+    let format = Arg::new("format").long("format").value_parser(["table", "json"]).default_value("table");
+    format.value_name("FORMAT").help("Output format")
+}
+
+/// Compose's grace period for one command.
+fn stop_timeout_argument() -> Arg {
+    Arg::new("stop_timeout").long("timeout").short('t').value_name("SECONDS").hide(true)
+}
+
+fn with_clients<T>(
+    flags: &Flags,
+    work: impl AsyncFnOnce(&Clients) -> anyhow::Result<T>,
+) -> Result<T, CommandError> {
+    block_on(async {
+        let clients = Clients::connect(flags).await?;
+        Box::pin(work(&clients)).await.map_err(failed)
+    })
+}
+
+fn is_json(matches: &ArgMatches) -> bool {
+    matches.get_one::<String>("format").is_some_and(|format| format == "json")
+}
+
+pub fn describe(command: Command) -> Command {
+    // Compose: `up -V` renews volumes, so it must not print the version and succeed.
+    let named = |verb: &Verb| names::verb(verb.name).disable_version_flag(true);
+    command
+        .about("Manage the project in this directory with the commands of Docker Compose")
+        .args(args())
+        .args(["ansi", "progress"].map(|name| Arg::new(name).long(name).hide(true)))
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommands(VERBS.iter().map(|verb| (verb.describe)(verb.flags.add_to(named(verb)))))
+        .subcommand(config::command())
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    let (name, own) = matches.subcommand().expect("clap asks for a subcommand");
+    let mut options = options(matches)?;
+    let Some(verb) = VERBS.iter().find(|verb| verb.name == name) else {
+        add_args(&mut options, own);
+        return config::run(own, &options);
+    };
+    if matches!(own.try_get_one::<String>("stop_timeout"), Ok(Some(_))) {
+        print::note("tepui: warning: --timeout has no effect; set the service's stop_grace_period");
+    }
+    // Some verbs load the project twice.
+    if options.files.iter().any(|path| path == Path::new("-")) {
+        options.stdin = Some(compose::read(Path::new("-")).map_err(failed)?);
+    }
+    (verb.run)(&invocation.flags(&verb.flags, own, Level::Command)?, own, &options)
+}

@@ -1,0 +1,211 @@
+//! Maps the names of a project's services to the apps, jobs and tasks of its stack.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{anyhow, bail};
+use api::{InstanceId, PathId};
+use clap::ArgMatches;
+use client::{Error, Master, Task, has_label};
+use command_line::flags::all_values;
+use command_line::invocation::{CommandError, failed};
+use command_line::print::visible;
+use compose::stack::LABEL;
+use compose::translate::{ids, stack_name};
+use compose::{Node, Options};
+use model::stacks::Origin;
+use security::access::PATH_LABEL;
+use serde_json::{Value, json};
+
+use super::invalid;
+use crate::stack::origin;
+use crate::task::names::JOB_PREFIX;
+
+/// A stack, and the services of it that a command is about.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Scope {
+    pub stack: String,
+    /// Empty for all.
+    pub selected: Vec<String>,
+    /// The names of the known services, by their ids as apps and as jobs.
+    names: BTreeMap<String, String>,
+    /// The `depends_on` of each service. Apps record only their dependencies on other apps.
+    dependencies: BTreeMap<String, Vec<String>>,
+    /// The number of instances, or `"all"`, that the files give each service.
+    pub counts: BTreeMap<String, Value>,
+    /// `None` if the stack was named instead of its files.
+    origin: Option<Origin>,
+}
+
+impl Scope {
+    /// All services of a stack whose files are unknown.
+    pub fn of_stack(name: &str) -> Scope {
+        Scope { stack: stack_name(name), ..Scope::default() }
+    }
+
+    fn add<'a>(&mut self, services: impl IntoIterator<Item = &'a String>) {
+        for name in services {
+            self.names.extend(ids(&self.stack, name).map(|id| (id, name.clone())));
+        }
+    }
+
+    pub(super) fn of_project(
+        project: &compose::Project,
+        selected: Vec<String>,
+    ) -> Result<Scope, CommandError> {
+        let known = || project.services.keys().chain(&project.disabled);
+        if let Some(unknown) = selected.iter().find(|name| !known().any(|known| known == *name)) {
+            let known = known().map(String::as_str).collect::<Vec<_>>().join(", ");
+            return Err(failed(anyhow!(visible(&format!(
+                "no service '{unknown}'; the project has: {known}"
+            )))));
+        }
+        let mut scope = Scope { selected, ..Scope::of_stack(&project.name) };
+        scope.add(known());
+        scope.origin = Some(origin::of_project(project));
+        for (name, node) in &project.services {
+            let count = node.find(&["deploy", "replicas"]).or(node.get("scale")).and_then(Node::as_i64);
+            let is_global = node.find(&["deploy", "mode"]).and_then(Node::as_str) == Some("global");
+            scope
+                .counts
+                .insert(name.clone(), if is_global { json!("all") } else { json!(count.unwrap_or(1)) });
+            scope
+                .dependencies
+                .insert(name.clone(), node.map("depends_on").map(|(name, _)| name.to_owned()).collect());
+        }
+        Ok(scope)
+    }
+
+    /// Reads the argument `service`.
+    pub(super) fn read(matches: &ArgMatches, options: &Options) -> Result<Scope, CommandError> {
+        Scope::select(all_values(matches, "service"), options)
+    }
+
+    /// Compose: with `-p` and without `-f`, no file is read.
+    pub(super) fn select(selected: Vec<String>, options: &Options) -> Result<Scope, CommandError> {
+        let Some(name) = options.name.as_ref().filter(|_| options.files.is_empty()) else {
+            return Scope::of_project(&compose::load(options).map_err(invalid).map_err(failed)?, selected);
+        };
+        let mut scope = Scope::of_stack(name.trim());
+        scope.add(&selected);
+        Ok(Scope { selected, ..scope })
+    }
+
+    /// Fails if the stack was applied from another project of the same name.
+    pub async fn check_origin(&self, master: &Master) -> anyhow::Result<()> {
+        let Some(own) = &self.origin else { return Ok(()) };
+        let name = &self.stack;
+        let records = match Box::pin(master.find_stacks(name)).await {
+            // Without access to the record, the permissions for each object decide.
+            Err(Error::Refused { status, .. }) if matches!(status.as_u16(), 401 | 403) => None,
+            records => records?,
+        };
+        if let Some(other) =
+            records.iter().flatten().find_map(|record| origin::find_other(&record.origin, own))
+        {
+            bail!(
+                "the stack {name} belongs to another project, {}; if you mean that one, use `tepui compose -p {name}` \
+                 without -f",
+                visible(other)
+            );
+        }
+        Ok(())
+    }
+
+    /// The name of the service with this app id or job name.
+    pub(super) fn name_of(&self, id: &str) -> String {
+        let prefixes = [format!("/{}/", self.stack), format!("{}-", self.stack.replace('/', "-"))];
+        let derived = prefixes.iter().find_map(|prefix| id.strip_prefix(prefix)).unwrap_or(id);
+        self.names.get(id).map_or(derived, String::as_str).to_owned()
+    }
+
+    /// The ids of the apps that an app depends on, directly or through other services.
+    pub(super) fn dependencies_of(&self, app: &str) -> BTreeSet<String> {
+        let mut found = BTreeSet::new();
+        let mut open = vec![self.name_of(app)];
+        while let Some(service) = open.pop() {
+            for name in self.dependencies.get(&service).into_iter().flatten() {
+                let [id, _] = ids(&self.stack, name);
+                open.extend(found.insert(id).then(|| name.clone()));
+            }
+        }
+        found
+    }
+
+    pub(super) fn has(&self, service: &str) -> bool {
+        self.selected.is_empty() || self.selected.iter().any(|name| name == service)
+    }
+
+    /// The tasks of each selected service, in the given order.
+    pub fn tasks<'a>(&self, all: &'a [Task]) -> BTreeMap<String, Vec<&'a Task>> {
+        let mut services = BTreeMap::<String, Vec<&Task>>::new();
+        for task in all {
+            if let Some(name) = self.service_of(task).filter(|name| self.has(name)) {
+                services.entry(name).or_default().push(task);
+            }
+        }
+        services
+    }
+
+    fn service_of(&self, task: &Task) -> Option<String> {
+        let is_labeled = has_label(&task.labels, (LABEL, &self.stack));
+        if let Some(job) = task.name.strip_prefix(JOB_PREFIX) {
+            // Earlier versions don't label the tasks of jobs.
+            let is_in_group = has_label(&task.labels, (PATH_LABEL, &format!("/{}/{job}", self.stack)));
+            return (is_labeled || is_in_group).then(|| self.name_of(job));
+        }
+        InstanceId::of_task(&task.id).filter(|_| is_labeled).map(|id| self.name_of(id.app.as_str()))
+    }
+}
+
+/// The tasks that have not terminated, in the order in which replicas are numbered.
+pub(super) fn replicas<'a>(tasks: &[&'a Task]) -> Vec<&'a Task> {
+    let mut active: Vec<&Task> = tasks.iter().copied().filter(|task| !task.is_terminal()).collect();
+    active.sort_by(|a, b| a.id.cmp(&b.id));
+    active
+}
+
+/// A service of the project in the current directory.
+pub(crate) struct LocalService {
+    pub scope: Scope,
+    pub app: PathId,
+    pub job: String,
+}
+
+pub(crate) fn local_service(name: &str) -> Option<LocalService> {
+    let options = Options { stdin: Some(Vec::new()), ..super::default_options().ok()? };
+    let project = (!name.contains('/')).then(|| compose::load(&options))?.ok()?;
+    let scope = Scope::of_project(&project, vec![name.to_owned()]).ok()?;
+    let [app, job] = ids(&scope.stack, name);
+    Some(LocalService { scope, app: PathId::new(&app), job })
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+
+    use super::*;
+
+    #[test]
+    fn tasks_are_grouped_by_service_and_other_stacks_are_left_out() {
+        let instance = |app: &str, stack: &str| {
+            let id = format!("{app}.2c2ab1f6-5d4e-4f6b-9a3c-0d9f1e6b7a58");
+            json!({"id": id, "labels": [{"key": LABEL, "value": stack}]})
+        };
+        let run = |group: &str, job: &str| {
+            let labels = json!([{"key": PATH_LABEL, "value": format!("{group}/{job}")}]);
+            json!({"name": format!("{JOB_PREFIX}{job}"), "labels": labels})
+        };
+        let tasks: Vec<Task> = view(&json!([
+            instance("shop_my-db", "shop"),
+            instance("shop_orphan", "shop"),
+            instance("shop_blog_web", "shop/blog"),
+            run("/shop", "shop-migrate"),
+            run("/shop-two", "shop-two-seed"),
+        ]));
+        let mut scope = Scope::of_stack("shop");
+        scope.add(&["My_DB".to_owned()]);
+        assert_eq!(Vec::from_iter(scope.tasks(&tasks).into_keys()), ["My_DB", "migrate", "orphan"]);
+        scope.selected = vec!["migrate".to_owned()];
+        assert_eq!(Vec::from_iter(scope.tasks(&tasks).into_keys()), ["migrate"]);
+    }
+}

@@ -1,0 +1,233 @@
+//! `tepui compose ps`: lists the instances of a project's services, in Docker's terms.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
+
+use api::JobName;
+use clap::{ArgMatches, Command};
+use client::stack_apps::{ports_of, stop_change, stopped_count};
+use client::{App, History, Instance, WithJson};
+use command_line::flags::{FlagSet, Flags, all_values, repeatable};
+use command_line::invocation::{CommandResult, finish};
+use command_line::print::{self, TextTable, visible};
+use compose::Options;
+use serde::Serialize;
+use serde_json::json;
+
+use super::project::Scope;
+use super::services::{Services, job_name};
+use super::{format_argument, is_json, redundant, services_argument, switch, with_clients};
+use crate::run::outcome::parse_code;
+use crate::stack::{Clients, ServerFlags, silent_agents};
+use crate::task::table::rounded_duration;
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ServerFlags>();
+
+/// An instance, or a service without any. The keys of its JSON are Docker Compose's, and `Host`.
+#[derive(Clone, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Row {
+    #[serde(rename = "ID")]
+    id: String,
+    name: String,
+    project: String,
+    service: String,
+    image: String,
+    pub state: &'static str,
+    health: &'static str,
+    exit_code: i32,
+    /// The code of the last exit, even if the service has been restarted since.
+    #[serde(skip)]
+    pub last_exit: Option<i32>,
+    status: String,
+    host: String,
+    #[serde(skip)]
+    agent: String,
+    ports: String,
+}
+
+impl Row {
+    fn new(scope: &Scope, id: &str, image: Option<&str>) -> Row {
+        let service = scope.name_of(id);
+        Row {
+            name: format!("{service}-1"),
+            project: scope.stack.clone(),
+            service,
+            image: image.and_then(|image| image.split('@').next()).unwrap_or_default().to_owned(),
+            state: "created",
+            status: "Waiting".to_owned(),
+            ..Row::default()
+        }
+    }
+
+    fn exited(self, message: &str, has_failed: bool) -> Row {
+        let exit_code = parse_code(message).unwrap_or_default().max(has_failed.into());
+        Row {
+            state: "exited",
+            exit_code,
+            last_exit: Some(exit_code),
+            status: format!("Exited ({exit_code})"),
+            ..self
+        }
+    }
+
+    fn with_instance(mut self, app: &WithJson<App>, instance: &Instance) -> Row {
+        let ports: Vec<String> = ports_of(app, Some(instance)).iter().map(ToString::to_string).collect();
+        self = Row { id: instance.id.clone(), host: instance.host.clone(), ports: ports.join(", "), ..self };
+        self.agent.clone_from(&instance.slave_id);
+        let Ok(started) = instance.started_at.parse::<jiff::Timestamp>() else {
+            return Row { status: "Starting".to_owned(), ..self };
+        };
+        if !instance.is_running() {
+            let is_stopping = instance.state == "TASK_KILLING";
+            let (state, status) =
+                if is_stopping { ("removing", "Stopping") } else { ("dead", "Unreachable") };
+            return Row { state, status: status.to_owned(), ..self };
+        }
+        let health = match instance.is_healthy() {
+            _ if app.health_checks.is_empty() => "",
+            Some(true) => "healthy",
+            Some(false) => "unhealthy",
+            None => "starting",
+        };
+        let age = rounded_duration(jiff::Timestamp::now().duration_since(started).as_secs_f64().max(0.0));
+        let status = if health.is_empty() { format!("Up {age}") } else { format!("Up {age} ({health})") };
+        Row { state: "running", health, status, ..self }
+    }
+}
+
+pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
+    let failure = app.last_task_failure.as_ref().filter(|failure| app.is_current(&failure.version));
+    let last_exit = failure.map(|failure| parse_code(&failure.message).unwrap_or(1));
+    let base = Row { last_exit, ..Row::new(scope, &app.id, app.image()) };
+    let mut instances: Vec<&Instance> = app.tasks.iter().collect();
+    instances.sort_by(|a, b| a.id.cmp(&b.id));
+    let mut rows: Vec<Row> = instances.into_iter().map(|one| base.clone().with_instance(app, one)).collect();
+    let progress = &app.progress;
+    if rows.len() as u64 + progress.finished < app.instances {
+        rows.push(match last_exit {
+            Some(exit_code) => {
+                Row { state: "restarting", exit_code, status: format!("Restarting ({exit_code})"), ..base }
+            }
+            None => base,
+        });
+    } else if progress.finished > 0 {
+        rows.push(base.exited(&progress.exit_message, progress.failed > 0));
+    } else if rows.is_empty() && stop_change(app).is_none() {
+        let status = if stopped_count(app).is_some() { "Stopped" } else { "Scaled to 0" };
+        rows.push(Row { state: "exited", status: status.to_owned(), ..base });
+    }
+    for (number, row) in (1..).zip(&mut rows) {
+        row.name = format!("{}-{number}", row.service);
+        if progress.rolled_back.is_some() {
+            row.status.push_str(", update rolled back");
+        }
+    }
+    rows
+}
+
+fn job_row(base: Row, history: &History) -> Row {
+    let Some(run) = history.runs.first().filter(|_| history.waiting.is_none()) else { return base };
+    let task = run.task.clone().unwrap_or_default();
+    let row = Row { id: task.id, host: task.host, ..base };
+    match run.outcome.as_str() {
+        "waiting" => row,
+        "running" => Row { state: "running", status: "Up".to_owned(), ..row },
+        outcome => row.exited(&run.message, outcome != "succeeded"),
+    }
+}
+
+pub(super) async fn rows(clients: &Clients, scope: &Scope) -> anyhow::Result<Vec<Row>> {
+    let Services { apps, jobs } = Services::fetch(clients, scope).await?;
+    let mut rows: Vec<Row> = apps.iter().flat_map(|app| app_rows(scope, app)).collect();
+    for job in &jobs {
+        let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
+        let history = clients.chronos.history(&name).await?;
+        rows.push(job_row(Row::new(scope, name.as_str(), job["container"]["image"].as_str()), &history));
+    }
+    rows.sort_by(|a, b| a.service.cmp(&b.service));
+    Ok(rows)
+}
+
+pub(super) fn describe(command: Command) -> Command {
+    let states = ["created", "running", "restarting", "removing", "exited", "dead"];
+    command
+        .about("List the instances of services, with their health and ports")
+        .after_help("`tepui app explain SERVICE` says why a service waits or restarts.")
+        .arg(switch("all", "Include stopped and finished services").short('a'))
+        .arg(switch("quiet", "Print only the ids of tasks").short('q'))
+        .arg(switch("services", "Print only the names of services"))
+        .arg(
+            repeatable("status", "STATE", "List only instances in this state; repeatable")
+                .value_parser(states),
+        )
+        .args(redundant(["no_trunc"]))
+        .args([format_argument(), services_argument()])
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
+    let scope = Scope::read(matches, options)?;
+    let mut rows = with_clients(flags, async |clients| {
+        scope.check_origin(&clients.master).await?;
+        let mut rows = rows(clients, &scope).await?;
+        // The scheduler learns of a lost agent only after the master's timeout.
+        let silent = silent_agents(&clients.master).await;
+        for row in &mut rows {
+            if let Some(agent) = silent.get(&row.agent) {
+                row.state = "dead";
+                row.health = "";
+                row.status = format!("Unreachable ({})", agent.problem);
+            }
+        }
+        Ok(rows)
+    })?;
+    if rows.is_empty() && scope.selected.is_empty() && std::io::stderr().is_terminal() {
+        print::note(format_args!(
+            "{}: not deployed; `tepui compose ls` lists the stacks, and -p selects one",
+            visible(&scope.stack)
+        ));
+    }
+    let states = all_values(matches, "status");
+    rows.retain(|row| match states.is_empty() {
+        true => row.state != "exited" || matches.get_flag("all"),
+        false => states.iter().any(|state| state == row.state),
+    });
+    let lines: Vec<String> = if matches.get_flag("services") {
+        rows.iter().map(|row| visible(&row.service)).collect::<BTreeSet<_>>().into_iter().collect()
+    } else if matches.get_flag("quiet") {
+        rows.iter().filter(|row| !row.id.is_empty()).map(|row| visible(&row.id)).collect()
+    } else if is_json(matches) {
+        // Compose: one object per line.
+        rows.iter().map(|row| json!(row).to_string()).collect()
+    } else {
+        let mut table = TextTable::new(&["NAME", "STATUS", "HOST", "PORTS", "IMAGE"]);
+        for row in rows {
+            table.row([row.name, row.status, row.host, row.ports, row.image]);
+        }
+        return finish(table.print());
+    };
+    finish(lines.iter().try_for_each(|line| print::line(line)))
+}
+
+#[cfg(test)]
+mod tests {
+    use client::stack_apps::STOPPED_LABEL;
+
+    use super::*;
+
+    #[test]
+    fn a_service_without_instances_has_a_row_that_says_why() {
+        let message = "Command terminated with signal Killed";
+        for (app, expected) in [
+            (json!({"instances": 1}), "Waiting"),
+            (json!({"instances": 1, "lastTaskFailure": {"message": message}}), "Restarting (137)"),
+            (json!({"instances": 1, "progress": {"finished": 1}}), "Exited (0)"),
+            (json!({"instances": 1, "progress": {"finished": 1, "failed": 1}}), "Exited (1)"),
+            (json!({"instances": 0, "labels": {STOPPED_LABEL: "2"}}), "Stopped"),
+            (json!({"instances": 0}), "Scaled to 0"),
+        ] {
+            let rows = app_rows(&Scope::default(), &client::view(&app));
+            assert_eq!(rows.into_iter().map(|row| row.status).collect::<String>(), expected);
+        }
+    }
+}

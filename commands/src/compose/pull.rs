@@ -1,0 +1,138 @@
+//! `tepui compose pull`: pulls the images of services on their agents, and has the next `up` deploy them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+
+use anyhow::ensure;
+use clap::{ArgMatches, Command};
+use client::Masters;
+use command_line::connection::Connection;
+use command_line::flags::{Flags, all_values};
+use command_line::invocation::{CommandResult, failed};
+use command_line::print::{self, visible};
+use compose::{Options, Project};
+use model::image_pull::{ALL_AGENTS, PullRequest, PullState, digest_for, is_tag};
+
+use super::project::Scope;
+use super::services::Services;
+use super::{invalid, services_argument, switch, with_clients};
+use crate::image_pull;
+use crate::stack::image_lookup::resolve_all;
+use crate::stack::{Clients, kept_images, record};
+
+pub(super) use super::ps::FLAGS;
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Pull the images of services; the next `up` or `apply` deploys them")
+        .after_help("An image is pulled on the agents that run its services, or on all if none does.")
+        .arg(switch("quiet", "Print only errors").short('q'))
+        .arg(switch("ignore_pull_failures", "Exit with 0 even if an image can't be pulled"))
+        .arg(switch("ignore_buildable", "Leave out the services with `build`"))
+        .arg(services_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
+    let load = |options: &Options| compose::load(options).map_err(invalid).map_err(failed);
+    let mut project = load(options)?;
+    let scope = Scope::of_project(&project, all_values(matches, "service"))?;
+    if scope.selected.iter().any(|name| project.disabled.contains(name)) {
+        project = load(&Options { profiles: vec!["*".to_owned()], ..options.clone() })?;
+    }
+    let skips_builds = matches.get_flag("ignore_buildable");
+    project
+        .services
+        .retain(|name, service| scope.has(name) && !(skips_builds && service.get("build").is_some()));
+    let masters = Connection::new(flags).masters()?;
+    with_clients(flags, async |clients| {
+        if options.name.is_none() || !options.files.is_empty() {
+            scope.check_origin(&clients.master).await?;
+        }
+        let failures = pull(clients, &masters, &project, &scope, matches.get_flag("quiet")).await?;
+        ensure!(
+            failures == 0 || matches.get_flag("ignore_pull_failures"),
+            "failed to pull {failures} of the images"
+        );
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// Returns the number of images that an agent could not pull.
+async fn pull(
+    clients: &Clients,
+    masters: &Masters,
+    project: &Project,
+    scope: &Scope,
+    is_quiet: bool,
+) -> anyhow::Result<usize> {
+    let deployed = Services::fetch(clients, scope).await?;
+    let stored = clients.master.find_stacks(&scope.stack).await?.and_then(|mut records| records.pop());
+    let mut users = BTreeMap::<&str, BTreeSet<String>>::new();
+    for (name, service) in &project.services {
+        if let Some(image) = service.text("image") {
+            users.entry(image).or_default().insert(name.clone());
+        }
+    }
+    let secret = stored.as_ref().and_then(|record| record.settings.pull_secret.as_ref());
+    let mut lookups = Vec::new();
+    for (image, services) in users {
+        let apps = deployed.apps.iter().filter(|app| services.contains(&scope.name_of(&app.id)));
+        let agents: BTreeSet<String> =
+            apps.flat_map(|app| &app.tasks).map(|one| one.slave_id.clone()).collect();
+        lookups.push(PullRequest {
+            image: image.to_owned(),
+            force: true,
+            secret: secret.cloned(),
+            path: format!("/{}", scope.stack),
+            agents: if agents.is_empty() {
+                vec![ALL_AGENTS.to_owned()]
+            } else {
+                agents.into_iter().collect()
+            },
+            resolve_only: true,
+            prefer_stored: false,
+        });
+    }
+    let apps = kept_images::fetch_apps(clients, &scope.stack).await?;
+    let mut known = stored.as_ref().map(|record| record.settings.images.clone()).unwrap_or_default();
+    known.extend(kept_images::running(&clients.master, &scope.stack, &apps, secret).await);
+    let mut pulled = BTreeSet::new();
+    let mut failures = 0;
+    for (lookup, found) in lookups.iter().zip(resolve_all(&clients.master, &lookups).await) {
+        let image = &lookup.image;
+        // A pull would retry for half a minute.
+        if found.is_outage && !found.is_timeout {
+            print::note(visible(&format!("tepui: {image}: {}", found.message)));
+            failures += 1;
+            continue;
+        }
+        if !is_quiet {
+            print::line(&format!("pulling {}", visible(image)))?;
+        }
+        let request = PullRequest { resolve_only: false, ..lookup.clone() };
+        let results = Box::pin(image_pull::follow(masters, request, is_quiet)).await?;
+        ensure!(!results.is_empty(), "the cluster has no agents");
+        if let Some(failure) = results.iter().find(|pull| pull.state != PullState::Present) {
+            failures += 1;
+            if is_quiet {
+                print::note(visible(&format!("tepui: {image} on {}: {}", failure.hostname, failure.message)));
+            }
+        } else {
+            pulled.insert(image.clone());
+            if let Some(new) = found.image.filter(|_| !is_quiet && is_tag(image) && found.message.is_empty())
+            {
+                let has_new_layers = results.iter().any(|pull| pull.total_bytes > 0);
+                let note = if has_new_layers { "" } else { ", whose layers were present" };
+                let mut old = known.values().filter_map(|pinned| digest_for(image, pinned));
+                print::line(&visible(&match old.any(|digest| digest != new.digest) {
+                    true => format!("{image}: new image {}{note}; the next `up` deploys it", new.digest),
+                    false => format!("{image}: up to date, {}", new.digest),
+                }))?;
+            }
+        }
+    }
+    if !pulled.is_empty() && (stored.is_some() || !deployed.names(scope).is_empty()) {
+        record::mark_pulled(&clients.master, &scope.stack, pulled).await?;
+    }
+    Ok(failures)
+}

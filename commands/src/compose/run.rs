@@ -1,0 +1,113 @@
+//! `tepui compose run`: runs a command once in a new container of a service, as a task of `tepui run`.
+
+use std::process::ExitCode;
+
+use api::definition::JobDefinition;
+use clap::{Arg, ArgMatches, Command};
+use command_line::flags::{FlagSet, Flags, all_values};
+use command_line::invocation::{CommandError, CommandResult, block_on, failed, usage};
+use command_line::print;
+use compose::stack::{LABEL, pinned_host};
+use compose::translate::ids;
+use compose::{Location, Options};
+use security::access::PATH_LABEL;
+
+use super::exec::{describe_process, service_and_command, streams};
+use super::one_off::{self, set_parameter};
+use super::up::with_pull_policy;
+use super::{redundant, switch};
+use crate::run::options::{RunOptions, environment};
+use crate::run::session;
+use crate::stack::one_off::{ONE_OFF_LABEL, Prepared, prepare};
+use crate::stack::{PlanFlags, ServerFlags};
+
+model::flags! {
+    pub struct RunFlags {
+        plan: PlanFlags,
+        servers: ServerFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RunFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    let entrypoint = Arg::new("entrypoint").long("entrypoint").value_name("COMMAND");
+    describe_process(with_pull_policy(command))
+        .about("Run a command once in a new container of a service, and exit with its code")
+        .after_help(
+            "The container has the service's image, environment, mounts and network, but no ports, and is always \
+             removed. Dependencies that don't run are started first.\n\nExample: tepui compose run web ./manage.py migrate",
+        )
+        .mut_arg("prune", |prune| prune.hide(true))
+        .args([
+            switch("detach", "Print the task's id once it runs, and leave it running").short('d'),
+            switch("no_deps", "Don't start the service's dependencies"),
+            entrypoint.help("Replaces the service's entrypoint"),
+            Arg::new("name").long("name").value_name("NAME").help("Name of the task"),
+        ])
+        .args(redundant(["rm", "quiet_pull"]))
+}
+
+/// The words of `--entrypoint`.
+fn read_entrypoint(matches: &ArgMatches) -> Result<Option<Vec<String>>, CommandError> {
+    let split = |text: &String| {
+        compose::split_command(text, &Location::file("--entrypoint"), |warning| {
+            print::note(format_args!("tepui: warning: --entrypoint: {warning}"));
+        })
+    };
+    matches.get_one::<String>("entrypoint").map(split).transpose().map_err(|why| usage(why.to_string()))
+}
+
+/// Replaces the command, which is the last `length` arguments. Compose: another entrypoint also drops the command.
+fn set_command(
+    job: &mut JobDefinition,
+    length: usize,
+    entrypoint: Option<Vec<String>>,
+    command: Vec<String>,
+) {
+    if let Some(words) = entrypoint {
+        set_parameter(job, "entrypoint", words.first().map_or("", String::as_str));
+        job.arguments = words.into_iter().skip(1).chain(command).collect();
+    } else if !command.is_empty() {
+        let arguments = job.arguments.edit();
+        arguments.truncate(arguments.len().saturating_sub(length));
+        arguments.extend(command);
+    }
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
+    let (service, command) = service_and_command(matches);
+    let entrypoint = read_entrypoint(matches)?;
+    let variables = environment(&all_values(matches, "env"))?;
+    // The standard output belongs to the command.
+    let prepared =
+        print::as_notes(|| prepare(flags, options.clone(), &service, matches.get_flag("no_deps")))?;
+    let Prepared { object, node } = match prepared {
+        Ok(prepared) => prepared,
+        Err(interrupted) => return Ok(interrupted),
+    };
+    let mut job = one_off::as_job(&object);
+    set_command(&mut job, node.list("command").len(), entrypoint, command);
+    if node.get("hostname").is_none() {
+        // The default is the service's name, which must lead to the service.
+        job.container.edit().parameters.edit().retain(|parameter| parameter.key.as_str() != "hostname");
+    }
+    for key in ["user", "workdir"] {
+        if let Some(value) = matches.get_one::<String>(key) {
+            set_parameter(&mut job, key, value);
+        }
+    }
+    let [path, name] = ids(object.definition["labels"][LABEL].as_str().unwrap_or_default(), &service);
+    let mut task = one_off::task(&job, &object.definition).map_err(failed)?;
+    task.base.name = matches.get_one::<String>("name").cloned().unwrap_or_else(|| format!("{name}-run"));
+    task.base.environment.retain(|(name, _)| variables.iter().all(|(given, _)| given != name));
+    task.base.environment.extend(variables);
+    task.labels.push((PATH_LABEL.to_owned(), format!("{path}-one-off")));
+    task.labels.push((ONE_OFF_LABEL.0.to_owned(), ONE_OFF_LABEL.1.to_owned()));
+    let options = RunOptions {
+        secrets: one_off::secrets(&job),
+        hostname: pinned_host(&object.definition).map(str::to_owned),
+        ..RunOptions::of_service(flags, task, streams(matches), matches.get_flag("detach"))?
+    };
+    block_on(session::run(options)).map(ExitCode::from)
+}

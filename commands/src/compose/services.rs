@@ -1,0 +1,255 @@
+//! The deployed services of a stack, and stopping and starting them in the order of their dependencies.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use anyhow::ensure;
+use api::{JobName, PathId};
+use client::stack_apps::{StackApps, change_pod, scale_change, start_change, stop_change};
+use client::{Accepted, App, Marathon, Permissions, WithJson, app_path, escape, pod_path};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::CommandResult;
+use command_line::print::{self, visible};
+use compose::stack::LABEL;
+use http::Method;
+use model::stacks::StackChange;
+use serde_json::{Value, json};
+
+use super::project::Scope;
+use crate::job::run::run_once;
+use crate::stack::record::Lease;
+use crate::stack::watch::{self, Target, Wait};
+use crate::stack::{Clients, ServerFlags};
+
+model::flags! {
+    pub struct ChangeFlags {
+        /// Take over from another command that is changing the stack, instead of waiting for it.
+        force_unlock: bool,
+        servers: ServerFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    Stop,
+    Start,
+    Restart,
+}
+
+/// The selected services.
+pub(super) struct Services {
+    pub apps: Vec<WithJson<App>>,
+    /// The definitions of the jobs.
+    pub jobs: Vec<Value>,
+}
+
+pub(super) fn job_name(job: &Value) -> &str {
+    job["name"].as_str().unwrap_or_default()
+}
+
+/// The jobs of all stacks.
+pub(super) async fn all_jobs(clients: &Clients) -> anyhow::Result<Vec<Value>> {
+    let mut jobs = match clients.chronos.get::<Vec<Value>>("/jobs").await {
+        Err(_) if clients.is_chronos_optional => Vec::new(),
+        jobs => jobs?,
+    };
+    jobs.retain(|job| job["labels"][LABEL].is_string());
+    Ok(jobs)
+}
+
+impl Services {
+    pub async fn fetch(clients: &Clients, scope: &Scope) -> anyhow::Result<Services> {
+        let mut apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(&scope.stack);
+        apps.retain(|app| scope.has(&scope.name_of(&app.id)));
+        for WithJson { typed: app, .. } in &mut apps {
+            app.dependencies.extend(scope.dependencies_of(&app.id));
+        }
+        let mut jobs = all_jobs(clients).await?;
+        jobs.retain(|job| job["labels"][LABEL] == scope.stack && scope.has(&scope.name_of(job_name(job))));
+        Ok(Services { apps, jobs })
+    }
+
+    pub fn names(&self, scope: &Scope) -> BTreeSet<String> {
+        let ids = self.apps.iter().map(|app| app.id.as_str()).chain(self.jobs.iter().map(job_name));
+        ids.map(|id| scope.name_of(id)).collect()
+    }
+}
+
+/// Groups apps so that each comes after its dependencies.
+fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&App>> {
+    let mut left: Vec<&App> = apps.iter().map(|app| &app.typed).collect();
+    let mut tiers = Vec::new();
+    while !left.is_empty() {
+        let ids: BTreeSet<String> = left.iter().map(|app| app.id.clone()).collect();
+        let tier: Vec<&App> =
+            left.extract_if(.., |app| app.dependencies.iter().all(|id| !ids.contains(id))).collect();
+        tiers.push(if tier.is_empty() { std::mem::take(&mut left) } else { tier });
+    }
+    tiers
+}
+
+async fn put(marathon: &Marathon, app: &App, change: &Value) -> anyhow::Result<Accepted> {
+    let id = PathId::new(&app.id);
+    let (path, body) = match app.pod {
+        Some(_) => (pod_path(&id), change_pod(marathon.get(&pod_path(&id)).await?, change)),
+        None => (app_path(&id), change.clone()),
+    };
+    Ok(marathon.send(Method::PUT, &format!("{path}?force=true"), Some(&body)).await?)
+}
+
+pub(super) fn run(flags: &Flags, scope: &Scope, kind: Change) -> CommandResult {
+    let seizes = flags.typed::<ChangeFlags>().force_unlock.get()?;
+    super::with_clients(flags, async |clients| change(clients, scope, kind, seizes).await)
+}
+
+/// Makes a change while it holds the stack's lease.
+pub(super) async fn change(
+    clients: &Clients,
+    scope: &Scope,
+    kind: Change,
+    seizes: bool,
+) -> anyhow::Result<ExitCode> {
+    scope.check_origin(&clients.master).await?;
+    let lease = Lease::new(&clients.master, &scope.stack)?;
+    let work = async {
+        lease.acquire(seizes).await?;
+        // The command that held the lease may have created the stack.
+        scope.check_origin(&clients.master).await?;
+        let services = Services::fetch(clients, scope).await?;
+        if services.names(scope).is_empty() {
+            check_access(clients, &scope.stack).await?;
+        }
+        match kind {
+            Change::Stop => stop(clients, scope, &services).await?,
+            Change::Start | Change::Restart => {
+                start(clients, scope, &services, kind == Change::Restart).await?;
+            }
+        }
+        Ok(StackChange::Release)
+    };
+    lease.guard(Box::pin(work)).await
+}
+
+/// Fails if the user has no role for a stack, which then looks empty.
+async fn check_access(clients: &Clients, stack: &str) -> anyhow::Result<()> {
+    let path = format!("/access/may?action=edit_apps&path=/{}", escape(stack));
+    let Permissions { allowed, .. } = clients.master.get(&path).await?;
+    ensure!(allowed, "you may not change apps at /{stack}; `tepui compose ls` lists your stacks");
+    Ok(())
+}
+
+async fn stop(clients: &Clients, scope: &Scope, services: &Services) -> anyhow::Result<()> {
+    // Docker Compose accepts this too.
+    if services.names(scope).is_empty() {
+        print::note(format_args!("{}: nothing to stop", scope.stack));
+    }
+    for job in &services.jobs {
+        clients.chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(job_name(job))), None).await?;
+    }
+    for tier in tiers(&services.apps).into_iter().rev() {
+        let mut sent = Vec::new();
+        for app in tier {
+            if let Some(change) = stop_change(app) {
+                put(&clients.marathon, app, &change).await?;
+                sent.push(app.id.as_str());
+            }
+        }
+        watch::stopped(&clients.marathon, &scope.stack, sent.clone()).await?;
+        for id in sent {
+            print::note(format_args!("{}: stopped", visible(id)));
+        }
+    }
+    Ok(())
+}
+
+/// The change that gives an app that was scaled to 0 the count in the files, or else one instance if it is named.
+fn scale_up(scope: &Scope, app: &App) -> Option<Value> {
+    let count = scope.counts.get(&scope.name_of(&app.id)).filter(|count| **count != 0).cloned();
+    let count = count.or_else(|| (!scope.selected.is_empty()).then(|| json!(1)))?;
+    Some(scale_change(app, count, None))
+}
+
+/// Starts the services that are stopped or have finished, and with `restarts` replaces the instances of the others. A job
+/// runs again only if it is named.
+async fn start(clients: &Clients, scope: &Scope, services: &Services, restarts: bool) -> anyhow::Result<()> {
+    let marathon = &clients.marathon;
+    let deployed = services.names(scope);
+    let missing = scope.selected.iter().find(|name| !deployed.contains(*name));
+    ensure!(
+        missing.is_none() && !deployed.is_empty(),
+        "{} is not deployed; `tepui compose up -d` creates it",
+        visible(missing.unwrap_or(&scope.stack))
+    );
+    for app in services.apps.iter().filter(|app| restarts && app.instances > 0) {
+        Box::pin(crate::stack::capacity::check_restart(clients, app)).await?;
+    }
+    for tier in tiers(&services.apps) {
+        let mut sent = Vec::new();
+        for app in tier {
+            if let Some(change) = start_change(app) {
+                sent.push((put(marathon, app, &change).await?, app));
+            } else if stop_change(app).is_none() {
+                match scale_up(scope, app).filter(|_| !restarts || !scope.selected.is_empty()) {
+                    Some(change) => sent.push((put(marathon, app, &change).await?, app)),
+                    None => print::note(visible(&format!(
+                        "{}: stays scaled to 0; `tepui compose start {}` starts it",
+                        app.id,
+                        scope.name_of(&app.id)
+                    ))),
+                }
+            } else if app.instances > 0 && (restarts || app.tasks.is_empty()) {
+                let path = format!("{}/restart?force=true", app_path(&PathId::new(&app.id)));
+                sent.push((marathon.send(Method::POST, &path, None).await?, app));
+            }
+        }
+        // Dependents start once their dependencies are healthy.
+        let has_dependents = |id: &String| services.apps.iter().any(|app| app.dependencies.contains(id));
+        let wait =
+            if sent.iter().any(|(_, app)| has_dependents(&app.id)) { Wait::Healthy } else { Wait::Running };
+        let targets = sent.iter().map(|(change, app)| {
+            let is_early = services.apps.iter().any(|other| app.dependencies.contains(&other.id));
+            (app.id.clone(), Target::new(Some(change.version.clone()), is_early))
+        });
+        Box::pin(watch::apps(marathon, &scope.stack, targets.collect(), wait)).await?;
+        for (_, app) in sent {
+            print::note(format_args!("{}: started", visible(&app.id)));
+        }
+    }
+    for job in services.jobs.iter().filter(|_| !scope.selected.is_empty()) {
+        let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
+        run_once(&clients.chronos, &name, true).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_scaled_to_zero_starts_with_the_count_in_the_files_or_by_name() {
+        let app: App = client::view(&json!({"id": "/shop/db"}));
+        let count = |scope: &Scope| scale_up(scope, &app).and_then(|change| change["instances"].as_u64());
+        let mut scope = Scope::of_stack("shop");
+        scope.counts.insert("db".to_owned(), json!(3));
+        assert_eq!(count(&scope), Some(3));
+        scope.counts.insert("db".to_owned(), json!(0));
+        assert_eq!(count(&scope), None);
+        scope.selected.push("db".to_owned());
+        assert_eq!(count(&scope), Some(1));
+    }
+
+    #[test]
+    fn apps_come_after_their_selected_dependencies() {
+        let apps: Vec<WithJson<App>> = client::view(&json!([
+            {"id": "/api", "dependencies": ["/db", "/unselected"]},
+            {"id": "/cache"},
+            {"id": "/db"},
+            {"id": "/web", "dependencies": ["/api", "/db"]},
+        ]));
+        let ids = |tier: Vec<&App>| tier.iter().map(|app| app.id.as_str()).collect::<String>();
+        assert_eq!(tiers(&apps).into_iter().map(ids).collect::<Vec<_>>(), ["/cache/db", "/api", "/web"]);
+    }
+}

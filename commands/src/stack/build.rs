@@ -1,0 +1,349 @@
+//! Makes and pushes the images of a stack that has passed validation: its builds and its large directories. Nothing is
+//! pushed until all are made, and nothing is deployed until all are pushed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use command_line::flags::Flags;
+use command_line::invocation::CommandError;
+use command_line::print::{self, visible};
+use compose::build::{Build, LargeDirectory, UNKNOWN_DIGEST};
+use compose::stack::Stack;
+use compose::{Location, Project};
+use model::cluster_images::{self, Repository};
+use tempfile::TempDir;
+use tokio::task::spawn_blocking;
+
+use super::agents::AgentState;
+use super::builder::Builder;
+use super::prepare::Options;
+use super::{Clients, Findings, pack, warn};
+use crate::cluster_images::local::{LocalImage, scratch_parent};
+use crate::cluster_images::registry::Registry;
+
+model::flags! {
+    /// Flags for services with `build`.
+    pub struct BuildFlags {
+        /// Compose: also build the services that have both `build` and `image`. --no_build builds nothing, and keeps
+        /// the deployed images.
+        build: bool,
+        tools: BuilderFlags,
+    }
+
+    /// Flags that say how images are built, and where they go.
+    pub struct BuilderFlags {
+        /// Compose: docker, podman or buildah. Default: the first of them that works.
+        builder: Option<String>,
+        /// Compose: more arguments for the builder's `build` command, quoted as in a shell.
+        builder_args: Option<String>,
+        /// Compose: push built images below this name, such as registry.example.com/team, instead of to the servers, or
+        /// none. The stack keeps it.
+        build_registry: Option<String>,
+    }
+}
+
+/// The values of [`BuildFlags`], and what has been made with them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Building {
+    /// `--build` or `--no_build`.
+    pub is_wanted: Option<bool>,
+    builder: Option<Builder>,
+    arguments: Vec<String>,
+    /// The inner value is none for the servers' registry.
+    pub registry: Option<Option<String>>,
+    /// The new images by repository, once they are made.
+    pub made: Option<BTreeMap<String, String>>,
+}
+
+impl Building {
+    pub fn read(flags: &Flags) -> Result<Building, CommandError> {
+        let BuildFlags { build, .. } = flags.typed();
+        let BuilderFlags { builder, builder_args, build_registry } = flags.typed();
+        let named = |text: &str| {
+            let found = Builder::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(text.trim()));
+            found.ok_or_else(|| builder.invalid_value(text, "expected docker, podman or buildah"))
+        };
+        let prefix = |text: &str| {
+            let name = text.trim().trim_start_matches("https://").trim_end_matches('/').to_ascii_lowercase();
+            if name == "none" || name == cluster_images::HOST {
+                return Ok(None);
+            }
+            let host = name.split('/').next().unwrap_or_default();
+            let is_outside =
+                (host.contains(['.', ':']) || host == "localhost") && host != cluster_images::HOST;
+            match is_outside && name.replacen(':', ".", 1).parse::<Repository>().is_ok() {
+                true => Ok(Some(name)),
+                false => {
+                    Err(build_registry.invalid("expected a name such as registry.example.com/team, or none"))
+                }
+            }
+        };
+        let arguments =
+            compose::split_command(builder_args.text().unwrap_or_default(), &Location::default(), |text| {
+                warn(text);
+            });
+        Ok(Building {
+            is_wanted: build.is_given().then_some(build.get()?),
+            builder: builder.text().map(named).transpose()?,
+            arguments: arguments.map_err(|problem| builder_args.invalid_value("…", problem.message))?,
+            registry: build_registry.text().map(prefix).transpose()?,
+            made: None,
+        })
+    }
+}
+
+/// Whether a service's image may not be in its registry yet.
+pub(super) fn is_pending(stack: &Stack, options: &Options, service: &str) -> bool {
+    let is_unpushed = |build: &Build| {
+        options.is_dry_run
+            || options.building.made.as_ref().is_none_or(|made| !made.contains_key(&build.repository))
+    };
+    options.building.is_wanted != Some(false)
+        && stack.builds.iter().any(|build| build.users.contains(service) && is_unpushed(build))
+}
+
+/// The images that a command makes.
+#[derive(Default)]
+pub(super) struct Work {
+    builds: Vec<Build>,
+    directories: Vec<LargeDirectory>,
+    /// Those of the agents.
+    platforms: BTreeSet<String>,
+}
+
+/// An image that waits for its push.
+struct Made<'a> {
+    service: &'a str,
+    repository: &'a str,
+    /// The start of its line in the output.
+    origin: String,
+    content: Content,
+    scratch: TempDir,
+}
+
+enum Content {
+    Exported(LocalImage),
+    /// With the directory's fingerprint.
+    Packed(Arc<LocalImage>, String),
+    /// With its id. The builder pushes it to an outside registry.
+    InBuilder(Builder, String),
+}
+
+/// The results for a directory, which several services may mount.
+#[derive(Default)]
+struct Packing {
+    fingerprint: String,
+    image: Option<Arc<LocalImage>>,
+}
+
+impl Work {
+    /// Selects what the command's services need, and reports what stands in the way.
+    pub fn select(
+        stack: &Stack,
+        project: &Project,
+        options: &Options,
+        agents: &[AgentState],
+        findings: &mut Findings,
+    ) -> anyhow::Result<Work> {
+        let selected = options.selection.resolve(project)?;
+        let platforms = agents.iter().filter_map(|state| state.platform.clone());
+        let mut work =
+            Work { platforms: platforms.filter(|name| !name.is_empty()).collect(), ..Work::default() };
+        let directories =
+            stack.large_directories.iter().filter(|one| selected.contains(one.service.as_str()));
+        work.directories.extend(directories.cloned());
+        for build in
+            stack.builds.iter().filter(|one| one.users.iter().any(|user| selected.contains(user.as_str())))
+        {
+            let problem = |text: &str| build.location.problem(format!("service {}: {text}", build.service));
+            match options.building.is_wanted {
+                Some(false) => {}
+                wanted if options.is_dry_run && options.settings.build_registry.is_some() => {
+                    let list = if wanted.is_some() && options.is_diff {
+                        &mut findings.errors
+                    } else {
+                        &mut findings.notes
+                    };
+                    list.push(problem("its sources can't be compared: in an outside registry, only a push yields the digest"));
+                }
+                None if options.is_dry_run => {
+                    findings.notes.push(problem("its sources were not compared; --build does that"));
+                }
+                _ if build.platform.is_none() && work.platforms.len() > 1 => {
+                    let all = Vec::from_iter(work.platforms.iter().cloned()).join(" and ");
+                    findings.errors.push(problem(&format!(
+                        "the agents are {all}; set platform, and a placement constraint for agents of that platform"
+                    )));
+                }
+                _ => work.builds.push(build.clone()),
+            }
+        }
+        let old = agents.iter().find(|state| state.is_old || state.platform.as_deref() == Some(""));
+        if let Some(old) = old.filter(|_| work.needs_servers()) {
+            findings.errors.push(Location::default().problem(format!(
+                "the agent {} can't pull images from the servers; finish the upgrade of the cluster first",
+                old.agent.hostname
+            )));
+        }
+        Ok(work)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.builds.is_empty() && self.directories.is_empty()
+    }
+
+    fn needs_servers(&self) -> bool {
+        !self.directories.is_empty()
+            || self.builds.iter().any(|one| cluster_images::split(&one.repository).is_some())
+    }
+
+    /// Returns the name of each image by its repository. A dry run pushes nothing.
+    pub async fn run(
+        &self,
+        clients: &Clients,
+        project: &Project,
+        options: &Options,
+    ) -> anyhow::Result<BTreeMap<String, String>> {
+        let registry = clients.registry.as_ref().filter(|_| !options.is_dry_run);
+        if self.needs_servers() && !options.is_dry_run {
+            let advice =
+                "only a cluster of `tepui server` keeps built images; name a registry with --build_registry";
+            registry.context(advice)?.ping().await?;
+        }
+        let mut names = BTreeMap::new();
+        let mut all = Vec::new();
+        if !self.builds.is_empty() {
+            let builder = Builder::find(options.building.builder).await?;
+            for build in &self.builds {
+                let made = Box::pin(self.build(builder, build, project, &options.building)).await;
+                all.push(made.with_context(|| format!("failed to build {}", build.service))?);
+            }
+        }
+        let mut packings = BTreeMap::<_, Packing>::new();
+        for directory in &self.directories {
+            let packing = packings.entry((&directory.source, &directory.except)).or_default();
+            let made = Box::pin(self.pack(directory, packing, registry, &mut names)).await;
+            let failure =
+                || format!("service {}: failed to mount {}", directory.service, directory.source.display());
+            all.extend(made.with_context(|| directory.location.problem(failure()).to_string())?);
+        }
+        for made in &all {
+            let name = Box::pin(made.push(registry)).await;
+            let name = name.with_context(|| format!("failed to push {}", made.repository))?;
+            names.insert(made.repository.to_owned(), name);
+        }
+        Ok(names)
+    }
+
+    async fn build<'a>(
+        &self,
+        builder: Builder,
+        build: &'a Build,
+        project: &Project,
+        building: &Building,
+    ) -> anyhow::Result<Made<'a>> {
+        if let Some(name) = build.variables.iter().find(|name| !project.environment.contains_key(*name)) {
+            bail!("the variable {} of a build secret is not set", visible(name));
+        }
+        let scratch = scratch()?;
+        let platform =
+            build.platform.as_ref().or(self.platforms.first().filter(|name| !builder.is_native(name)));
+        let mut arguments = Vec::from_iter(platform.map(|platform| format!("--platform={platform}")));
+        arguments.extend_from_slice(&building.arguments);
+        let id = builder.build(build, project, &arguments, scratch.path()).await?;
+        let content = if cluster_images::split(&build.repository).is_some() {
+            let file = scratch.path().join("image.tar");
+            builder.export(&id, &file).await?;
+            Content::Exported(LocalImage::open(&file, None).context("can't read the exported image")?)
+        } else {
+            Content::InBuilder(builder, id)
+        };
+        let origin = format!("built with {}", builder.name());
+        Ok(Made { service: &build.service, repository: &build.repository, origin, content, scratch })
+    }
+
+    /// None if the deployed image will do, or in a dry run, which only names a changed directory.
+    async fn pack<'a>(
+        &self,
+        directory: &'a LargeDirectory,
+        packing: &mut Packing,
+        registry: Option<&Registry>,
+        names: &mut BTreeMap<String, String>,
+    ) -> anyhow::Result<Option<Made<'a>>> {
+        let LargeDirectory { service, repository, deployed, source, .. } = directory;
+        if packing.fingerprint.is_empty() {
+            let own = directory.clone();
+            packing.fingerprint = spawn_blocking(move || pack::fingerprint(&own)).await??;
+        }
+        let fingerprint = packing.fingerprint.clone();
+        let prefix = format!("{repository}:{fingerprint}@");
+        let unchanged = deployed.as_ref().and_then(|name| name.strip_prefix(&prefix));
+        let Some(registry) = registry else {
+            names.insert(repository.clone(), format!("{prefix}{}", unchanged.unwrap_or(UNKNOWN_DIGEST)));
+            return Ok(None);
+        };
+        if let Some(digest) = unchanged
+            && registry.has(&on_servers(repository)?, format!("manifests/{digest}")).await?
+        {
+            return Ok(None);
+        }
+        let scratch = scratch()?;
+        let into = scratch.path().to_owned();
+        ensure!(
+            !into.starts_with(source),
+            "it contains the directory for temporary files; set TMPDIR to another one"
+        );
+        let own = directory.clone();
+        let platform = self.platforms.first().cloned().unwrap_or_default();
+        let image = match packing.image.clone() {
+            Some(image) => image,
+            None => Arc::new(spawn_blocking(move || pack::image(&own, &platform, &into)).await??),
+        };
+        packing.image = Some(image.clone());
+        let origin = format!("packed {}", source.file_name().unwrap_or_default().display());
+        Ok(Some(Made { service, repository, origin, content: Content::Packed(image, fingerprint), scratch }))
+    }
+}
+
+impl Made<'_> {
+    /// Returns the name for the definitions.
+    async fn push(&self, registry: Option<&Registry>) -> anyhow::Result<String> {
+        let Made { service, repository, origin, .. } = self;
+        let report = |digest: &str, rest: &str| {
+            print::note(visible(&format!("{service}: {origin}; pushed {repository}@{digest:.15}{rest}")));
+        };
+        let (image, target, comment) = match &self.content {
+            Content::InBuilder(builder, id) => {
+                let digest = builder.push(id, repository, self.scratch.path()).await?;
+                report(&digest, "");
+                return Ok(format!("{repository}@{digest}"));
+            }
+            Content::Exported(image) => (image, "latest", String::new()),
+            // Without a tag in the registry, it is collected when nothing uses it.
+            Content::Packed(image, fingerprint) => {
+                (&**image, image.root.digest.as_str(), format!(":{fingerprint}"))
+            }
+        };
+        if let Some(registry) = registry {
+            let sent = registry.push(image, &on_servers(repository)?, target).await?;
+            report(&image.root.digest, &format!(" ({} new)", print::bytes(sent.bytes)));
+        }
+        Ok(format!("{repository}{comment}@{}", image.root.digest))
+    }
+}
+
+fn on_servers(name: &str) -> anyhow::Result<Repository> {
+    Ok(cluster_images::split(name).unwrap_or_default().0.parse()?)
+}
+
+/// A private directory.
+fn scratch() -> anyhow::Result<TempDir> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("tepui-image-").permissions(std::fs::Permissions::from_mode(0o700));
+    builder
+        .tempdir_in(scratch_parent())
+        .or_else(|_| builder.tempdir())
+        .context("failed to create a temporary directory")
+}

@@ -1,0 +1,80 @@
+//! Builds the services of a project for `tepui compose build`, and deploys nothing.
+
+use std::process::ExitCode;
+
+use command_line::flags::Flags;
+use command_line::invocation::{CommandResult, block_on, failed, usage};
+use command_line::print::{self, visible};
+use command_line::signals::Signals;
+use compose::Project;
+use compose::build::BuildOptions;
+use compose::translate::{self, stack_name, translate_builds};
+
+use super::build::{Building, Work};
+use super::prepare::Options;
+use super::services::ServiceSelection;
+use super::{Clients, Findings, agents, files, invalid};
+use crate::volume::named::Records;
+
+pub(crate) struct Request {
+    /// Empty for all.
+    pub services: Vec<String>,
+    pub with_dependencies: bool,
+    pub push: bool,
+    /// Added to the flags of each build.
+    pub flags: Vec<String>,
+}
+
+pub(crate) fn execute(flags: &Flags, project: compose::Options, request: &Request) -> CommandResult {
+    let mut building = Building::read(flags)?;
+    building.is_wanted = Some(true);
+    let named = request.services.clone();
+    let source = files::read(project, &named)?;
+    let project = source.project().ok_or_else(|| usage("the files are not a Compose project"))?;
+    let selection =
+        ServiceSelection { named, no_deps: !request.with_dependencies, ..ServiceSelection::default() };
+    let options = Options { building, selection, is_dry_run: !request.push, ..Options::default() };
+    block_on(async {
+        let clients = Clients::connect(flags).await?;
+        let mut signals = Signals::new().map_err(failed)?;
+        // Dropping the work stops the builder and removes its files.
+        tokio::select! {
+            built = Box::pin(build(&clients, project, options, &request.flags)) => {
+                built.map(|()| ExitCode::SUCCESS).map_err(failed)
+            }
+            code = signals.next() => Ok(ExitCode::from(code)),
+        }
+    })
+}
+
+async fn build(
+    clients: &Clients,
+    project: &Project,
+    mut options: Options,
+    flags: &[String],
+) -> anyhow::Result<()> {
+    let name = stack_name(&project.name);
+    if !options.is_dry_run {
+        let record = clients.master.find_stacks(&name).await?.unwrap_or_default().pop().unwrap_or_default();
+        options = options.with_stored(record.settings);
+    }
+    let registry = options.settings.build_registry.clone();
+    let build = BuildOptions { builds_all: true, registry, ..BuildOptions::default() };
+    let translation = translate::Options { build, ..translate::Options::default() };
+    let mut stack = translate_builds(project, &translation).map_err(|problems| invalid(problems.0))?;
+    for build in &mut stack.builds {
+        build.flags.extend_from_slice(flags);
+    }
+    let agents = agents::fetch(&clients.master, &Records::default()).await?;
+    let mut findings = Findings { warnings: std::mem::take(&mut stack.warnings), ..Findings::default() };
+    let work = Work::select(&stack, project, &options, &agents, &mut findings)?;
+    findings.report(false)?;
+    let made = work.run(clients, project, &options).await?;
+    let built = stack.builds.iter().filter(|build| made.contains_key(&build.repository));
+    let services = built.map(|build| build.service.as_str()).collect::<Vec<_>>().join(", ");
+    print::note(visible(&match services.is_empty() {
+        true => format!("{name}: nothing to build"),
+        false => format!("{name}: built {services}; deploy with `tepui compose up --build`"),
+    }));
+    Ok(())
+}

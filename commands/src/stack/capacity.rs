@@ -1,0 +1,263 @@
+//! Checks that the quota and the agents have room for a plan, before it stops anything.
+
+use std::collections::BTreeMap;
+
+use client::{Agent, App, RoleQuota, RoleQuotas};
+use compose::stack::{Kind, Object, PlacementSet};
+use model::overview::amount_text;
+use serde_json::Value;
+
+use super::agents::AgentState;
+use super::plan::{Action, Plan};
+use super::removal::named_volumes;
+use super::watch::Feed;
+use super::{Clients, Findings};
+
+const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
+/// Amounts have three decimals.
+const TOLERANCE: f64 = 0.0005;
+
+/// An app, pod or one-shot job that a plan launches.
+struct Demand<'a> {
+    object: &'a Object,
+    action: &'a Action,
+    live: Option<&'a App>,
+}
+
+fn amount_of(app: &App, resource: &str) -> f64 {
+    match resource {
+        "cpus" => app.cpus,
+        "mem" => app.mem,
+        "disk" => app.disk,
+        _ => app.gpus,
+    }
+}
+
+fn is_start_first(labels: &Value, count: f64) -> bool {
+    labels["TEPUI_UPDATE_PARALLELISM"].is_string()
+        && labels["TEPUI_UPDATE_ORDER"].as_str().map_or(count > 1.0, |order| order == "start-first")
+}
+
+impl Demand<'_> {
+    /// What each instance needs.
+    fn each(&self, resource: &str) -> f64 {
+        let definition = &self.object.definition;
+        let of_pod = definition["containers"].as_array().into_iter().flatten();
+        let default = match self.action {
+            Action::Update(changes) => {
+                changes.iter().find(|change| change.field == resource).and_then(|change| change.new.as_f64())
+            }
+            _ => None,
+        };
+        let of_pod =
+            of_pod.filter_map(|container| container["resources"][resource].as_f64()).reduce(|a, b| a + b);
+        let known = definition[resource].as_f64().or(default).or(of_pod);
+        known.or(self.live.map(|app| amount_of(app, resource))).unwrap_or_default()
+    }
+
+    /// `None` for one on each agent.
+    fn count(&self) -> Option<f64> {
+        let definition = &self.object.definition;
+        definition
+            .get("instances")
+            .or(definition["scaling"].get("instances"))
+            .map_or(Some(1.0), Value::as_f64)
+    }
+
+    fn running(&self) -> f64 {
+        self.live.map_or(0.0, |app| app.tasks.len() as f64)
+    }
+
+    fn growth(&self, resource: &str) -> f64 {
+        let held = self.live.map_or(0.0, |app| amount_of(app, resource)) * self.running();
+        self.count().unwrap_or(self.running()) * self.each(resource) - held
+    }
+
+    /// Whether a Compose service needs room for one more instance during its update.
+    fn starts_first(&self) -> bool {
+        let count = self.count().unwrap_or_default();
+        is_start_first(&self.object.definition["labels"], count)
+            && self.action.replaces()
+            && count > 0.0
+            && self.running() >= count
+    }
+
+    fn accepts(&self, state: &AgentState) -> bool {
+        let definition = &self.object.definition;
+        let mut constraints: Vec<Vec<String>> = client::view(&definition["constraints"]);
+        constraints.retain(|one| {
+            matches!(&one[..], [field, operator, value] if !field.starts_with('@') && !value.is_empty()
+            && ["IS", "CLUSTER", "UNLIKE"].contains(&operator.as_str()))
+        });
+        let set = PlacementSet { constraints, ..PlacementSet::default() };
+        state.agent.active && set.accepts(&state.agent.hostname, |name| state.attribute(name))
+    }
+}
+
+pub(super) async fn check(
+    clients: &Clients,
+    plan: &Plan,
+    agents: &[AgentState],
+    findings: &mut Findings,
+) -> anyhow::Result<()> {
+    let launches = |(object, action): &(&Object, &Action)| {
+        !matches!(action, Action::Keep) && (object.one_shot || matches!(object.kind, Kind::App | Kind::Pod))
+    };
+    if !findings.errors.is_empty() || !plan.steps().any(|step| launches(&step)) {
+        return Ok(());
+    }
+    let live = Feed::new(&clients.marathon, &plan.stack.name).next().await?.apps;
+    // A user who may not see the quotas learns of them when an instance waits.
+    let quotas: RoleQuotas = clients.master.get("/roles").await.unwrap_or_default();
+    let find = |id: &str| live.iter().find(|app| app.id == id);
+    let demands = plan.steps().filter(launches).map(|(object, action)| Demand {
+        object,
+        action,
+        live: find(&object.id),
+    });
+    // Resident apps have their reservations, and what an adopted app holds is unknown.
+    let is_known = |demand: &Demand<'_>| {
+        let is_resident = demand.live.is_some_and(|app| {
+            app.container.volumes.items().iter().any(|one| one.persistent_name().is_some())
+        });
+        !is_resident
+            && (demand.live.is_some() || demand.object.one_shot || matches!(demand.action, Action::Create))
+    };
+    let demands: Vec<Demand<'_>> = demands.filter(is_known).collect();
+    let stopped = plan.predecessors.iter().chain(&plan.blockers).map(|stop| &stop.key).chain(&plan.twins);
+    let stopped: Vec<&App> = stopped.filter_map(|key| find(&key.id)).collect();
+    for quota in &quotas.roles {
+        check_quota(quota, &demands, &stopped, &plan.roles, findings);
+    }
+    if !agents.is_empty() {
+        check_room(&demands, &stopped, agents, findings);
+    } else if demands.iter().any(|demand| demand.running() > 0.0) {
+        let state = |agent: Agent| AgentState { agent, ..AgentState::default() };
+        let agents: Vec<AgentState> = clients.master.agents().await?.into_iter().map(state).collect();
+        check_room(&demands, &stopped, &agents, findings);
+    }
+    Ok(())
+}
+
+/// Refuses the restart of a service if its quota has no room for the instance that starts first.
+pub(crate) async fn check_restart(clients: &Clients, app: &App) -> anyhow::Result<()> {
+    if app.tasks.len() as u64 != app.instances
+        || !is_start_first(&serde_json::json!(app.labels), app.instances as f64)
+    {
+        return Ok(());
+    }
+    let quotas: RoleQuotas = clients.master.get("/roles").await.unwrap_or_default();
+    let Some(role) = quotas.roles.iter().find(|role| role.name == app.role) else { return Ok(()) };
+    for resource in RESOURCES {
+        let Some(limit) = role.quota.limit.scalar(resource) else { continue };
+        let left = (limit - role.quota.consumed.scalar(resource).unwrap_or_default()).max(0.0);
+        anyhow::ensure!(
+            amount_of(app, resource) <= left + TOLERANCE,
+            "{}: the quota of {} has no room for the instance that starts first; use `tepui compose stop` and `start`, \
+             or set update_config.order to stop-first",
+            app.id,
+            app.role
+        );
+    }
+    Ok(())
+}
+
+fn check_quota(
+    role: &RoleQuota,
+    demands: &[Demand<'_>],
+    stopped: &[&App],
+    roles: &BTreeMap<String, String>,
+    findings: &mut Findings,
+) {
+    let name = &role.name;
+    let has_role = |demand: &&Demand<'_>| {
+        roles.get(&demand.object.id).or(demand.live.map(|app| &app.role)) == Some(name)
+    };
+    let own: Vec<&Demand<'_>> = demands.iter().filter(has_role).collect();
+    for resource in RESOURCES {
+        let Some(limit) = role.quota.limit.scalar(resource) else { continue };
+        let freed: f64 = stopped.iter().map(|app| amount_of(app, resource) * app.tasks.len() as f64).sum();
+        let left = (limit - role.quota.consumed.scalar(resource).unwrap_or_default() + freed).max(0.0);
+        let peak = |demand: &Demand<'_>| {
+            let apps = own
+                .iter()
+                .filter(|other| !other.object.one_shot && other.object.phase <= demand.object.phase);
+            let is_extra = demand.object.one_shot || demand.starts_first();
+            apps.map(|app| app.growth(resource)).sum::<f64>()
+                + if is_extra { demand.each(resource) } else { 0.0 }
+        };
+        let worst = own.iter().map(|demand| (demand, peak(demand))).max_by(|a, b| a.1.total_cmp(&b.1));
+        if let Some((demand, needed)) = worst.filter(|(_, needed)| *needed > left + TOLERANCE) {
+            let [needed, left, limit] = [needed, left, limit].map(|amount| amount_text(resource, amount));
+            let order = if demand.starts_first() { ", set update_config.order to stop-first" } else { "" };
+            findings.errors.push(demand.object.location.problem(format!(
+                "the stack needs {needed} more, but the quota of {name} has {left} of {limit} left; request less{order}, or ask an \
+                 administrator to raise the quota"
+            )));
+        }
+    }
+}
+
+/// Refuses to stop running instances if their replacements fit nowhere. New apps count only then, since they could
+/// take the room that is freed; otherwise they may wait for agents.
+fn check_room(demands: &[Demand<'_>], stopped: &[&App], agents: &[AgentState], findings: &mut Findings) {
+    let is_replaced = |demand: &Demand<'_>| demand.running() > 0.0 && demand.action.replaces();
+    let stops_any = !stopped.is_empty() || demands.iter().any(is_replaced);
+    let mut apps: Vec<&Demand<'_>> =
+        demands.iter().filter(|demand| stops_any && !demand.object.one_shot).collect();
+    let no_app = App::default();
+    let instances_on = |app: &App, state: &AgentState| {
+        app.tasks.iter().filter(|task| task.slave_id == state.agent.id).count() as f64
+    };
+    let unused = |state: &AgentState| {
+        RESOURCES.map(|name| {
+            let freed: f64 = stopped.iter().map(|app| amount_of(app, name) * instances_on(app, state)).sum();
+            state.agent.resources.scalar(name).unwrap_or_default()
+                - state.agent.used_resources.scalar(name).unwrap_or_default()
+                + freed
+        })
+    };
+    let mut free: Vec<[f64; 4]> = agents.iter().map(unused).collect();
+    // Those that shrink make room for the others.
+    apps.sort_by_key(|demand| {
+        (!is_replaced(demand), RESOURCES.iter().any(|name| demand.growth(name) > TOLERANCE))
+    });
+    for demand in apps {
+        let app = demand.live.unwrap_or(&no_app);
+        let needs = RESOURCES.map(|name| demand.each(name));
+        let mut volumes = named_volumes(&demand.object.definition);
+        volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
+        let wanted = demand.count().unwrap_or(1.0);
+        let mut missing = wanted;
+        let mut places: Vec<_> = agents.iter().zip(&mut free).collect();
+        places.sort_by_key(|(state, _)| instances_on(app, state) < 1.0);
+        for (state, free) in places {
+            let own = instances_on(app, state);
+            free.iter_mut().zip(RESOURCES).for_each(|(free, name)| *free += own * amount_of(app, name));
+            if demand.accepts(state) && (own > 0.0 || volumes.iter().all(|path| state.has_volume(path))) {
+                let limits = free.iter().zip(needs).filter(|(_, need)| *need > 0.0);
+                let count = limits
+                    .map(|(free, need)| ((free + TOLERANCE) / need).floor())
+                    .fold(missing, f64::min)
+                    .max(0.0);
+                free.iter_mut().zip(needs).for_each(|(free, need)| *free -= count * need);
+                missing -= count;
+            }
+        }
+        if missing > 0.0 {
+            let amounts: Vec<String> = RESOURCES
+                .iter()
+                .zip(needs)
+                .filter(|(_, need)| *need > 0.0)
+                .map(|(name, need)| amount_text(name, need))
+                .collect();
+            findings.errors.push(demand.object.location.problem(format!(
+                "the stack keeps running as it is: for {}, \
+                 no active agent with its constraints and volumes has room for {missing} of {wanted} new \
+                 instances ({} each); see `tepui agents list`",
+                demand.object.id,
+                amounts.join(", ")
+            )));
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Has agents look up the digest and the configuration of images.
+
+use std::time::Duration;
+
+use client::{Master, json_request};
+use command_line::print::{self, visible};
+use futures_util::future::join_all;
+use model::image_pull::{PullRequest, PullResponse, PullState, ROUTE, Resolution};
+use serde_json::json;
+
+use super::MAX_PARALLEL;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// Number of agents that are asked after the first has failed.
+const MAX_AGENTS: usize = 8;
+
+pub(crate) async fn resolve_all(master: &Master, requests: &[PullRequest]) -> Vec<Resolution> {
+    let mut all = Vec::new();
+    for batch in requests.chunks(MAX_PARALLEL) {
+        all.extend(join_all(batch.iter().map(|request| resolve(master, request))).await);
+    }
+    all
+}
+
+/// Empty from an older master.
+async fn resolve(master: &Master, request: &PullRequest) -> Resolution {
+    match master.send(&json_request(ROUTE, &json!(request)), "digests").await {
+        Ok(response) => serde_json::from_slice(&response.body).unwrap_or_default(),
+        Err(client::Error::OldMaster { .. }) => Resolution::default(),
+        Err(error) => Resolution { message: error.to_string(), is_outage: true, ..Resolution::default() },
+    }
+}
+
+/// Repeats a failed lookup without which a command can't go on. Other agents may have the image or access to its
+/// registry, and a pull outlasts a slow registry.
+pub(super) async fn insist(
+    master: &Master,
+    request: &PullRequest,
+    agents: &[String],
+    failed: Resolution,
+) -> Resolution {
+    let on = |agent: &String| PullRequest { agents: vec![agent.clone()], ..request.clone() };
+    let requests: Vec<_> = agents.iter().take(MAX_AGENTS).map(on).collect();
+    let is_better =
+        |one: &Resolution| one.image.is_some() && (one.message.is_empty() || failed.image.is_none());
+    if requests.len() > 1
+        && let Some(found) = resolve_all(master, &requests)
+            .await
+            .into_iter()
+            .filter(is_better)
+            .min_by_key(|one| one.message.len())
+    {
+        return found;
+    }
+    let Some(agent) = request.agents.first().or(agents.first()).filter(|_| failed.is_timeout) else {
+        return failed;
+    };
+    print::note(visible(&format!("{}: {}; pulling the image", request.image, failed.message)));
+    match Box::pin(pull(master, &PullRequest { resolve_only: false, ..on(agent) })).await {
+        Ok(()) => resolve(master, &PullRequest { prefer_stored: true, ..on(agent) }).await,
+        Err(error) => Resolution { message: format!("{error:#}"), ..failed },
+    }
+}
+
+/// Waits for the pull on one agent.
+async fn pull(master: &Master, request: &PullRequest) -> anyhow::Result<()> {
+    loop {
+        let response = master.send(&json_request(ROUTE, &json!(request)), "digests").await?;
+        match serde_json::from_slice::<PullResponse>(&response.body)?.agents.pop() {
+            Some(pull) if pull.state == PullState::Pulling => tokio::time::sleep(POLL_INTERVAL).await,
+            Some(pull) if pull.state != PullState::Present => anyhow::bail!("{}", pull.message),
+            _ => return Ok(()),
+        }
+    }
+}

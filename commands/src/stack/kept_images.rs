@@ -1,0 +1,147 @@
+//! The images that a stack runs, or ran before `delete`. They play the part of Docker's local images: a service that
+//! is added or created again gets the one of its name, until the user pulls.
+
+use std::collections::BTreeMap;
+
+use client::{Master, escape, view};
+use compose::stack::{Kind, LABEL, Object};
+use model::image_pull::{PullRequest, RESOLVED_FIELD, ResolvedImages, digest_for, is_tag, unpinned};
+use model::stacks::{StackChange, StackSettings};
+use serde_json::Value;
+
+use super::image_lookup::resolve_all;
+use super::plan::Plan;
+use super::record::Lease;
+use super::snapshot::Snapshot;
+use super::{Clients, MAX_PARALLEL};
+
+/// Maximum number of images in a record.
+const MAX_KEPT: usize = 200;
+
+/// `name:tag@digest` by the id of an app.
+pub(super) type PinnedNames = BTreeMap<String, String>;
+
+pub(super) fn image_fields(kind: Kind, definition: &Value) -> &Value {
+    if kind == Kind::Job { &definition["container"] } else { &definition["container"]["docker"] }
+}
+
+/// The apps of a stack, with their tasks and images.
+pub(crate) async fn fetch_apps(clients: &Clients, stack: &str) -> anyhow::Result<Vec<Value>> {
+    let path = format!("/v2/apps?id=/{}/&embed=tasks&embed={RESOLVED_FIELD}", escape(stack));
+    let mut list: BTreeMap<String, Vec<Value>> = clients.marathon.get(&path).await?;
+    Ok(list.remove("apps").unwrap_or_default())
+}
+
+/// The agents of an app's running instances.
+pub(super) fn agents_of(app: &Value) -> Vec<String> {
+    let tasks = app["tasks"].as_array().into_iter().flatten().filter(|task| task["state"] == "TASK_RUNNING");
+    tasks.filter_map(|task| Some(task["slaveId"].as_str()?.to_owned())).take(MAX_PARALLEL).collect()
+}
+
+/// What the apps of a stack run. For those of earlier releases only their agents know it.
+pub(crate) async fn running(
+    master: &Master,
+    stack: &str,
+    apps: &[Value],
+    secret: Option<&String>,
+) -> PinnedNames {
+    let mut pinned = PinnedNames::new();
+    let mut requests = Vec::new();
+    for app in apps.iter().filter(|app| app["labels"][LABEL] == stack) {
+        let Some(name) = image_fields(Kind::App, app)["image"].as_str().filter(|name| is_tag(name)) else {
+            continue;
+        };
+        let id = app["id"].as_str().unwrap_or_default().to_owned();
+        match view::<ResolvedImages>(&app[RESOLVED_FIELD]).get(name).filter(|it| !it.digest.is_empty()) {
+            Some(image) => drop(pinned.insert(id, image.pin(name))),
+            None => requests.push(PullRequest {
+                image: name.to_owned(),
+                force: false,
+                secret: secret.cloned(),
+                path: id,
+                agents: agents_of(app),
+                resolve_only: true,
+                prefer_stored: true,
+            }),
+        }
+    }
+    let stored = resolve_all(master, &requests).await;
+    for (request, found) in requests.into_iter().zip(stored) {
+        pinned.extend(found.image.map(|image| (request.path, image.pin(&request.image))));
+    }
+    pinned
+}
+
+/// The image of this name: that of the app itself, or else of another one.
+pub(super) fn find<'a>(images: &'a PinnedNames, id: &str, name: &str) -> Option<&'a String> {
+    images.get(id).into_iter().chain(images.values()).find(|pinned| digest_for(name, pinned).is_some())
+}
+
+/// Records what a stack runs, before any of it is deleted.
+pub(super) async fn remember(clients: &Clients, lease: &Lease<'_>, stack: &str) -> anyhow::Result<()> {
+    let (records, apps, snapshot) = tokio::join!(
+        clients.master.find_stacks(stack),
+        fetch_apps(clients, stack),
+        Box::pin(Snapshot::fetch(clients))
+    );
+    let Some(record) = records?.unwrap_or_default().pop() else { return Ok(()) };
+    let mut current = running(&clients.master, stack, &apps?, record.settings.pull_secret.as_ref()).await;
+    // Builds are deployed by their digest alone.
+    for (key, deployed) in snapshot?.objects.iter().filter(|(_, one)| one.owner() == Some(stack)) {
+        let image = image_fields(key.kind, &deployed.json)["image"].as_str().unwrap_or_default();
+        if image.contains('@')
+            && unpinned(image).rsplit_once(&format!("/{stack}/")).is_some_and(|(_, name)| !name.contains(':'))
+        {
+            current.insert(key.id.clone(), image.to_owned());
+        }
+    }
+    if !current.is_empty() {
+        lease.update(StackChange::KeepImages(merge(record.settings.images, current))).await?;
+    }
+    Ok(())
+}
+
+fn merge(mut earlier: PinnedNames, current: PinnedNames) -> PinnedNames {
+    earlier.retain(|id, old| {
+        !current.contains_key(id) && current.values().all(|new| unpinned(new) != unpinned(old))
+    });
+    current.into_iter().chain(earlier).take(MAX_KEPT).collect()
+}
+
+/// The settings after a plan was carried out, without what its apps now know themselves.
+pub(super) fn after_apply(plan: &Plan) -> StackSettings {
+    let is_applied = |object: &Object| !plan.skipped.contains(&object.id);
+    let objects = &plan.stack.objects;
+    let mut settings = plan.settings.clone();
+    settings.images.retain(|id, _| !objects.iter().any(|object| object.id == *id && is_applied(object)));
+    settings.pulled.retain(|name| {
+        let mut users = objects.iter().filter(|object| {
+            let own = image_fields(object.kind, &object.definition)["image"].as_str().unwrap_or_default();
+            own == name || digest_for(name, own).is_some()
+        });
+        users.clone().next().is_none() || !users.all(is_applied)
+    });
+    settings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn service_gets_its_own_image_or_the_latest_that_its_stack_ran() {
+        let earlier = view(&json!({"/admin": "web:latest@1", "/cache": "redis:7@1", "/db": "db:15@1"}));
+        let current = view(&json!({"/db": "db:16@2", "/web": "web:latest@2", "/worker": "web:latest@3"}));
+        let kept = merge(earlier, current);
+        for (id, name, expected) in [
+            ("/worker", "web", Some("web:latest@3")),
+            ("/admin", "web", Some("web:latest@2")),
+            ("/cache", "redis:7", Some("redis:7@1")),
+            ("/db", "db:15", None),
+        ] {
+            assert_eq!(find(&kept, id, name).map(String::as_str), expected, "{id}");
+        }
+    }
+}

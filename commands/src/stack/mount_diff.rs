@@ -1,0 +1,124 @@
+//! Shows the changed mounts of a service by their targets, and its container options by their names. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose::build::packed_repository;
+use model::overview::FieldChange;
+use model::project_files::SOURCE_PREFIX;
+use serde_json::{Value, json};
+
+use super::secrets::without_digest;
+
+/// A mount or an option.
+#[derive(PartialEq, Default)]
+struct Entry {
+    text: String,
+    /// The path of a mounted file in the secret store, or the image with its content.
+    source: String,
+}
+
+/// Replaces the changes of the lists in a definition, whose positions mean nothing to the author of a Compose file.
+pub(super) fn rewrite(changes: &mut Vec<FieldChange>, old: &Value, new: &Value) {
+    replace(changes, &["container.volumes", "secrets.file", "secrets["], &mounts(old), &mounts(new));
+    replace(
+        changes,
+        &["container.docker.parameters", "container.parameters"],
+        &parameters(old),
+        &parameters(new),
+    );
+}
+
+fn replace(
+    changes: &mut Vec<FieldChange>,
+    fields: &[&str],
+    old: &BTreeMap<String, Entry>,
+    new: &BTreeMap<String, Entry>,
+) {
+    let is_raw = |change: &FieldChange| {
+        fields
+            .iter()
+            .any(|field| change.field.starts_with(field) || field.strip_suffix('[') == Some(&change.field))
+    };
+    if old == new || !changes.iter().any(is_raw) {
+        return;
+    }
+    changes.retain(|change| !is_raw(change));
+    for field in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+        let [old, new] = match [old.get(field), new.get(field)] {
+            [old, new] if old == new => continue,
+            [Some(old), Some(new)] if old.text == new.text => [json!(old.source), json!(new.source)],
+            both => both.map(|entry| json!(entry.map(|entry| &entry.text))),
+        };
+        changes.push(FieldChange { field: field.clone(), old, new });
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn file(source: &Value, mode: &Value) -> Entry {
+    let secret = text(source);
+    let name = without_digest(secret).and_then(|prefix| prefix.rsplit_once("/stack-"));
+    let what = name.map_or_else(|| format!("secret {secret}"), |(_, name)| format!("file {name}"));
+    Entry { text: format!("{what} (mode {})", text(mode)), source: secret.to_owned() }
+}
+
+fn mounts(definition: &Value) -> BTreeMap<String, Entry> {
+    let mut mounts = BTreeMap::new();
+    for volume in items(&definition["container"]["volumes"]) {
+        let access = if volume["mode"] == "RO" { " (read-only)" } else { "" };
+        let plain = |text| Entry { text, source: String::new() };
+        let entry = match (volume["secret"].as_str(), volume["external"]["name"].as_str()) {
+            (Some(name), _) => file(&definition["secrets"][name]["source"], &volume["fileMode"]),
+            (_, Some(name)) => plain(format!("volume {name}{access}")),
+            _ if packed_repository(text(&volume["image"])).is_some() => {
+                Entry { text: "large project files".to_owned(), source: text(&volume["image"]).to_owned() }
+            }
+            _ if volume["image"].is_string() => plain(format!("image {}", text(&volume["image"]))),
+            _ => plain(format!("host path {}{access}", text(&volume["hostPath"]))),
+        };
+        let path = text(&volume["containerPath"]);
+        let copied = path.strip_prefix(SOURCE_PREFIX).map(|target| format!("files of {target}"));
+        mounts.insert(copied.unwrap_or_else(|| format!("mount {path}")), entry);
+    }
+    for secret in items(&definition["secrets"]).filter(|secret| secret["file"].is_string()) {
+        mounts
+            .insert(format!("mount {}", text(&secret["file"])), file(&secret["source"], &secret["fileMode"]));
+    }
+    mounts
+}
+
+fn parameters(definition: &Value) -> BTreeMap<String, Entry> {
+    let container = &definition["container"];
+    let mut all = BTreeMap::<String, Entry>::new();
+    for parameter in items(&container["docker"]["parameters"]).chain(items(&container["parameters"])) {
+        let entry = all.entry(text(&parameter["key"]).to_owned()).or_default();
+        entry.text += if entry.text.is_empty() { "" } else { ", " };
+        entry.text += text(&parameter["value"]);
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_changed_targets_are_listed() {
+        let data = json!({"containerPath": "/data", "external": {"name": "/shop/data"}, "mode": "RW"});
+        let file = json!({"containerPath": "/a", "secret": "file0", "fileMode": "0444"});
+        let old = json!({"container": {"volumes": [data]}});
+        let secrets = json!({"file0": {"source": "/shop/stack-a.conf-0123456789abcdef"}});
+        let new = json!({"container": {"volumes": [file, data]}, "secrets": secrets});
+        let change = |field: &str| FieldChange { field: field.to_owned(), old: json!(1), new: json!(2) };
+        let mut changes = ["container.volumes", "mem", "secrets.file0"].map(change).to_vec();
+        rewrite(&mut changes, &old, &new);
+        let lines: Vec<String> = changes.iter().map(crate::app::status::change).collect();
+        assert_eq!(lines, ["mem: 1 -> 2", "mount /a: (none) -> file a.conf (mode 0444)"]);
+    }
+}

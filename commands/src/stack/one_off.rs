@@ -1,0 +1,95 @@
+//! The one-off containers of `tepui compose run`: applies what they need, and stops them with their stack.
+
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use client::{Master, has_label};
+use command_line::flags::Flags;
+use command_line::invocation::{CommandError, block_on, failed, usage};
+use command_line::print::{self, visible};
+use command_line::process::forbid_core_files;
+use compose::Node;
+use compose::stack::{LABEL, Object};
+use compose::translate::ids;
+use model::stacks::StackChange;
+
+use super::prepare::{Options, plan};
+use super::record::Lease;
+use super::services::ServiceSelection;
+use super::watch::Wait;
+use super::{Clients, files, rollout};
+
+/// Marks the task of a one-off container.
+pub(crate) const ONE_OFF_LABEL: (&str, &str) = ("tepui.stack.one_off", "true");
+
+pub(crate) struct Prepared {
+    /// The service as `apply` would deploy it.
+    pub object: Object,
+    /// The service in the project.
+    pub node: Node,
+}
+
+/// The inner error is the exit code after a signal. Services that run are not updated.
+pub(crate) fn prepare(
+    flags: &Flags,
+    project: compose::Options,
+    service: &str,
+    no_deps: bool,
+) -> Result<Result<Prepared, ExitCode>, CommandError> {
+    let named = vec![service.to_owned()];
+    forbid_core_files();
+    let source = files::read(project, &named)?;
+    let project = source.project().ok_or_else(|| usage("the files are not a Compose project"))?;
+    let node = project.services.get(service).cloned().unwrap_or_default();
+    let selection = ServiceSelection { named, no_deps, no_recreate: true, ..ServiceSelection::default() };
+    let options = Options { selection, prune: false, is_one_off: true, ..Options::read(flags)? };
+    let name = &source.name();
+    let own = ids(name, service);
+    let mut prepared = None;
+    let code = block_on(async {
+        let clients = Clients::connect(flags).await?;
+        let lease = Lease::new(&clients.master, name).map_err(failed)?;
+        let work = async {
+            lease.acquire(false).await?;
+            let mut plan = Box::pin(plan(&clients, &source, &options)).await?;
+            let object = plan.stack.objects.iter().find(|object| own.contains(&object.id));
+            let object = object.context("the service is not in the stack")?.clone();
+            plan.skipped.insert(object.id.clone());
+            plan.twins.retain(|key| !own.contains(&key.id));
+            // The record keeps the result and the settings of the last `apply`, if there was one.
+            let records = clients.master.find_stacks(name).await?.unwrap_or_default();
+            let is_new = records.iter().all(|record| record.last_result.is_none());
+            if is_new {
+                lease
+                    .update(StackChange::Begin {
+                        origin: plan.origin.clone(),
+                        settings: plan.settings.clone(),
+                    })
+                    .await?;
+            }
+            Box::pin(rollout::run(&clients, &plan, Wait::Healthy, false)).await?;
+            prepared = Some(Prepared { object, node });
+            let finish =
+                StackChange::Finish { is_success: true, message: format!("prepared a run of {service}") };
+            Ok(if is_new { finish } else { StackChange::Release })
+        };
+        lease.guard(Box::pin(work)).await.map_err(failed)
+    })?;
+    Ok(prepared.ok_or(code))
+}
+
+/// Stops the one-off containers of a stack, which would keep its network and volumes in use.
+pub(super) async fn stop_all(master: &Master, stack: &str) -> anyhow::Result<()> {
+    for task in master.tasks().await? {
+        if !task.is_terminal()
+            && has_label(&task.labels, ONE_OFF_LABEL)
+            && has_label(&task.labels, (LABEL, stack))
+        {
+            print::note(format_args!("{}: stopping this one-off container", visible(&task.id)));
+            if let Err(error) = crate::task::stop::stop(master, &task.id).await {
+                super::warn(format_args!("{error:#}"));
+            }
+        }
+    }
+    Ok(())
+}

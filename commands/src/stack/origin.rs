@@ -1,0 +1,101 @@
+//! Identifies the project that a stack comes from, so that another one of the same name doesn't replace it.
+
+use std::path::Path;
+use std::process::Command;
+
+use model::stacks::Origin;
+
+use super::files::Source;
+
+/// Maximum number of services in a record.
+const MAX_SERVICES: usize = 200;
+
+pub(super) fn of(source: &Source) -> Origin {
+    match source {
+        Source::Compose(project) => of_project(project),
+        Source::Native(native) => of_path(
+            native.files.iter().find(|path| path.exists()).map_or(Path::new("."), |path| path.as_path()),
+            native.stack.objects.iter().map(|object| &object.id).collect(),
+        ),
+    }
+}
+
+pub(crate) fn of_project(project: &compose::Project) -> Origin {
+    of_path(&project.directory, project.services.keys().chain(&project.disabled).collect())
+}
+
+fn of_path(path: &Path, mut services: Vec<&String>) -> Origin {
+    services.sort();
+    let mut directory = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    if !directory.is_dir() {
+        directory.pop();
+    }
+    Origin {
+        repository: repository(&directory).unwrap_or_default(),
+        directory: directory.display().to_string(),
+        services: services.into_iter().take(MAX_SERVICES).cloned().collect(),
+    }
+}
+
+fn repository(directory: &Path) -> Option<String> {
+    let root = directory.ancestors().find(|parent| parent.join(".git").exists())?;
+    let arguments = ["config", "--local", "--get-regexp", r"^remote\..*\.url$"];
+    let output = Command::new("git").args(arguments).current_dir(root).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    let (_, url) = text
+        .lines()
+        .filter_map(|line| line.split_once(' '))
+        .min_by_key(|(key, _)| *key != "remote.origin.url")?;
+    let path = directory.strip_prefix(root).ok()?.to_string_lossy();
+    Some(if path.is_empty() { normalize(url) } else { format!("{}#{path}", normalize(url)) })
+}
+
+/// Removes the scheme, credentials and port, which differ between the clones of colleagues and CI.
+fn normalize(url: &str) -> String {
+    let url = url.trim().to_lowercase();
+    let (rest, separator) = url.split_once("://").map_or((url.as_str(), ':'), |(_, rest)| (rest, '/'));
+    let rest = rest.rsplit('@').next().unwrap_or(rest);
+    let (host, path) = rest.split_once(separator).unwrap_or(("", rest));
+    let path = path.split('?').next().unwrap_or(path).trim_matches('/').trim_end_matches(".git");
+    format!("{}/{path}", host.split(':').next().unwrap_or(host))
+}
+
+/// Where the recorded project is, if it is another one.
+pub(crate) fn find_other<'a>(recorded: &'a Origin, own: &Origin) -> Option<&'a str> {
+    if !recorded.repository.is_empty() && !own.repository.is_empty() {
+        return (recorded.repository != own.repository).then_some(recorded.repository.as_str());
+    }
+    let differs = recorded.directory != own.directory && recorded.services != own.services;
+    (differs && !recorded.directory.is_empty()).then_some(recorded.directory.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clones_of_a_repository_have_one_origin_without_credentials() {
+        for url in [
+            "git@Example.org:a/shop.git",
+            "https://ci:token@example.org/a/shop/",
+            "ssh://git@example.org:22/a/shop",
+        ] {
+            assert_eq!(normalize(url), "example.org/a/shop");
+        }
+    }
+
+    #[test]
+    fn without_a_remote_directory_and_services_must_both_differ() {
+        let origin = |repository: &str, directory: &str, service: &str| Origin {
+            repository: repository.to_owned(),
+            directory: directory.to_owned(),
+            services: [service.to_owned()].into(),
+        };
+        let recorded = origin("r", "/a", "web");
+        assert_eq!(find_other(&recorded, &origin("r", "/b", "db")), None);
+        assert_eq!(find_other(&recorded, &origin("r#test", "/a", "web")), Some("r"));
+        assert_eq!(find_other(&recorded, &origin("", "/b", "web")), None);
+        assert_eq!(find_other(&recorded, &origin("", "/a", "db")), None);
+        assert_eq!(find_other(&recorded, &origin("", "/b", "db")), Some("/a"));
+    }
+}

@@ -1,0 +1,138 @@
+//! Adapts a plan to the services of a Compose project: their selection, scale and restarts. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::bail;
+use command_line::print::visible;
+use compose::Project;
+use compose::stack::{Kind, Stack};
+use compose::translate::ids;
+use model::overview::FieldChange;
+use serde_json::{Value, json};
+
+use super::plan::{Action, Plan};
+use super::snapshot::{Deployed, Key, Snapshot};
+
+/// Counts the restarts of a service without a change. As part of the definition they follow the order of dependencies,
+/// and an interrupted `apply` can't lose them.
+const GENERATION_LABEL: &str = "tepui.stack.generation";
+/// The field of the change that stands for such a restart.
+pub(super) const RESTART_FIELD: &str = "restarts";
+
+/// The services that a command is about.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ServiceSelection {
+    /// Empty for all.
+    pub named: Vec<String>,
+    pub no_deps: bool,
+    pub scale: BTreeMap<String, u32>,
+    pub recreate: bool,
+    pub no_recreate: bool,
+}
+
+impl ServiceSelection {
+    pub fn recreates(&self, service: &str) -> bool {
+        self.recreate && (self.named.is_empty() || self.named.iter().any(|name| name == service))
+    }
+
+    /// The named services with their dependencies.
+    pub fn resolve<'a>(&'a self, project: &'a Project) -> anyhow::Result<BTreeSet<&'a str>> {
+        let all: Vec<&str> = project.services.keys().map(String::as_str).collect();
+        if let Some(unknown) =
+            self.named.iter().chain(self.scale.keys()).find(|name| !all.contains(&name.as_str()))
+        {
+            bail!("no service '{}'; the project has: {}", visible(unknown), all.join(", "));
+        }
+        let mut open =
+            if self.named.is_empty() { all } else { self.named.iter().map(String::as_str).collect() };
+        let mut selected = BTreeSet::new();
+        while let Some(name) = open.pop() {
+            if selected.insert(name)
+                && let Some(node) = project.services.get(name).filter(|_| !self.no_deps)
+            {
+                open.extend(node.map("depends_on").map(|(name, _)| name));
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Sets the counts of `--scale`, and keeps the generations.
+    pub fn complete(&self, stack: &mut Stack, project: &Project, snapshot: &Snapshot) {
+        for (name, index) in indexes(project, stack) {
+            let object = &mut stack.objects[index];
+            if let Some(count) = self.scale.get(name).filter(|_| object.kind == Kind::App) {
+                object.definition["instances"] = json!(count);
+            }
+            if let Some(generation) =
+                snapshot.find(object).and_then(|deployed| deployed.label(GENERATION_LABEL))
+            {
+                object.definition["labels"][GENERATION_LABEL] = generation.into();
+            }
+        }
+    }
+
+    /// Skips the other services, and adds the restarts of `--force-recreate` and `depends_on.restart`.
+    pub fn adapt(&self, plan: &mut Plan, project: &Project, snapshot: &Snapshot) -> anyhow::Result<()> {
+        let selected = self.resolve(project)?;
+        let indexes = indexes(project, &plan.stack);
+        let mut replaced = Vec::new();
+        for (&name, &index) in &indexes {
+            let object = &plan.stack.objects[index];
+            let runs = snapshot.find(object).is_some_and(|deployed| !deployed.is_stopped());
+            if !selected.contains(name) {
+                plan.skipped.insert(object.id.clone());
+                plan.actions[index] = Action::Keep;
+                continue;
+            }
+            let twin = twin(&plan.stack, name, index);
+            plan.twins.extend(
+                (snapshot.objects.get(&twin).and_then(Deployed::owner) == Some(&plan.stack.name))
+                    .then_some(twin),
+            );
+            if runs && self.no_recreate && plan.actions[index].replaces() {
+                plan.actions[index] = Action::Keep;
+            } else if self.recreates(name) {
+                restart(plan, index, "on request");
+            }
+            if runs && plan.actions[index].replaces() {
+                replaced.push(name);
+            }
+        }
+        for cause in replaced {
+            for (&name, &index) in indexes.iter().filter(|(name, _)| selected.contains(*name)) {
+                if project.services[name].find(&["depends_on", cause]).is_some_and(|how| how.flag("restart"))
+                {
+                    restart(plan, index, &format!("after {cause}"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The index of each service's object.
+fn indexes<'a>(project: &'a Project, stack: &Stack) -> BTreeMap<&'a str, usize> {
+    let by_id: BTreeMap<&String, usize> = stack.objects.iter().map(|object| &object.id).zip(0..).collect();
+    let index = |name: &str| ids(&stack.name, name).iter().find_map(|id| by_id.get(id).copied());
+    project.services.keys().filter_map(|name| Some((name.as_str(), index(name)?))).collect()
+}
+
+/// The job of a service that is an app now, or the reverse.
+fn twin(stack: &Stack, name: &str, index: usize) -> Key {
+    let [app, job] = ids(&stack.name, name);
+    if stack.objects[index].kind == Kind::App { Key::new(Kind::Job, &job) } else { Key::new(Kind::App, &app) }
+}
+
+fn restart(plan: &mut Plan, index: usize, reason: &str) {
+    if plan.actions[index].replaces() {
+        return;
+    }
+    let label = &mut plan.stack.objects[index].definition["labels"][GENERATION_LABEL];
+    let generation = label.as_str().and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
+    *label = generation.wrapping_add(1).to_string().into();
+    let change = FieldChange { field: RESTART_FIELD.to_owned(), old: Value::Null, new: reason.into() };
+    match &mut plan.actions[index] {
+        Action::Update(changes) => changes.push(change),
+        other => *other = Action::Update(vec![change]),
+    }
+}

@@ -1,0 +1,415 @@
+//! Waits until the apps and pods of a stack run or work. Marathon answers each request as soon as one of them changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::bail;
+use api::PathId;
+use api::labels::STACK_FORMAT_LABEL;
+use client::{App, AppList, Deployment, Error, Marathon, Outage, StackStatus, escape};
+use command_line::print::{self, visible};
+use compose::stack::LABEL;
+use http::StatusCode;
+use tokio::time::Instant;
+
+use crate::app::failed_output::last_line;
+use crate::app::pulls::Pulls;
+use crate::app::status;
+use crate::app::stuck::StuckApps;
+
+/// After a burst, requests are spaced to stay below the default `--restricted_rate_limit`.
+const REQUEST_SPACING: Duration = Duration::from_millis(25);
+const BURST: Duration = Duration::from_millis(250);
+/// The interval after errors, and for a Marathon without long polling.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Progress is printed only if the wait is noticeable.
+const QUIET_TIME: Duration = Duration::from_millis(300);
+/// How often the reasons for a wait are requested, and for how many apps.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_EXPLAINED: usize = 10;
+/// How long an app may fail while its dependencies start.
+const STARTUP_GRACE: Duration = Duration::from_secs(60);
+/// How long a rollback is awaited, or an agent for a Compose service.
+const MAX_STALL: Duration = Duration::from_secs(60);
+/// How long an app that was waiting already may go on, since this command may just have removed the cause.
+const OFFER_GRACE: Duration = Duration::from_secs(5);
+const MAX_FAILURES: usize = 3;
+
+/// What a command waits for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Wait {
+    /// The instances have been started.
+    Running,
+    /// They pass their health checks.
+    Healthy,
+    /// They have also outlasted Marathon's watch for failures.
+    #[default]
+    Works,
+}
+
+/// The changes of a stack's status.
+pub(super) struct Feed<'a> {
+    marathon: &'a Marathon,
+    stack: &'a str,
+    token: String,
+    with_apps: bool,
+    paced_until: Instant,
+}
+
+impl<'a> Feed<'a> {
+    pub fn new(marathon: &'a Marathon, stack: &'a str) -> Feed<'a> {
+        Feed { marathon, stack, token: String::new(), with_apps: true, paced_until: Instant::now() }
+    }
+
+    /// Returns at once the first time, and later after a change or a second.
+    pub async fn next(&mut self) -> anyhow::Result<StackStatus> {
+        self.paced_until = self.paced_until.max(Instant::now()) + REQUEST_SPACING;
+        if let Some(pause) = self.paced_until.duration_since(Instant::now()).checked_sub(BURST) {
+            tokio::time::sleep(pause).await;
+        }
+        let mut outage = Outage::default();
+        loop {
+            if let Some(status) = outage.tolerate(Box::pin(self.request()).await)? {
+                self.token.clone_from(&status.token);
+                return Ok(status);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn request(&self) -> Result<StackStatus, Error> {
+        let path = format!(
+            "/overview/stack?name={}&apps={}&after={}",
+            escape(self.stack),
+            self.with_apps,
+            escape(&self.token)
+        );
+        match self.marathon.get(&path).await {
+            Err(Error::Refused { status: StatusCode::NOT_FOUND, .. }) => {}
+            status => return status,
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let deployments: Vec<Deployment> = self.marathon.get("/v2/deployments").await?;
+        let AppList { mut apps } = self.marathon.get("/v2/apps?embed=apps.failures").await?;
+        apps.retain(|app| app.labels.get(LABEL).is_some_and(|stack| stack == self.stack));
+        Ok(StackStatus {
+            token: String::new(),
+            apps,
+            unfinished: deployments
+                .into_iter()
+                .flat_map(|one| one.current_actions)
+                .filter_map(|action| action.app.or(action.pod))
+                .collect(),
+        })
+    }
+}
+
+/// Waits until the instances of deleted or suspended apps have terminated.
+pub(crate) async fn stopped(marathon: &Marathon, stack: &str, mut open: Vec<&str>) -> anyhow::Result<()> {
+    let mut feed = Feed { with_apps: false, ..Feed::new(marathon, stack) };
+    let mut notes = Notes::default();
+    let began = Instant::now();
+    let mut explained = began;
+    while !open.is_empty() {
+        let running = feed.next().await?.unfinished;
+        open.retain(|id| running.iter().any(|other| other == id));
+        for app in open.iter().filter(|_| began.elapsed() > QUIET_TIME) {
+            notes.print(app, "progress", "stopping its instances".to_owned());
+        }
+        if !open.is_empty() && explained.elapsed() > EXPLAIN_INTERVAL {
+            Box::pin(notes.explain_stop(marathon, &open)).await;
+            explained = Instant::now();
+        }
+    }
+    Ok(())
+}
+
+/// An app or pod that is awaited.
+#[derive(Default)]
+pub(crate) struct Target {
+    /// The version of the change that this command has made to it.
+    sent: Option<String>,
+    /// It may start before a dependency accepts connections, and exit until then.
+    is_early: bool,
+    /// Its config, and the time after which failures count, from its first status.
+    config: Option<String>,
+    since: String,
+    failures: BTreeSet<String>,
+    first_failure: Option<Instant>,
+    stalled_since: Option<Instant>,
+}
+
+#[derive(PartialEq, Debug)]
+enum Verdict {
+    Done,
+    Pending,
+    Failed(String),
+}
+
+impl Target {
+    pub fn new(sent: Option<String>, is_early: bool) -> Target {
+        Target { sent, is_early, ..Target::default() }
+    }
+
+    fn has_stalled(&mut self, limit: Duration) -> bool {
+        self.stalled_since.get_or_insert_with(Instant::now).elapsed() > limit
+    }
+
+    fn is_tolerated(&self) -> bool {
+        self.is_early && self.first_failure.is_none_or(|first| first.elapsed() < STARTUP_GRACE)
+    }
+
+    fn judge(&mut self, app: &App, wait: Wait) -> Verdict {
+        let config = app.version_info.last_config_change_at.clone().unwrap_or_default();
+        if self.config.is_none() {
+            let is_replaced = self.sent.as_ref().is_some_and(|sent| app.version > *sent);
+            self.config = if is_replaced { self.sent.clone() } else { Some(config.clone()) };
+            let last_failure = app.last_task_failure.as_ref().map(|failure| failure.timestamp.clone());
+            self.since = self.sent.clone().or(last_failure).unwrap_or_default();
+        }
+        let is_deploying = !app.deployments.is_empty();
+        let failure = app.failure_since(&self.since);
+        let cause = failure.map(ToString::to_string).or_else(|| app.progress.rolled_back.clone());
+        let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        if let Some(failure) = failure.filter(|failure| app.is_current(&failure.version)) {
+            self.failures.insert(failure.timestamp.clone());
+            self.is_early &= !failure.is_pull();
+            self.first_failure.get_or_insert_with(Instant::now);
+        }
+        match Some(&config).cmp(&self.config.as_ref()) {
+            std::cmp::Ordering::Equal => {}
+            std::cmp::Ordering::Greater => {
+                return Verdict::Failed("it was changed again meanwhile".to_owned());
+            }
+            std::cmp::Ordering::Less if is_deploying && !self.has_stalled(MAX_STALL) => {
+                return Verdict::Pending;
+            }
+            std::cmp::Ordering::Less => return Verdict::Failed(format!("the change was rolled back{cause}")),
+        }
+        let progress = &app.progress;
+        if progress.is_held {
+            return Verdict::Pending;
+        }
+        let is_looping = progress.has_exited && app.old_count() == 0 && progress.state != "waiting";
+        let is_complete = !app.lacks_instances() && app.new_instances().count() as u64 <= app.instances;
+        if wait == Wait::Running && (is_complete || is_looping) {
+            return Verdict::Done;
+        }
+        if progress.failed > 0 {
+            return Verdict::Failed(format!("it has failed, and isn't restarted: {}", progress.exit_message));
+        }
+        if wait == Wait::Works && progress.is_server && progress.finished > 0 {
+            return Verdict::Failed("it has exited with 0, so nothing serves its ports".to_owned());
+        }
+        let is_checked = !app.health_checks.is_empty();
+        let is_healthy = !is_checked || app.new_instances().all(|task| task.is_healthy() == Some(true));
+        if is_complete && is_healthy && (wait == Wait::Healthy || !is_deploying && progress.watch_millis == 0)
+        {
+            return Verdict::Done;
+        }
+        if progress.is_unhealthy {
+            return Verdict::Failed(format!(
+                "it is unhealthy: {}",
+                status::failed_check(app).unwrap_or("its health check fails")
+            ));
+        }
+        let is_killed =
+            !self.failures.is_empty() && failure.is_some_and(|failure| failure.state == "TASK_KILLED");
+        if is_killed && is_checked && app.labels.contains_key(STACK_FORMAT_LABEL) && !self.is_tolerated() {
+            return Verdict::Failed(format!("it is unhealthy{cause}"));
+        }
+        // Marathon may roll an update back, and `StuckApps` judges the others.
+        let is_update = is_deploying && app.old_count() > 0;
+        if self.failures.len() >= MAX_FAILURES && !is_update && !self.is_tolerated() {
+            return Verdict::Failed(format!("its instances keep failing{cause}"));
+        }
+        if let Some(lost) = app
+            .tasks
+            .iter()
+            .find(|task| task.state == "TASK_UNREACHABLE")
+            .filter(|_| !is_complete && progress.state != "waiting")
+        {
+            if self.has_stalled(MAX_STALL) {
+                return Verdict::Failed(format!("its agent {} is unreachable", lost.host));
+            }
+        } else if progress.state != "waiting" {
+            self.stalled_since = None;
+        } else if !is_deploying && self.has_stalled(OFFER_GRACE)
+            || app.labels.contains_key(STACK_FORMAT_LABEL) && self.has_stalled(MAX_STALL)
+        {
+            return Verdict::Failed(format!("it finds no agent: {}", status::progress(app)));
+        }
+        Verdict::Pending
+    }
+}
+
+/// The last message of each kind about each app, so that only new ones are printed.
+#[derive(Default)]
+struct Notes(BTreeMap<(String, &'static str), String>);
+
+impl Notes {
+    fn print(&mut self, app: &str, kind: &'static str, text: String) {
+        let last = self.0.entry((app.to_owned(), kind)).or_default();
+        if *last != text {
+            print::note(format_args!("{app}: {}", visible(&text)));
+            *last = text;
+        }
+    }
+
+    fn print_progress(&mut self, app: &App, target: &Target, is_quiet: bool) {
+        let watch = Duration::from_millis(app.progress.watch_millis);
+        let is_watched = watch > Duration::from_secs(1)
+            && app.new_instances().all(|task| task.is_healthy() != Some(false));
+        if app.progress.rolled_back.is_none() && (is_watched || !is_quiet && watch.is_zero()) {
+            self.print(&app.id, "progress", status::progress(app));
+        }
+        if let Some(lost) = app.tasks.iter().find(|task| task.state == "TASK_UNREACHABLE") {
+            self.print(&app.id, "agent", format!("its agent {} is unreachable", lost.host));
+        }
+        if app.progress.rolled_back.is_some() {
+            self.print(&app.id, "rollback", "rolling back; the other services keep their changes".to_owned());
+        }
+        let newest = app.new_instances().map(|task| task.started_at.clone()).max().unwrap_or_default();
+        if is_watched && self.0.insert((app.id.clone(), "watch"), newest.clone()) != Some(newest) {
+            print::note(format_args!(
+                "{}: watching the new instances for {:.0} s, in case they fail",
+                app.id,
+                watch.as_secs_f64()
+            ));
+        }
+        if let Some(failure) = app.failure_since(&target.since) {
+            let text = match failure.is_pull() {
+                true => format!("the pull failed on {}: {}", failure.host, failure.message),
+                false => format!("an instance failed: {failure}"),
+            };
+            self.print(&app.id, "failure", text);
+            if target.is_early && app.progress.rolled_back.is_none() {
+                self.print(&app.id, "early", "restarts until its dependencies are ready".to_owned());
+            }
+        }
+    }
+
+    /// Names the agents that can't confirm that instances of these apps have stopped.
+    async fn explain_stop(&mut self, marathon: &Marathon, apps: &[&str]) -> Option<()> {
+        let master = marathon.registration(None).await.ok()?.master;
+        let silent = Some(super::silent_agents(&master).await).filter(|agents| !agents.is_empty())?;
+        let tasks = master.tasks().await.ok()?;
+        let blocked = tasks
+            .iter()
+            .filter(|task| !task.is_terminal())
+            .filter_map(|task| Some((api::InstanceId::of_task(&task.id)?.app, silent.get(&task.slave_id)?)));
+        let blocked: BTreeMap<_, _> = blocked.filter(|(app, _)| apps.contains(&app.as_str())).collect();
+        for (app, client::Agent { hostname, problem, .. }) in blocked {
+            let remedy = format!("if it is gone for good, run `tepui agents remove {hostname} --force`");
+            self.print(app.as_str(), "agent", format!("waits for {hostname} ({problem}); {remedy}"));
+        }
+        Some(())
+    }
+
+    async fn explain(&mut self, marathon: &Marathon, pulls: &Pulls, app: &App) {
+        let id = &app.id;
+        if let Some(cause) = status::failed_check(app) {
+            self.print(id, "check", format!("a health check fails: {cause}"));
+        }
+        if !app.lacks_instances() {
+            return;
+        }
+        let details = marathon.details(&PathId::new(id)).await;
+        let pull = match details.pull {
+            Some(summary) => Some(summary.rounded().to_string()),
+            None => pulls.of(marathon, app).await,
+        };
+        let waits = details.apps.iter().any(|row| row.waiting > 0 && row.state != "delayed");
+        if let Some(pull) = pull {
+            self.print(id, "pull", pull);
+        } else if let Some(why) = details.explanation.filter(|_| waits) {
+            self.print(id, "reason", format!("{}; `tepui app explain {id}` says more", why.headline));
+        }
+    }
+}
+
+async fn describe_failure(marathon: &Marathon, app: &App, why: &str) -> String {
+    let id = &app.id;
+    let line = match app.last_task_failure.as_ref().filter(|failure| failure.state == "TASK_FAILED") {
+        Some(failure) => Box::pin(last_line(marathon, failure)).await,
+        None => None,
+    };
+    let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
+    let is_rolled_back = app.last_task_failure.as_ref().is_some_and(|last| !app.is_current(&last.version));
+    let earlier = marathon.versions(&PathId::new(id)).await.ok().and_then(|all| all.rollback_version);
+    let undo = match earlier.filter(|version| !is_rolled_back && !version.is_empty()) {
+        Some(_) => format!(". `tepui app rollback {id}` returns to its previous definition and image"),
+        None => String::new(),
+    };
+    visible(&format!("{id}: {why}{printed}; see `tepui app logs {id}` and `tepui app explain {id}`{undo}"))
+}
+
+/// Waits until all targets have reached a state at the same time, and returns the stack's apps.
+pub(crate) async fn apps(
+    marathon: &Marathon,
+    stack: &str,
+    mut targets: BTreeMap<String, Target>,
+    wait: Wait,
+) -> anyhow::Result<Vec<App>> {
+    let mut feed = Feed::new(marathon, stack);
+    let mut notes = Notes::default();
+    let mut stuck = StuckApps::new();
+    let pulls = Pulls::default();
+    let began = Instant::now();
+    let mut explained = began;
+    while !targets.is_empty() {
+        let StackStatus { apps: mut all, unfinished, token } = feed.next().await?;
+        // A deployment may go on for the apps of a later phase.
+        for app in all.iter_mut().filter(|app| !token.is_empty() && !unfinished.contains(&app.id)) {
+            app.deployments.clear();
+        }
+        let by_id: BTreeMap<&String, &App> = all.iter().map(|app| (&app.id, app)).collect();
+        // The failure of a dependency would hold its dependents back for ever.
+        let held = all.iter().filter(|app| app.progress.is_held && targets.contains_key(&app.id));
+        let needed: BTreeSet<&String> = held.flat_map(|app| &app.dependencies).collect();
+        let is_rolling_back = all.iter().any(|app| {
+            let config = &app.version_info.last_config_change_at;
+            !app.deployments.is_empty() && targets.get(&app.id).is_some_and(|target| *config < target.config)
+        });
+        let mut pending = Vec::new();
+        let mut errors = Vec::new();
+        for (id, target) in &mut targets {
+            let Some(&app) = by_id.get(id) else {
+                // The rollback of a deployment deletes its new apps. Its cause is reported when it has finished.
+                errors.extend((!is_rolling_back).then(|| format!("{id}: it was deleted meanwhile")));
+                continue;
+            };
+            let is_blocking = needed.contains(id)
+                && unfinished.contains(id)
+                && (app.old_count() > 0 || !app.health_checks.is_empty());
+            match target.judge(app, if is_blocking { Wait::Works } else { wait }) {
+                Verdict::Done => {}
+                Verdict::Failed(why) => errors.push(describe_failure(marathon, app, &why).await),
+                Verdict::Pending if app.progress.is_held => pending.push(app),
+                Verdict::Pending => {
+                    notes.print_progress(app, target, began.elapsed() < QUIET_TIME);
+                    if !app.deployments.is_empty() && (target.failures.is_empty() || !target.is_tolerated()) {
+                        Box::pin(stuck.check(marathon, &PathId::new(id), app, &target.since)).await?;
+                    }
+                    pending.push(app);
+                }
+            }
+        }
+        if !errors.is_empty() {
+            bail!("{}", errors.join("\n"));
+        }
+        if pending.is_empty() {
+            return Ok(all);
+        }
+        if explained.elapsed() > EXPLAIN_INTERVAL {
+            if let Some(problem) = marathon.problem().await {
+                notes.print(stack, "problem", problem);
+            }
+            for app in pending.into_iter().filter(|app| !app.progress.is_held).take(MAX_EXPLAINED) {
+                Box::pin(notes.explain(marathon, &pulls, app)).await;
+            }
+            explained = Instant::now();
+        }
+    }
+    Ok(Vec::new())
+}

@@ -1,0 +1,193 @@
+//! `tepui volume backups`: lists the backups of a volume, or the volumes that have any. Also `purge --backups`.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use clap::{ArgMatches, Command};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, finish};
+use command_line::print::{self, TextTable};
+use model::volumes::backups::BackupStatus;
+use model::volumes::transfers::{Step, VolumeRef};
+use serde_json::{Value, json};
+
+use super::list::fetch_unreachable;
+use super::session::{Session, confirm, transfer, with_session};
+use super::{REPLACED, Volume, is_below, paths_for, volume_argument, volume_of};
+
+model::flags! {
+    pub struct BackupsFlags {
+        /// First search the target for backups that the cluster doesn't know, as after its restore. For admins.
+        scan: bool,
+        change: super::delete::ChangeFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<BackupsFlags>();
+const GONE: &str = "gone";
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("List the backups of a volume, or the last one of every volume, also of deleted ones").arg(
+        volume_argument()
+            .required(false)
+            .help("A volume, or an app or stack for the last backups of its volumes"),
+    )
+}
+
+/// The age of a time in seconds since the epoch.
+pub(super) fn age(time: u64) -> String {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    client::status::span(now.saturating_sub(time))
+}
+
+/// Has the master record the backups in the target. Returns the number of their volumes.
+pub(super) async fn scan(session: &Session<'_>) -> anyhow::Result<usize> {
+    let target = VolumeRef { role: "*".to_owned(), name: "target".to_owned() };
+    let job = transfer(&session.reader(None).await?, &target, "scan", Step::Scan)?;
+    let found = session.complete(&job).await?.found;
+    Ok(found.iter().map(|one| &one.volume).collect::<BTreeSet<_>>().len())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let as_json = flags.json()?;
+    if flags.typed::<BackupsFlags>().scan.get()? {
+        with_session(flags, async |session| scan(session).await)?;
+    }
+    let (table, result) = with_session(flags, async |session| fetch(session, volume_of(matches)).await)?;
+    finish(if as_json { print::json(&result) } else { table.print() })
+}
+
+async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable, Value)> {
+    let mut all = session.volumes().await?;
+    all.extend(Box::pin(fetch_unreachable(&session.master(), &session.marathon, &all)).await?);
+    let mut rows = summarize(&session.backups.statuses, &all);
+    if wanted.is_empty() || wanted == "/" {
+        return Ok(overview(&rows));
+    }
+    let paths = paths_for(&session.master(), wanted).await;
+    let mut names = all.iter().map(|one| &one.volume).chain(rows.iter().map(|row| &row.status.volume.name));
+    if !names.any(|name| paths.contains(name)) {
+        rows.retain(|row| is_below(&paths, &place(&row.status.volume)));
+        if !rows.is_empty() {
+            return Ok(overview(&rows));
+        }
+    }
+    let (volume, current) = session.resolve(&all, wanted).await?;
+    let backups = session.list(&session.reader(current.as_ref()).await?, &volume).await?;
+    if backups.is_empty() {
+        print::note(format_args!(
+            "{volume} has no backups; `tepui volume backups` lists the volumes that have"
+        ));
+    }
+    let mut table = TextTable::new(&["ID", "TIME", "AGE", "SIZE", "COPY"]);
+    for one in &backups {
+        let time = one.time_ms / 1000;
+        let copy = match find_copy(&all, &volume, &one.copy) {
+            Some(copy) => format!("on {}", copy.host),
+            None if volume.path().is_some() => format!("earlier ({})", one.copy),
+            None => GONE.to_owned(),
+        };
+        table.row([format!("{:.8}", one.id), print::utc(time), age(time), print::bytes(one.bytes), copy]);
+    }
+    Ok((table, json!({"backups": backups})))
+}
+
+fn find_copy<'a>(all: &'a [Volume], volume: &VolumeRef, copy: &str) -> Option<&'a Volume> {
+    all.iter().find(|one| one.volume == volume.name && one.copy() == copy)
+}
+
+/// The path of a named volume, or the app of a persistent one.
+fn place(volume: &VolumeRef) -> String {
+    volume.instance().map_or_else(|| volume.name.clone(), |(app, _)| app)
+}
+
+/// The last backup of one copy of a volume.
+#[derive(serde::Serialize)]
+struct Row<'a> {
+    #[serde(flatten)]
+    status: &'a BackupStatus,
+    state: &'a str,
+    host: Option<&'a str>,
+}
+
+/// Sorts by path or app, newest first. A copy that is gone has a row only if it has its volume's last backup.
+fn summarize<'a>(statuses: &'a [BackupStatus], all: &'a [Volume]) -> Vec<Row<'a>> {
+    let mut rows = Vec::new();
+    for status in statuses.iter().filter(|one| one.history.succeeded.is_some() || one.history.failures > 0) {
+        let copy = find_copy(all, &status.volume, &status.copy);
+        let state = match copy {
+            Some(copy) => copy.state.as_str(),
+            None if status.history.is_replaced => REPLACED,
+            None if status.history.was_idle => "gone, was unused",
+            None => GONE,
+        };
+        rows.push(Row { status, state, host: copy.map(|copy| copy.host.as_str()) });
+    }
+    rows.sort_by_cached_key(|row| {
+        (place(&row.status.volume), Reverse(row.status.history.succeeded), row.host.is_none())
+    });
+    let mut seen = BTreeSet::new();
+    rows.retain(|row| seen.insert(row.status.volume.clone()) || row.host.is_some());
+    rows
+}
+
+fn overview(rows: &[Row<'_>]) -> (TextTable, Value) {
+    let mut table =
+        TextTable::new(&["LAST BACKUP", "FAILURES", "STATE", "HOST", "VOLUME"]).with_whole_last_column();
+    for row in rows {
+        let BackupStatus { volume, history, .. } = row.status;
+        let last = history.succeeded.map_or_else(|| "-".to_owned(), print::utc);
+        let host = row.host.unwrap_or("-").to_owned();
+        table.row([last, history.failures.to_string(), row.state.to_owned(), host, volume.to_string()]);
+    }
+    (table, json!({"volumes": rows}))
+}
+
+pub(super) fn purge(flags: &Flags, wanted: &str, is_confirmed: bool) -> CommandResult {
+    let as_json = flags.json()?;
+    let (volume, count) = with_session(flags, async |session| {
+        let (volume, current) = session.resolve(&session.volumes().await?, wanted).await?;
+        let agent = session.reader(current.as_ref()).await?;
+        let count = session.list(&agent, &volume).await?.len();
+        confirm(
+            &format!("This permanently deletes all backups of {volume} ({count}), from every host."),
+            is_confirmed,
+        )?;
+        session.complete(&transfer(&agent, &volume, "purge", Step::Purge)?).await?;
+        Ok((volume, count))
+    })?;
+    let result = json!({"purged": {"volume": volume.name, "backups": count}});
+    finish(print::result(as_json, &result, &format!("{volume}: backups purged")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_overview_tells_live_volumes_from_stale_ones() {
+        let statuses = [
+            ("pg#data#1", "S1", json!({"succeeded": 1, "is_replaced": true})),
+            ("pg#data#2", "S1", json!({"succeeded": 2, "was_idle": true})),
+            ("pg#data#3", "S2", json!({"succeeded": 3})),
+            ("/data", "a", json!({"succeeded": 1})),
+            ("/data", "b", json!({"succeeded": 2})),
+            ("/other-target", "c", json!({})),
+        ]
+        .map(|(name, copy, history)| BackupStatus {
+            volume: VolumeRef { role: "*".to_owned(), name: name.to_owned() },
+            copy: copy.to_owned(),
+            history: serde_json::from_value(history).unwrap(),
+        });
+        let all = [Volume {
+            volume: "pg#data#3".into(),
+            agent_id: "S2".into(),
+            state: "in use".into(),
+            ..Volume::default()
+        }];
+        let rows = summarize(&statuses, &all);
+        let found: Vec<_> = rows.iter().map(|row| (row.status.copy.as_str(), row.state)).collect();
+        assert_eq!(found, [("b", GONE), ("S2", "in use"), ("S1", "gone, was unused"), ("S1", REPLACED)]);
+    }
+}

@@ -1,0 +1,135 @@
+//! Finds the volume, agent and backup that a command means. A volume may be gone and still have backups.
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{Arg, ArgMatches};
+use command_line::print::visible;
+use model::named_volumes::VolumePath;
+use model::volumes::transfers::{Backup, Step, VolumeRef};
+
+use super::list::fetch_unreachable;
+use super::named::Records;
+use super::session::{Session, transfer};
+use super::{MISSING, TRASHED, UNREACHABLE, Volume, fetch_all, find, paths_for};
+
+/// An agent that gets data.
+#[derive(Clone)]
+pub(super) struct Host {
+    pub id: String,
+    pub name: String,
+}
+
+pub(super) fn to_argument() -> Arg {
+    Arg::new("to")
+        .long("to")
+        .value_name("AGENT")
+        .help("Agent that gets the data. Default: the volume's agent")
+}
+
+pub(super) fn text_of<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a str> {
+    matches.get_one::<String>(name).map(|text| text.trim())
+}
+
+impl Volume {
+    pub(super) fn reference(&self) -> VolumeRef {
+        VolumeRef { role: self.role.clone(), name: self.volume.clone() }
+    }
+
+    /// Whether workloads return to this copy.
+    pub(super) fn is_bound(&self) -> bool {
+        self.record.as_ref().is_none_or(|record| !record.workloads.is_empty())
+    }
+
+    pub(super) fn require_present(&self) -> anyhow::Result<()> {
+        let name = self.reference();
+        ensure!(
+            ![MISSING, UNREACHABLE].contains(&self.state.as_str()),
+            "{name} on {} is {}; bring it back, or run `tepui volume restore {name} --backup=latest --to=AGENT`",
+            visible(&self.host),
+            self.state
+        );
+        Ok(())
+    }
+}
+
+impl Session<'_> {
+    /// All volumes outside of the trash.
+    pub async fn volumes(&self) -> anyhow::Result<Vec<Volume>> {
+        let mut all = Box::pin(fetch_all(&self.master(), &self.marathon)).await?;
+        all.retain(|one| one.state != TRASHED);
+        Ok(all)
+    }
+
+    pub async fn find(&self, all: &[Volume], wanted: &str) -> anyhow::Result<Volume> {
+        let master = self.master();
+        let found = Box::pin(find(self.flags, &master, all, wanted, Volume::is_bound)).await;
+        if found.is_err() && wanted.contains('#') {
+            let away = Box::pin(fetch_unreachable(&master, &self.marathon, all)).await?;
+            away.iter().filter(|one| one.volume == wanted).try_for_each(Volume::require_present)?;
+        }
+        found.cloned()
+    }
+
+    /// The named volume that a name stands for.
+    pub async fn named(&self, wanted: &str) -> anyhow::Result<VolumeRef> {
+        let paths = paths_for(&self.master(), wanted).await;
+        let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
+        Ok(VolumeRef::named(&path.parse::<VolumePath>()?))
+    }
+
+    /// A volume, with its current copy if it has one.
+    pub async fn resolve(&self, all: &[Volume], wanted: &str) -> anyhow::Result<(VolumeRef, Option<Volume>)> {
+        let error = match self.find(all, wanted).await {
+            Ok(found) => return Ok((found.reference(), Some(found))),
+            Err(error) => error,
+        };
+        let gone = match self.backups.statuses.iter().find(|status| status.volume.name == wanted) {
+            Some(status) => Some(status.volume.clone()),
+            None => self.named(wanted).await.ok(),
+        };
+        // With copies, the name was ambiguous.
+        Ok((gone.filter(|gone| all.iter().all(|one| one.volume != gone.name)).ok_or(error)?, None))
+    }
+
+    async fn hosts_up(&self) -> anyhow::Result<Vec<Host>> {
+        let master = self.master();
+        let down = Records::fetch(&master).await?.list.down;
+        let up = master.agents().await?.into_iter().filter(|agent| !down.contains(&agent.id));
+        Ok(up.map(|agent| Host { id: agent.id, name: agent.hostname }).collect())
+    }
+
+    /// An agent that can read the target for a volume.
+    pub async fn reader(&self, current: Option<&Volume>) -> anyhow::Result<String> {
+        let up = self.hosts_up().await?.into_iter().map(|host| host.id);
+        up.max_by_key(|id| current.is_some_and(|one| one.agent_id == *id)).context("no agent is connected")
+    }
+
+    /// The named agent, else that of the volume, else the only one.
+    pub async fn destination(&self, name: Option<&str>, current: Option<&Volume>) -> anyhow::Result<Host> {
+        let up = self.hosts_up().await?;
+        if let Some(name) = name {
+            let agent = Box::pin(crate::agents::find(self.flags, &self.master(), name)).await?;
+            let found = up.into_iter().find(|host| host.id == agent.id);
+            return found.with_context(|| format!("{} doesn't respond", visible(name)));
+        }
+        let found =
+            up.iter().find(|host| up.len() == 1 || current.is_some_and(|one| one.agent_id == host.id));
+        found.cloned().context("choose an agent for the data with --to=AGENT")
+    }
+
+    /// Oldest first.
+    pub async fn list(&self, agent: &str, volume: &VolumeRef) -> anyhow::Result<Vec<Backup>> {
+        Ok(self.complete(&transfer(agent, volume, "list", Step::List)?).await?.backups)
+    }
+}
+
+/// The backup whose id begins with `wanted`, or the `latest`.
+pub(super) fn choose(mut backups: Vec<Backup>, volume: &VolumeRef, wanted: &str) -> anyhow::Result<Backup> {
+    let wanted = wanted.to_ascii_lowercase();
+    if wanted != "latest" {
+        backups.retain(|backup| !wanted.is_empty() && backup.id.starts_with(&wanted));
+        ensure!(backups.len() < 2, "the IDs of several backups begin with '{}'", visible(&wanted));
+    }
+    backups.pop().with_context(|| {
+        format!("{volume} has no backup '{}'; see `tepui volume backups {volume}`", visible(&wanted))
+    })
+}

@@ -1,0 +1,111 @@
+//! Checks that an agent can take volumes and the instances that run on them, before those are stopped. No I/O.
+
+use anyhow::{bail, ensure};
+use client::{Agent, App, ResourceSummary, RoleQuotas, WithJson};
+use command_line::print::visible;
+use model::overview::amount_text;
+
+use super::Volume;
+
+/// Amounts have three decimals.
+const TOLERANCE: f64 = 0.0005;
+
+fn amount(resources: &ResourceSummary, name: &str) -> f64 {
+    resources.scalar(name).unwrap_or_default()
+}
+
+fn fixed_ports(app: &WithJson<App>) -> impl Iterator<Item = u16> {
+    let mappings = app.json["container"]["portMappings"].as_array().into_iter().flatten();
+    let required = app.json["portDefinitions"].as_array().filter(|_| app.json["requirePorts"] == true);
+    let ports =
+        mappings.map(|one| &one["hostPort"]).chain(required.into_iter().flatten().map(|one| &one["port"]));
+    ports.filter_map(|port| u16::try_from(port.as_u64()?).ok()).filter(|port| *port != 0)
+}
+
+/// `moved` are the volumes that come from another agent, and `apps` their users.
+pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) -> anyhow::Result<()> {
+    let Some(first) = moved.first() else { return Ok(()) };
+    let host = visible(&agent.hostname);
+    ensure!(
+        agent.active && !agent.deactivated && !agent.moving_tasks,
+        "{host} is drained or deactivated, and starts no tasks; choose another agent, or run `tepui agents reactivate {host}`"
+    );
+    let mut needs =
+        [("cpus", 0.0), ("mem", 0.0), ("gpus", 0.0), ("disk", moved.iter().map(|one| one.size).sum::<f64>())];
+    for app in apps {
+        let count_on = |id: &str| app.tasks.iter().filter(|task| task.slave_id == id).count();
+        // The other instances of a resident app have their own volumes.
+        let most = if moved.iter().all(|one| one.record.is_none()) { 1 } else { usize::MAX };
+        let count = count_on(&first.agent_id).min(most);
+        for ((_, sum), each) in needs.iter_mut().zip([app.cpus, app.mem, app.gpus, app.disk]) {
+            *sum += each * count as f64;
+        }
+        let id = visible(&app.id);
+        let is_unique = app.constraints.iter().any(|one| *one == ["hostname", "UNIQUE"]);
+        ensure!(
+            !is_unique || count_on(&agent.id) == 0,
+            "{id} allows one instance per host, and has one on {host}"
+        );
+        let is_taken = |port: &u16| !agent.resources.has_port(*port) || agent.used_resources.has_port(*port);
+        if let Some(port) = fixed_ports(app).find(is_taken).filter(|_| count > 0) {
+            bail!("{id} needs the port {port}, which is not free on {host}; choose another agent");
+        }
+    }
+    for (name, needed) in needs {
+        let foreign =
+            agent.reserved_resources.iter().filter(|(role, _)| apps.iter().all(|app| app.role != **role));
+        let reserved: f64 = foreign.map(|(_, resources)| amount(resources, name)).sum();
+        let free =
+            (amount(&agent.resources, name) - amount(&agent.used_resources, name).max(reserved)).max(0.0);
+        ensure!(
+            needed <= free + TOLERANCE,
+            "the users of {} need {}, but {host} has {} free; make room there, or choose another agent",
+            first.reference(),
+            amount_text(name, needed),
+            amount_text(name, free)
+        );
+    }
+    Ok(())
+}
+
+/// Persistent volumes keep their reservations when they are replaced.
+pub(super) fn check_quota(quotas: &RoleQuotas, old: &[Volume]) -> anyhow::Result<()> {
+    for role in &quotas.roles {
+        let Some(limit) = role.quota.limit.scalar("disk") else { continue };
+        let needed: f64 = old.iter().filter(|one| one.role == role.name).map(|one| one.size).sum();
+        let left = (limit - amount(&role.quota.consumed, "disk")).max(0.0);
+        ensure!(
+            needed <= left + TOLERANCE,
+            "the new copy needs {}, but the quota of {} has {} left; delete replaced volumes, or ask an admin",
+            amount_text("disk", needed),
+            visible(&role.name),
+            amount_text("disk", left)
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_destination_must_be_active_and_have_room() {
+        let volume = Volume { agent_id: "a1".to_owned(), size: 50.0, ..Volume::default() };
+        let container = json!({"portMappings": [{"hostPort": 80}]});
+        let apps =
+            [view(&json!({"id": "/db", "mem": 64, "tasks": [{"slaveId": "a1"}], "container": container}))];
+        let fits = |is_active: bool, used| {
+            let total = json!({"mem": 100, "disk": 100, "ports": "[80-90]"});
+            let agent = view(&json!({"active": is_active, "resources": total, "used_resources": used}));
+            check(&agent, &[&volume], &apps).is_ok()
+        };
+        assert!(fits(true, json!({"mem": 36, "disk": 50})) && !fits(false, json!({})));
+        for used in [json!({"mem": 37}), json!({"disk": 51}), json!({"ports": "[80-80]"})] {
+            assert!(!fits(true, used));
+        }
+    }
+}

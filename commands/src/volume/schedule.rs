@@ -1,0 +1,109 @@
+//! `tepui volume schedule`: lists, sets and removes backup schedules.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use clap::{Arg, ArgMatches, Command};
+use command_line::flags::{FlagSet, Flags};
+use command_line::invocation::{CommandResult, finish, usage};
+use command_line::print::{self, TextTable};
+use model::time::format_duration;
+use model::volumes::backups::Schedule;
+use security::access::Path;
+use serde_json::{Value, json};
+
+use super::delete::ChangeFlags;
+use super::lookup::text_of;
+use super::paths_for;
+use super::session::with_session;
+
+pub(crate) const NO_TARGET: &str = "no volume is backed up until an admin runs `tepui volume target set`";
+
+model::flags! {
+    pub struct ScheduleFlags {
+        /// Interval between backups. Default for a new schedule: 1days.
+        every: Option<Duration>,
+        /// Number of latest backups to keep of each volume. Default for a new schedule: 24.
+        keep: Option<u32>,
+        /// Also keep the last backup of this many days.
+        keep_daily: Option<u32>,
+        /// Fail if containers would pause for longer. Default for a new schedule: 10secs.
+        max_pause: Option<Duration>,
+        /// Remove the schedule. Its backups stay.
+        remove: bool,
+        change: ChangeFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ScheduleFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("List the backup schedules, or change that of a path")
+        .arg(Arg::new("path").value_name("PATH").help("A volume, app, stack or team, or / for all volumes"))
+        .after_help("A schedule covers the volumes at its path and below. The longest path counts.")
+}
+
+pub(crate) fn change(path: &str, schedule: Option<Schedule>) -> Value {
+    json!({"schedule": {"path": path, "schedule": schedule}})
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let as_json = flags.json()?;
+    let own: ScheduleFlags = flags.typed();
+    let every = own.every.get()?;
+    let max_pause = own.max_pause.get()?;
+    let keep = own.keep.get()?;
+    let keep_daily = own.keep_daily.get()?;
+    let removes = own.remove.get()?;
+    let sets = every.or(max_pause).is_some() || keep.or(keep_daily).is_some();
+    let path = text_of(matches, "path").filter(|path| !path.is_empty());
+    if path.is_some() != (sets || removes) || sets && removes {
+        return Err(usage(
+            "give a PATH with either --every=DURATION or --remove, or nothing to list the schedules",
+        ));
+    }
+    let schedules = with_session(flags, async |session| {
+        let mut schedules = session.backups.schedules.clone();
+        let Some(path) = path else { return Ok(schedules) };
+        let paths = paths_for(&session.master(), path).await;
+        ensure!(
+            !paths.contains(&format!("/{path}/{path}")),
+            "write /{path} for the whole team, or /{path}/{path} for its volume or stack of that name"
+        );
+        let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
+        let path = Path::parse(path).map_err(anyhow::Error::msg)?;
+        let old = schedules.remove(path.as_str()).unwrap_or_default();
+        let new = Schedule {
+            every_secs: every.map_or(old.every_secs, |every| every.as_secs()),
+            keep: keep.unwrap_or(old.keep),
+            keep_daily: keep_daily.unwrap_or(old.keep_daily),
+            max_pause: max_pause.unwrap_or(old.max_pause),
+            is_from_stack: false,
+        };
+        session.post(change(path.as_str(), sets.then_some(new))).await?;
+        if sets {
+            schedules.insert(path.as_str().to_owned(), new);
+            let all = session.volumes().await?;
+            let mut places = all.iter().flat_map(|one| [one.app.as_ref().unwrap_or(&one.volume), &one.role]);
+            if session.backups.target.is_none() {
+                print::note(format_args!("warning: {NO_TARGET}"));
+            } else if !places.any(|place| path.covers(&Path::of(place))) {
+                print::note(format_args!("warning: {path} has no volumes yet"));
+            }
+        }
+        Ok(schedules)
+    })?;
+    finish(if as_json { print::json(&json!({"schedules": schedules})) } else { table(schedules).print() })
+}
+
+fn table(schedules: BTreeMap<String, Schedule>) -> TextTable {
+    let mut table =
+        TextTable::new(&["EVERY", "KEEP", "KEEP DAILY", "MAX PAUSE", "PATH"]).with_whole_last_column();
+    for (path, one) in schedules {
+        let [every, pause] = [Duration::from_secs(one.every_secs), one.max_pause].map(format_duration);
+        table.row([every, one.keep.to_string(), one.keep_daily.to_string(), pause, path]);
+    }
+    table
+}

@@ -1,0 +1,118 @@
+//! `tepui volume target`: shows, sets or removes the place where backups of volumes go.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use clap::{Arg, ArgMatches, Command};
+use command_line::flags::{FlagSet, Flags, clean, unquoted};
+use command_line::input::read_up_to;
+use command_line::invocation::{CommandError, CommandResult, finish, usage};
+use command_line::print::{self, visible};
+use model::volumes::backups::Target;
+use serde_json::json;
+
+use super::delete::ChangeFlags;
+use super::lookup::text_of;
+use super::session::with_session;
+use crate::backup::passphrase::{Passphrase, PassphraseFlag, Purpose};
+
+const MAX_ENV_FILE: u64 = 64 << 10;
+
+model::flags! {
+    pub struct TargetFlags {
+        /// File with NAME=VALUE lines for restic, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+        env_file: Option<PathBuf>,
+        passphrase: PassphraseFlag,
+        change: ChangeFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<TargetFlags>();
+
+pub(super) fn describe(command: Command) -> Command {
+    let action =
+        Arg::new("action").value_name("ACTION").value_parser(["show", "set", "remove"]).default_value("show");
+    command
+        .about("Show, set or remove the target for backups of volumes")
+        .arg(action.help("What to do"))
+        .arg(
+            Arg::new("url")
+                .value_name("URL")
+                .help("s3:URL, rest:URL, or a directory that all agents have mounted"),
+        )
+        .after_help("`set` tests the target from every agent. Neither `set` nor `remove` deletes any backup.")
+}
+
+/// Errors don't quote the line, which may be a secret.
+fn parse_env(text: &str) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut env = BTreeMap::new();
+    for (index, line) in text.lines().map(clean).enumerate() {
+        if !line.is_empty() && !line.starts_with('#') {
+            let pair = line.trim_start_matches("export ").split_once('=');
+            let (name, value) = pair.with_context(|| format!("line {} is not NAME=VALUE", index + 1))?;
+            env.insert(name.trim().to_ascii_uppercase(), unquoted(value.trim()).to_owned());
+        }
+    }
+    Ok(env)
+}
+
+fn read_target(own: &TargetFlags, url: &str) -> Result<Target, CommandError> {
+    let read =
+        |path: PathBuf| parse_env(&String::from_utf8(read_up_to(&path.to_string_lossy(), MAX_ENV_FILE)?)?);
+    let env = own.env_file.path().map(read).transpose().map_err(|why| own.env_file.invalid(why))?;
+    let passphrase = Passphrase::obtain(&own.passphrase, Purpose::Encrypt)?;
+    let passphrase = String::from_utf8_lossy(passphrase.as_bytes()).into_owned();
+    let target =
+        Target { url: url.trim_end_matches('/').to_owned(), passphrase, env: env.unwrap_or_default() };
+    target.check().map_err(|why| usage(why.to_string()))?;
+    Ok(target)
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let as_json = flags.json()?;
+    let action = text_of(matches, "action");
+    let target = match (action, text_of(matches, "url")) {
+        (Some("set"), Some(url)) => Some(read_target(&flags.typed(), url)?),
+        (Some("set"), None) | (_, Some(_)) => return Err(usage("write `tepui volume target set URL`")),
+        _ => None,
+    };
+    let url = with_session(flags, async |session| {
+        if action == Some("show") {
+            return Ok(session.backups.target.clone());
+        }
+        session.post(json!({"target": target})).await?;
+        let new = target.as_ref().map(Target::shown);
+        if let Some(old) = session.backups.target.as_ref().filter(|old| Some(*old) != new.as_ref()) {
+            print::note(visible(&format!(
+                "warning: earlier backups stay in {old}; to restore one, set that target again with its passphrase"
+            )));
+        }
+        if new.is_some() {
+            match Box::pin(super::backups::scan(session)).await {
+                Ok(0) => {}
+                Ok(count) => print::note(format_args!(
+                    "volumes with backups in the target: {count}; `tepui volume backups` lists them"
+                )),
+                Err(error) => print::note(format_args!(
+                    "warning: earlier backups are not listed until `tepui volume backups --scan` succeeds: {error:#}"
+                )),
+            }
+        }
+        Ok(new)
+    })?;
+    let text = format!("backup target: {}", url.as_deref().unwrap_or("none"));
+    finish(print::result(as_json, &json!({"target": url}), &visible(&text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_env_file_may_come_from_windows_or_a_shell() {
+        let env = parse_env("\u{feff}# keys\r\nexport AWS_A=\"b=\"\r\n\r\naws_c = d\r\n").unwrap();
+        assert_eq!(json!(env), json!({"AWS_A": "b=", "AWS_C": "d"}));
+        assert_eq!(parse_env("\nsecret").unwrap_err().to_string(), "line 2 is not NAME=VALUE");
+    }
+}

@@ -1,0 +1,111 @@
+//! Resolves the image names of a change before it is submitted, so that each version is stored with its digests.
+
+use std::collections::BTreeSet;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use model::image_pull::{ImageChoice, Resolution};
+use model::services::STACK_LABEL;
+use tokio::time::{Instant, timeout_at};
+
+use super::Refusal;
+use super::pins::{Lookup, lookups, volume_warning};
+use super::server::ApiRequest;
+use crate::logic::{AppChange, Change, InstanceId, PathId, Spec, Target, View};
+use crate::service::digests::resolve;
+
+const MAX_PARALLEL: usize = 32;
+/// For all names of a change. Marathon's clients give up after 10 s.
+const TIMEOUT: Duration = Duration::from_millis(8500);
+
+impl ApiRequest {
+    pub(super) fn image_warnings(&self) -> MutexGuard<'_, BTreeSet<(PathId, String)>> {
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Those of one app, for the body of a dry run.
+    pub(super) fn image_warnings_of(&self, id: &PathId) -> Vec<String> {
+        self.image_warnings().iter().filter(|(app, _)| app == id).map(|(_, text)| text.clone()).collect()
+    }
+
+    pub(super) async fn pin_images(
+        &self,
+        view: &View,
+        lookups: &[Lookup],
+        change: &mut Change,
+    ) -> Result<(), Refusal> {
+        let deadline = Instant::now() + TIMEOUT;
+        for batch in lookups.chunks(MAX_PARALLEL) {
+            let choices: Vec<_> = batch.iter().map(|lookup| self.choose(lookup, deadline)).collect();
+            for (lookup, choice) in batch.iter().zip(join_all(choices).await) {
+                self.image_warnings()
+                    .extend(choice.warning.clone().map(|text| (lookup.order.app.clone(), text)));
+                lookup.apply(choice, change)?;
+            }
+        }
+        for (id, app) in &change.apps {
+            let warning = app.target.as_ref().and_then(|target| volume_warning(view, id, &target.spec));
+            self.image_warnings().extend(warning.map(|text| (id.clone(), text)));
+        }
+        Ok(())
+    }
+
+    async fn choose(&self, lookup: &Lookup, deadline: Instant) -> ImageChoice {
+        let (order, mut current) = (&lookup.order, lookup.current.clone());
+        let ask = async {
+            if current.is_none() && lookup.is_running {
+                current = resolve(&self.master, order, true).await.image;
+                if !order.image.force {
+                    return Resolution::default();
+                }
+            }
+            resolve(&self.master, order, false).await
+        };
+        let late = |_| Resolution {
+            image: None,
+            message: "no response in time".to_owned(),
+            is_outage: true,
+            is_timeout: true,
+        };
+        let resolution = timeout_at(deadline, ask).await.unwrap_or_else(late);
+        let name = &order.image.name;
+        let is_unsupported = resolution.image.is_none() && resolution.message.is_empty();
+        let is_unknown = current.is_none();
+        let mut choice = resolution.choose(name, current);
+        // What runs may be anything.
+        choice.is_moved |= lookup.is_pull && order.image.force && is_unknown && choice.image.is_some();
+        if is_unsupported && order.image.force && (lookup.is_pull || !is_unknown) {
+            choice.warning =
+                Some(format!("{name} may be outdated: no connected agent is new enough to resolve tags"));
+        }
+        choice
+    }
+
+    /// Marathon: with `forcePullImage`, users deploy by pushing an image and killing a task. The kill goes ahead even
+    /// if this fails.
+    pub(super) async fn follow_moved_tags(&self, killed: &[InstanceId]) -> Result<(), Refusal> {
+        let view = self.view();
+        let mut change = Change::default();
+        for id in killed.iter().map(|instance| &instance.app).collect::<BTreeSet<_>>() {
+            let Some((_, goal)) = view.run_spec(id) else { continue };
+            if !goal.spec.labels.contains_key(STACK_LABEL) {
+                let mut spec = Spec::clone(&goal.spec);
+                spec.pins.open = spec.digests().into_keys().collect();
+                let target = Some(Target { spec, count: goal.count, restart: false });
+                change.apps.insert(id.clone(), AppChange { seen: Some(goal.version), target });
+            }
+        }
+        let lookups = lookups(&view, &mut change, false)?;
+        self.pin_images(&view, &lookups, &mut change).await?;
+        change.apps.retain(|id, app| {
+            view.run_spec(id)
+                .zip(app.target.as_ref())
+                .is_some_and(|((_, goal), new)| goal.spec.pins != new.spec.pins)
+        });
+        if !change.apps.is_empty() {
+            self.submit_change(true, change, 0).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,132 @@
+//! Decides which image names a change resolves, and which digests its versions get. No I/O.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use model::image_pull::{ImageChoice, ImageInfo, PIN_LABEL, is_tag};
+use model::services::STACK_LABEL;
+
+use super::Refusal;
+use crate::logic::spec::WantedImage;
+use crate::logic::{Change, Count, PathId, PullOrder, Spec, View};
+
+/// Number of an app's agents that are proposed for resolving its images.
+const MAX_AGENTS: usize = 8;
+
+/// A name to resolve. With `order.image.force`, the registry is asked even if there is a current image.
+#[derive(Debug)]
+pub struct Lookup {
+    pub order: PullOrder,
+    /// The image of that name in the app's current version.
+    pub current: Option<ImageInfo>,
+    /// Whether instances run that name, so that their agents know the current image.
+    pub is_running: bool,
+    /// Whether the user asked for the tag's current image.
+    pub is_pull: bool,
+    /// Whether the change replaces the instances in any case.
+    replaces: bool,
+}
+
+/// Keeps the images of an app's current version in its next definition.
+pub(super) fn inherit(view: &View, id: &PathId, spec: &mut Spec) {
+    let Some((_, goal)) = view.run_spec(id) else { return };
+    for (name, image) in &goal.spec.pins.images {
+        if spec.pins.open.contains(name) {
+            spec.set_image(name.clone(), image.clone());
+        }
+    }
+}
+
+/// Takes the open names out of a change, and returns those that need an agent. `pull` asks for all tags again.
+pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Lookup>, Refusal> {
+    let mut lookups = Vec::new();
+    for (id, app) in &mut change.apps {
+        let Some(target) = &mut app.target else { continue };
+        let open = std::mem::take(&mut target.spec.pins.open);
+        let is_pull = std::mem::take(&mut target.spec.pins.pull) || pull;
+        let (spec, goal) = (&target.spec, view.run_spec(id).map(|(_, goal)| goal));
+        let mut images = spec.wanted_images();
+        if pull && !spec.pins_images() && images.iter().any(|image| !image.force) {
+            let why = format!("{id} has {PIN_LABEL}=false, so only forcePullImage gets it a new image");
+            return Err(Refusal::new(422, why));
+        }
+        images.retain(|image| is_pull || target.restart || open.contains(&image.name));
+        for image in images {
+            let replaces = target.restart || goal.is_none_or(|goal| !spec.repeats(&goal.spec));
+            let has_name = |spec: &Spec| spec.images().any(|name| name == image.name);
+            let is_scaled = goal.is_some_and(|goal| {
+                !replaces && goal.count != target.count
+                    || target.count == Count::Number(0) && has_name(&goal.spec)
+            });
+            let force = (is_pull || image.force && !is_scaled) && is_tag(&image.name) && spec.pins_images();
+            let current =
+                spec.pins.images.get(&image.name).filter(|_| !spec.lacks_digest(&image.name)).cloned();
+            if !force && (current.is_some() || !replaces || is_scaled) {
+                continue;
+            }
+            model::cluster_images::check_use(&image.name, &id.to_string())
+                .map_err(|why| Refusal::new(422, why.to_string()).about(id))?;
+            let started = || view.instances_of(id).map(|(_, one)| one).filter(|one| one.has_started());
+            let is_running = started().any(|one| has_name(&one.spec));
+            let hosts = started().filter(|one| !is_running || has_name(&one.spec)).take(MAX_AGENTS);
+            let order = PullOrder {
+                app: id.clone(),
+                config: goal.map(|goal| goal.config).unwrap_or_default(),
+                agents: hosts.map(|one| one.record.agent.id.clone()).collect(),
+                image: WantedImage { force, ..image },
+            };
+            let is_running =
+                is_running && goal.is_some_and(|goal| goal.spec.images().any(|it| it == order.image.name));
+            lookups.push(Lookup { order, current, is_running, is_pull, replaces });
+        }
+    }
+    Ok(lookups)
+}
+
+impl Lookup {
+    /// Puts the chosen image into the change.
+    pub fn apply(&self, choice: ImageChoice, change: &mut Change) -> Result<(), Refusal> {
+        let PullOrder { app: id, image: wanted, .. } = &self.order;
+        if self.is_pull && wanted.force && choice.is_refused {
+            return Err(Refusal::new(422, format!("{id}: {}", choice.warning.unwrap_or_default())).about(id));
+        }
+        let Some(target) = change.apps.get_mut(id).and_then(|app| app.target.as_mut()) else { return Ok(()) };
+        if self.replaces || choice.is_moved {
+            // Without a digest, the agents' forced pulls fail in the same way, and the old instances stay.
+            let image = choice.image.filter(|_| !choice.is_refused);
+            target.spec.set_image(wanted.name.clone(), image.unwrap_or_default());
+        }
+        Ok(())
+    }
+}
+
+/// Warns of the VOLUMEs of an app's image that no volume covers, unless its current version has the same ones.
+pub fn volume_warning(view: &View, id: &PathId, spec: &Spec) -> Option<String> {
+    let lost = unkept_volumes(spec);
+    if lost.is_empty() || view.run_spec(id).is_some_and(|(_, goal)| unkept_volumes(&goal.spec) == lost) {
+        return None;
+    }
+    Some(format!(
+        "the image's VOLUME {} is emptied whenever an instance restarts; to keep the data, mount a volume there",
+        Vec::from_iter(lost).join(", ")
+    ))
+}
+
+fn unkept_volumes(spec: &Spec) -> BTreeSet<&str> {
+    let Some(docker) = spec.docker() else { return BTreeSet::new() };
+    let stack = spec.labels.get(STACK_LABEL).map_or("", String::as_str);
+    // The translation of a Compose service has dealt with them.
+    if docker.parameters.iter().any(|one| model::services::searches_stack(stack, &one.key, &one.value)) {
+        return BTreeSet::new();
+    }
+    let volumes = spec.container.iter().flat_map(|it| &it.volumes).map(|it| it.container_path.as_str());
+    let by_parameter = docker.parameters.iter().filter_map(|one| match one.key.as_str() {
+        "tmpfs" => one.value.split(':').next(),
+        "volume" => one.value.split(':').nth(1),
+        _ => None,
+    });
+    let mounts: Vec<&str> = volumes.chain(by_parameter).collect();
+    let declared = spec.pins.images.get(&docker.image).into_iter().flat_map(|image| &image.volumes);
+    let is_kept = |path: &str| mounts.iter().any(|mount| Path::new("/").join(path).starts_with(mount));
+    declared.map(String::as_str).filter(|path| !is_kept(path)).collect()
+}

@@ -1,0 +1,82 @@
+//! `GET /overview/stack?name=…&after=TOKEN`: the apps and pods of a stack, as soon as they differ from those of `after`.
+//! With `apps=false` it lists only the ids of the unfinished ones.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::time::Duration;
+
+use axum::response::Response;
+use model::Timestamp;
+use model::overview::STACK_LABEL;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::json::Embed;
+use super::server::{ApiRequest, ok};
+use crate::logic::{PathId, Spec, View};
+
+/// The response is sent after this time even without a change.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+/// A request rests this many times as long as it worked, so that it can't keep a busy scheduler's thread.
+const REST_FACTOR: u32 = 2;
+
+struct Status {
+    body: Value,
+    /// When the watch of an app is over, which no event announces.
+    changes_in: Duration,
+}
+
+impl ApiRequest {
+    pub(super) async fn stack_status(&self) -> Response {
+        let name = self.parameters.get("name").unwrap_or_default();
+        let after = self.parameters.get("after").unwrap_or_default();
+        let with_apps = self.parameters.is_set("apps", true);
+        let event_loop = &self.leader.event_loop;
+        let began = Instant::now();
+        loop {
+            let round = Instant::now();
+            let seen = event_loop.view();
+            let Status { body, changes_in } =
+                status(&self.view(), self.now + began.elapsed(), name, with_apps);
+            let left = MAX_WAIT.saturating_sub(began.elapsed());
+            if body["token"] != after || left.is_zero() {
+                return ok(&body);
+            }
+            tokio::time::sleep(round.elapsed() * REST_FACTOR).await;
+            event_loop.view_once(left.min(changes_in), |view| !std::ptr::eq(view, seen.as_ref())).await;
+        }
+    }
+}
+
+fn status(view: &View, now: Timestamp, name: &str, with_apps: bool) -> Status {
+    let is_own = |spec: &Spec| spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
+    let changing = view.deployments.values().flat_map(|deployment| deployment.unfinished.keys());
+    let own = changing
+        .filter(|id| view.apps.get(*id).is_some_and(|app| app.specs.values().any(|spec| is_own(spec))));
+    let unfinished: Vec<&str> = own.map(PathId::as_str).collect();
+    let mut hasher = DefaultHasher::new();
+    unfinished.hash(&mut hasher);
+    let mut changes_in = MAX_WAIT;
+    let mut apps = Vec::new();
+    for (id, _, goal) in view.run_specs_below(&PathId::root()).take_while(|_| with_apps) {
+        if !is_own(&goal.spec) {
+            continue;
+        }
+        let Some(mut app) = view.as_app_json(now, id, Embed { progress: true, ..Embed::SINGLE }) else {
+            continue;
+        };
+        if let Value::Array(tasks) = &mut app["tasks"] {
+            // Idle reservations are no instances.
+            tasks.retain(|task| task.get("stagedAt").is_some());
+        }
+        let watch = app["progress"]["watchMillis"].take().as_u64().unwrap_or_default();
+        (app.to_string(), watch > 0).hash(&mut hasher);
+        app["progress"]["watchMillis"] = watch.into();
+        if watch > 0 {
+            changes_in = changes_in.min(Duration::from_millis(watch));
+        }
+        apps.push(app);
+    }
+    let mut body = json!({"token": format!("{:x}", hasher.finish()), "unfinished": unfinished});
+    body["apps"] = apps.into();
+    Status { body, changes_in }
+}

@@ -1,0 +1,89 @@
+//! Restart policies: decides whether an instance that has exited is launched again.
+//!
+//! A finished instance keeps its place in the app's count until the app is changed or scaled, or its delay is reset.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::{InstanceId, Uuid, Version};
+use model::{TaskState, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::Effect;
+use super::state::{InstanceState, State, instances_of};
+
+/// The stored exits of the instances of an app's active goal.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Exits {
+    /// Whether each finished instance succeeded. The key keeps a repeated status from counting twice.
+    finished: BTreeMap<Uuid, bool>,
+    /// Their numbers, which no other instance takes over.
+    pub(super) replicas: BTreeSet<u32>,
+    /// The number of restarts, and the time of the first.
+    attempts: u32,
+    since: Version,
+}
+
+impl Exits {
+    pub fn is_empty(&self) -> bool {
+        self.finished.is_empty() && self.attempts == 0
+    }
+
+    /// The number of instances that aren't restarted.
+    pub fn finished(&self) -> u32 {
+        u32::try_from(self.finished.len()).unwrap_or(u32::MAX)
+    }
+
+    /// How many of them have failed.
+    pub fn failed(&self) -> usize {
+        self.finished.values().filter(|has_succeeded| !**has_succeeded).count()
+    }
+}
+
+impl State {
+    /// Applies the restart policy to a terminal status that ends an instance. Returns whether the instance is finished.
+    pub(super) fn record_exit(
+        &mut self,
+        now: Timestamp,
+        id: &InstanceId,
+        instance: &InstanceState,
+        state: TaskState,
+        out: &mut Vec<Effect>,
+    ) -> bool {
+        let options = instance.spec.options();
+        let record = &instance.record;
+        let has_succeeded = state == TaskState::Finished;
+        // A kill, a lost agent and a failed launch are no exits of the program.
+        let has_exited = has_succeeded || state == TaskState::Failed && record.started.is_some();
+        let is_done = has_succeeded && options.restart.is_success_final;
+        if !has_exited || record.is_stopping() || !is_done && options.restart.max_attempts.is_none() {
+            return false;
+        }
+        let Some(app) = self.apps.get_mut(&id.app) else { return false };
+        // Otherwise a broken update would use up all places, and so stop the instances that still serve.
+        let is_replacing = instances_of(&self.instances, &id.app)
+            .any(|(_, other)| !app.record.is_up_to_date(other.record.config) && !other.record.is_stopping());
+        if is_replacing {
+            return false;
+        }
+        let count = app.record.active.as_ref().and_then(|goal| goal.count.number()).unwrap_or(app.agents);
+        let exits = &mut app.record.exits;
+        if exits.attempts == 0
+            || options.restart_window.is_some_and(|window| now > exits.since.time() + window)
+        {
+            exits.attempts = 0;
+            exits.since = Version::default().next(now);
+        }
+        let is_exhausted =
+            options.restart.max_attempts.is_some_and(|most| exits.attempts >= most.saturating_mul(count));
+        let is_final = is_done || is_exhausted;
+        if is_final {
+            exits.finished.insert(id.uuid, has_succeeded);
+            exits.replicas.extend(record.replica);
+        } else {
+            exits.attempts += 1;
+        }
+        self.store_app(&id.app, out);
+        is_final
+    }
+}

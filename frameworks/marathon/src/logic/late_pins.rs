@@ -1,0 +1,109 @@
+//! Gives a version the digest of a running instance: if its tag couldn't be resolved at first, and after a restore.
+
+use std::collections::BTreeMap;
+
+use api::PathId;
+use model::image_pull::{ImageInfo, digest_for};
+use scheduling::TaskFacts;
+
+use super::pulls::PullOrder;
+use super::spec::{SharedSpec, Spec};
+use super::state::{ConfigId, State, View, instances_of};
+use super::{Effect, RecordChange};
+
+impl View {
+    /// The tags without a digest, each with agents that run it.
+    pub fn missing_digests(&self) -> Vec<PullOrder> {
+        let mut orders = Vec::new();
+        for (id, app) in self.apps.iter() {
+            let Some(goal) = &app.record.active else { continue };
+            if !goal.spec.images().any(|name| goal.spec.lacks_digest(name)) {
+                continue;
+            }
+            let own = self
+                .instances_of(id)
+                .filter(|(_, one)| one.record.config == goal.config && one.has_started());
+            let Some((_, first)) = own.min_by_key(|(_, one)| one.record.launched) else { continue };
+            for image in goal.spec.wanted_images().into_iter().filter(|it| goal.spec.lacks_digest(&it.name)) {
+                let agents = vec![first.record.agent.id.clone()];
+                orders.push(PullOrder { app: id.clone(), config: goal.config, image, agents });
+            }
+        }
+        orders
+    }
+
+    /// The digests of an app's definition and of those of its instances, by config and image name.
+    pub fn digests(&self, id: &PathId) -> BTreeMap<String, BTreeMap<String, String>> {
+        let mut specs: BTreeMap<_, _> =
+            self.instances_of(id).map(|(_, one)| (one.record.config, &one.spec)).collect();
+        specs.extend(self.run_spec(id).map(|(_, goal)| (goal.config, &goal.spec)));
+        let all = specs.into_iter().map(|(config, spec)| (config.to_string(), spec.digests()));
+        all.filter(|(_, digests)| !digests.is_empty()).collect()
+    }
+}
+
+impl State {
+    pub(super) fn on_resolved(&mut self, order: &PullOrder, image: ImageInfo, out: &mut Vec<Effect>) {
+        let PullOrder { app: id, config, image: wanted, .. } = order;
+        let spec = self.apps.get(id).and_then(|app| app.specs.get(config));
+        if spec.is_some_and(|spec| spec.lacks_digest(&wanted.name)) {
+            self.pin_in_place(id, *config, &wanted.name, image, out);
+        }
+    }
+
+    /// Gives a restored app the digests of its newest instance, so that no restart downgrades it on its data.
+    pub(super) fn follow_survivor(&mut self, id: &PathId, facts: &TaskFacts, out: &mut Vec<Effect>) {
+        let Some(goal) = self.desired(id).filter(|_| self.is_as_restored(id)).cloned() else { return };
+        if instances_of(&self.instances, id)
+            .any(|(_, one)| one.record.adopted && Some(one.record.launched.time()) > facts.since)
+        {
+            return;
+        }
+        for name in goal.spec.images() {
+            let old = goal.spec.pins.images.get(name).cloned().unwrap_or_default();
+            let running = facts.images.iter().find_map(|image| digest_for(name, image));
+            if let Some(digest) = running.filter(|digest| *digest != old.digest) {
+                // Without a platform, the next `apply` looks up what the image declares.
+                let image = ImageInfo { digest: digest.to_owned(), platform: String::new(), ..old };
+                self.pin_in_place(id, goal.config, name, image, out);
+            }
+        }
+    }
+
+    /// Changes a definition without replacing its instances.
+    fn pin_in_place(
+        &mut self,
+        id: &PathId,
+        config: ConfigId,
+        name: &str,
+        image: ImageInfo,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(app) = self.apps.get_mut(id) else { return };
+        let Some(old) = app.specs.get(&config).cloned() else { return };
+        let mut spec = Spec::clone(&old);
+        spec.set_image(name.to_owned(), image);
+        let spec = SharedSpec::new(spec);
+        app.specs.insert(config, spec.clone());
+        let record = &mut app.record;
+        let earlier = record.rollout.iter_mut().flat_map(|rollout| {
+            rollout.previous.iter_mut().chain(rollout.replaced.iter_mut().filter_map(|it| it.goal.as_mut()))
+        });
+        for goal in record.desired.iter_mut().chain(&mut record.active).chain(earlier) {
+            if goal.config == config {
+                goal.spec = spec.clone();
+            }
+        }
+        let own = instances_of(&self.instances, id)
+            .filter(|(_, one)| one.record.config == config && one.spec == old);
+        for instance in own.map(|(instance, _)| instance.clone()).collect::<Vec<_>>() {
+            if let Some(instance) = self.instances.get_mut(&instance) {
+                instance.spec = spec.clone();
+            }
+        }
+        out.push(Effect::Store(RecordChange::Spec(id.clone(), config, Some(spec))));
+        self.pulls.apps.remove(id);
+        self.set_pending(id, None);
+        self.dirty.insert(id.clone());
+    }
+}

@@ -1,0 +1,79 @@
+//! How far the instances of an app's current definition have come, for commands that wait until it works.
+
+use std::time::Duration;
+
+use api::PathId;
+use model::Timestamp;
+use serde::Serialize;
+
+use crate::logic::Health;
+use crate::logic::state::View;
+use crate::logic::trial::Trial;
+
+/// A broken program without health checks usually fails within this time.
+const MIN_UPTIME: Duration = Duration::from_millis(500);
+/// If an instance failed sooner than this, its successor works only once it has outlasted it.
+const SHORT_RUN: Duration = Duration::from_secs(30);
+const RECOVERY_MARGIN: Duration = Duration::from_secs(2);
+
+/// See [`api::responses::AppProgress`].
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Progress {
+    state: &'static str,
+    is_held: bool,
+    is_unhealthy: bool,
+    has_exited: bool,
+    finished: u32,
+    failed: usize,
+    exit_message: String,
+    watch_millis: u64,
+    is_server: bool,
+    rolled_back: Option<String>,
+}
+
+impl View {
+    pub fn progress(&self, now: Timestamp, id: &PathId) -> Option<Progress> {
+        let (app, goal) = self.run_spec(id)?;
+        let is_held = app.record.active.as_ref().is_none_or(|active| active.version != goal.version);
+        let exits = if is_held { Default::default() } else { app.record.exits.clone() };
+        let failure = app.last_failure.as_ref().filter(|failure| failure.config == goal.config);
+        let last_run = failure.map(|failure| failure.at.since(failure.started.time()));
+        let uptime = match last_run.filter(|run| *run < SHORT_RUN && app.restarts.is_recent(now)) {
+            Some(run) => run + RECOVERY_MARGIN,
+            None if goal.spec.health_checks.is_empty() => MIN_UPTIME,
+            None => Duration::ZERO,
+        };
+        // Swarm: `update_config.monitor` covers first starts, too.
+        let monitor = goal.spec.options().ready_delay.filter(|_| goal.spec.is_compose_service());
+        let uptime = uptime.max(monitor.filter(|_| goal.spec.health_checks.is_empty()).unwrap_or_default());
+        let mut trial = Trial::of(&self.settings, &self.instances, id, app);
+        let mut watched_until = now;
+        let mut is_unhealthy = false;
+        for (_, instance) in self.instances_of(id) {
+            let record = &instance.record;
+            let Some(started) =
+                record.started.filter(|_| record.config == goal.config && !record.is_stopping())
+            else {
+                continue;
+            };
+            is_unhealthy |= instance.health() == Health::Failing;
+            let trial_end = trial.as_mut().and_then(|trial| trial.end(instance));
+            watched_until = watched_until.max(started.time() + uptime).max(trial_end.unwrap_or(now));
+        }
+        let last =
+            app.ended_instances().find(|one| exits.finished() > 0 && one.is_failure == (exits.failed() > 0));
+        Some(Progress {
+            state: self.app_state(now, id, app, goal),
+            is_held,
+            is_unhealthy,
+            is_server: goal.spec.is_server(),
+            rolled_back: app.record.rolled_back.clone(),
+            has_exited: !is_held && app.restarts.has_exited,
+            finished: exits.finished(),
+            failed: exits.failed(),
+            exit_message: last.map(|one| one.message.clone()).unwrap_or_default(),
+            watch_millis: u64::try_from(watched_until.since(now).as_millis()).unwrap_or(u64::MAX),
+        })
+    }
+}

@@ -1,0 +1,115 @@
+//! Tests restart policies, and the updates of Compose services.
+
+use std::time::Duration;
+
+use marathon::logic::{Event, PathId, Request, Status};
+use model::TaskState::{self, Failed, Finished, Gone, Killed};
+use serde_json::json;
+
+use crate::scheduler::{Scheduler, kills};
+
+fn running(policy: &str, instances: u32) -> Scheduler {
+    let mut scheduler = Scheduler::new();
+    let labels = json!({"TEPUI_RESTART": policy, "TEPUI_UPDATE_PARALLELISM": "1", "TEPUI_DRAIN_DELAY": "0"});
+    scheduler.put("/web", json!({"cmd": "run 1", "instances": instances, "labels": labels}));
+    scheduler.finish_deployment();
+    scheduler
+}
+
+/// The number of runs, up to 5, if each ends in this state and is followed by a failover.
+fn runs(policy: &str, state: TaskState) -> usize {
+    let mut scheduler = running(policy, 1);
+    for run in 1..5 {
+        scheduler.report(&scheduler.instances("/web")[0], state);
+        scheduler = scheduler.fail_over(Duration::from_secs(10));
+        if scheduler.run_all().is_empty() {
+            return run;
+        }
+    }
+    5
+}
+
+#[test]
+fn policies_limit_restarts_across_failovers() {
+    for (policy, expected) in [
+        ("always", [5, 5, 5, 5]),
+        ("no", [1, 1, 5, 5]),
+        ("on-failure", [1, 5, 5, 5]),
+        ("on-failure:2", [1, 3, 5, 5]),
+    ] {
+        assert_eq!([Finished, Failed, Killed, Gone].map(|state| runs(policy, state)), expected, "{policy}");
+    }
+}
+
+#[test]
+fn a_reboot_is_not_an_exit_and_a_failed_app_is_a_problem_until_it_is_started() {
+    let mut scheduler = running("no", 1);
+    let status = scheduler.status(&scheduler.instances("/web")[0], Failed);
+    scheduler.step(Event::Status(Status { is_interrupted: true, ..status }));
+    scheduler.wait(5);
+    let second = scheduler.run_all().remove(0).id;
+    scheduler.report(&second, Failed);
+    assert_eq!(scheduler.view().problems(scheduler.now)[0].kind, "app_exited");
+    scheduler.request(Request::ResetDelay(PathId::new("/web"))).0.unwrap();
+    assert_eq!(scheduler.run_all().len(), 1);
+}
+
+#[test]
+fn an_update_that_exits_stops_none_of_several_instances() {
+    let mut scheduler = running("no", 3);
+    let mut effects = scheduler.put("/web", json!({"cmd": "run 2"}));
+    for state in [Failed, Finished, Failed, Finished] {
+        let launches = scheduler.offer(&["cpus:64;mem:64000;ports:[31000-32000]"]);
+        assert_eq!(launches.len(), 1);
+        effects.extend(scheduler.report(&launches[0].id, state));
+        effects.extend(scheduler.wait(10));
+    }
+    assert!(kills(&effects).is_empty());
+    assert_eq!(kills(&running("no", 1).put("/web", json!({"cmd": "run 2"}))).len(), 1);
+}
+
+#[test]
+fn dependents_wait_for_health_only_if_they_ask_for_it() {
+    let mut scheduler = Scheduler::new();
+    let apps = json!([
+        {"id": "db", "cmd": "run 1", "labels": {"tepui.stack.format": "2"}, "healthChecks": [{"protocol": "TCP"}]},
+        {"id": "early", "cmd": "run 1", "dependencies": ["/shop/db"], "labels": {"tepui.stack.after-start": "/shop/db"}},
+        {"id": "late", "cmd": "run 1", "dependencies": ["/shop/db"]},
+    ]);
+    scheduler.put_group(json!({"id": "/shop", "apps": apps})).unwrap();
+    let db = scheduler.run_all().remove(0).id;
+    assert_eq!(scheduler.run_all().len(), 1);
+    assert!(scheduler.instances("/shop/late").is_empty());
+    scheduler.check(&db, true);
+    assert_eq!(scheduler.run_all()[0].id.app, PathId::new("/shop/late"));
+}
+
+#[test]
+fn a_failed_service_is_rolled_back_alone_and_reported_until_its_delay_is_reset() {
+    let stack = |ids: &[&str], cmd: &str| {
+        let labels = json!({"tepui.stack.format": "2", "TEPUI_DEPLOYMENT_FAILURES": "0"});
+        let apps: Vec<_> = ids.iter().map(|id| json!({"id": id, "cmd": cmd, "labels": labels})).collect();
+        json!({"id": "/shop", "apps": apps})
+    };
+    let mut scheduler = Scheduler::new();
+    scheduler.put_group(stack(&["api", "db", "web"], "run 1")).unwrap();
+    scheduler.finish_deployment();
+    scheduler.put_group(stack(&["api", "db", "new", "web"], "run 2")).unwrap();
+    for launch in scheduler.offer(&["cpus:64;mem:64000;ports:[31000-32000]"; 4]) {
+        let fails = matches!(launch.id.app.as_str(), "/shop/api" | "/shop/web");
+        scheduler.report(&launch.id, if fails { Failed } else { TaskState::Running });
+    }
+    scheduler.finish_deployment();
+    let view = scheduler.view();
+    let cmd = |id| view.app(&PathId::new(id)).unwrap().1.spec.cmd.clone().unwrap();
+    assert_eq!(
+        ["/shop/api", "/shop/db", "/shop/new", "/shop/web"].map(cmd),
+        ["run 1", "run 2", "run 2", "run 1"]
+    );
+    let reported = |scheduler: &Scheduler| {
+        scheduler.view().problems(scheduler.now).iter().filter(|one| one.kind == "app_rolled_back").count()
+    };
+    assert_eq!(reported(&scheduler), 2);
+    drop(scheduler.request(Request::ResetDelay(PathId::new("/shop/web"))));
+    assert_eq!(reported(&scheduler), 1);
+}

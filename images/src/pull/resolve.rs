@@ -1,0 +1,122 @@
+//! Finds the digest and the configuration that a name refers to, without downloading layers.
+//!
+//! A user waits for this, so a registry that can't be reached gets no retries.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::error::PullFailure;
+use super::{Pull, PullError, PullOptions, check_stored, plan, required_keys, run};
+use crate::digest::Digest;
+use crate::lock;
+use crate::manifest::ImageConfig;
+use crate::peer::PeerSource;
+use crate::reference::{ImageName, RegistryRef};
+use crate::registry::RegistryError;
+use crate::source::{BlobSource, SourceError};
+use crate::store::StoreState;
+
+const TIMEOUT: Duration = Duration::from_secs(7);
+/// For the retries after a 5xx or 429.
+const RETRY_TIME: Duration = Duration::from_secs(3);
+/// For this time, a registry that hasn't responded at all gets only the short timeout.
+const SILENCE_MEMORY: Duration = Duration::from_secs(60);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The image that a name refers to.
+#[derive(Debug, Clone)]
+pub struct Resolved {
+    /// Of its index, or else of its manifest.
+    pub digest: Digest,
+    pub config: ImageConfig,
+    /// Why this is the copy of an agent, instead of the registry's answer.
+    pub failure: Option<PullError>,
+}
+
+pub(crate) async fn resolve(
+    store: Arc<StoreState>,
+    name: ImageName,
+    options: PullOptions,
+    prefer_stored: bool,
+) -> Result<Resolved, PullError> {
+    let trusted = required_keys(&store, &name).await.map_err(|why| PullError::new(&name, why.into()))?;
+    let grant = options.grant(&store, &name);
+    let pull = Pull { store, name, options, grant, trusted, fanout: Arc::default() };
+    let failed = |failure| PullError::new(&pull.name, failure);
+    let ImageName::Registry(reference) = &pull.name else {
+        let image = Box::pin(run(&pull)).await.map_err(failed)?;
+        return Ok(Resolved { digest: image.top, config: image.config, failure: None });
+    };
+    let source = pull.source(reference).await.map_err(failed)?;
+    if (prefer_stored || reference.digest.is_some())
+        && let Some(found) = stored(&pull, pull.name.clone()).await
+    {
+        return Ok(found);
+    }
+    let registry = &reference.registry;
+    let was_silent = {
+        let mut silent = lock(&pull.store.silent_registries);
+        silent.retain(|_, since| since.elapsed() < SILENCE_MEMORY);
+        // The short timeout would never get past a dead server.
+        silent.contains_key(registry) && registry != crate::CLUSTER_REGISTRY
+    };
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    let no_response = || RegistryError::Silent { registry: registry.clone() };
+    let contact = tokio::time::timeout(if was_silent { SHORT_TIMEOUT } else { TIMEOUT }, source.head()).await;
+    let is_overloaded = matches!(&contact, Ok(Err(error)) if error.is_outage());
+    let deadline =
+        if is_overloaded { deadline.min(tokio::time::Instant::now() + RETRY_TIME) } else { deadline };
+    let failure = match contact {
+        Err(_) => {
+            lock(&pull.store.silent_registries).entry(registry.clone()).or_insert_with(Instant::now);
+            SourceError::from(no_response()).into()
+        }
+        Ok(Err(error)) if error.is_connect() => SourceError::from(error).into(),
+        Ok(first) => match tokio::time::timeout_at(deadline, Box::pin(describe(&pull, &source))).await {
+            Ok(Ok(found)) => return Ok(found),
+            Ok(Err(failure)) => failure,
+            Err(_) => SourceError::from(first.err().unwrap_or_else(no_response)).into(),
+        },
+    };
+    let error = failed(failure);
+    // As at a launch, an unforced name that is in the store needs no registry.
+    let may_use_store = error.is_outage() || !pull.options.force;
+    let mut found = None;
+    if let Some((outage, resolver)) = error.outage().zip(PeerSource::resolver(&pull.store)) {
+        let from_peers = async {
+            let peers = resolver.look_up(&source, outage).await?;
+            let pinned = RegistryRef { digest: peers.expected_digest().cloned(), ..reference.clone() };
+            match stored(&pull, ImageName::Registry(pinned)).await {
+                None => describe(&pull, &peers).await.ok(),
+                found => found,
+            }
+        };
+        found = tokio::time::timeout(SHORT_TIMEOUT, Box::pin(from_peers)).await.ok().flatten();
+    }
+    if found.is_none() && may_use_store {
+        found = last_resolved(&pull, reference).await;
+    }
+    match found {
+        Some(found) => Ok(Resolved { failure: Some(error), ..found }),
+        None => Err(error),
+    }
+}
+
+async fn describe(pull: &Pull, source: &impl BlobSource) -> Result<Resolved, PullFailure> {
+    let plan = plan::resolve(source, &pull.name.to_string(), &pull.store, pull.trusted.as_ref()).await?;
+    Ok(Resolved { digest: plan.top, config: plan.image_config, failure: None })
+}
+
+async fn last_resolved(pull: &Pull, reference: &RegistryRef) -> Option<Resolved> {
+    let reference = reference.clone();
+    let newest = pull.store.blocking(move |store| store.last_resolved(&reference)).await;
+    stored(pull, newest.unwrap_or_else(|| pull.name.clone())).await
+}
+
+/// The image in the store, if this pull's credentials and the policy allow it.
+async fn stored(pull: &Pull, name: ImageName) -> Option<Resolved> {
+    let grant = pull.grant.clone();
+    let image = pull.store.blocking(move |store| store.load(&name, grant.as_ref())).await.ok()??;
+    check_stored(pull, &image).ok()?;
+    Some(Resolved { digest: image.top, config: image.config, failure: None })
+}

@@ -1,0 +1,89 @@
+//! Debian's Docker Engine with Docker Compose, which tests and benchmarks compare tepui with.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use crate::images::target_dir;
+use crate::test_env::TestEnv;
+use crate::{Host, OrFail, eventually};
+
+/// Runs its arguments in the sandbox of the script `$0`, but in the caller's network.
+const SANDBOX: &str = r#"exec bash "$0" nsenter --net=/proc/self/fd/9 "$@" 9</proc/self/ns/net"#;
+
+/// A running daemon. Dropping it ends its sandbox, with all containers.
+#[derive(Debug)]
+pub struct Docker {
+    sandbox: Child,
+    env: TestEnv,
+}
+
+/// The directory of the scripts and the scenarios.
+pub fn scripts() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("docker")
+}
+
+fn programs() -> PathBuf {
+    target_dir().join("clients/docker/bin")
+}
+
+pub fn is_installed() -> bool {
+    programs().with_file_name("stamp").exists()
+}
+
+impl Docker {
+    /// Starts the daemon in the network of a test host, and waits until it answers.
+    #[track_caller]
+    pub fn start(host: &Host, flags: &[&str]) -> Docker {
+        assert!(is_installed(), "{} lacks Docker; `make deps` installs it", programs().display());
+        let env = TestEnv::new();
+        let log = env.dir().join("log");
+        let mut command = host.command("bash");
+        command.args(["-c", SANDBOX]).arg(scripts().join("../../tools/bench/src/peers/confine.sh"));
+        command.arg(scripts().join("daemon.sh")).arg(env.dir()).args(flags);
+        command
+            .env("PATH", format!("{}:{}", programs().display(), std::env::var("PATH").unwrap_or_default()));
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(File::create(&log).or_fail(log.display()));
+        let docker = Docker { sandbox: command.spawn().or_fail("starting Docker"), env };
+        eventually("Docker answers", || {
+            docker.compose().arg("ls").output().ok()?.status.success().then_some(())
+        });
+        docker
+    }
+
+    /// The words of a command that runs Docker Compose with this daemon.
+    pub fn compose_words(&self) -> [String; 4] {
+        let directory = self.env.dir().display();
+        [
+            "env".to_owned(),
+            format!("DOCKER_HOST=unix://{directory}/socket"),
+            format!("DOCKER_CONFIG={directory}/client"),
+            programs().join("docker-compose").display().to_string(),
+        ]
+    }
+
+    /// Assignments for a shell line, with which `docker` is the client of this daemon.
+    pub fn variables(&self) -> String {
+        let [_, host, config, _] = self.compose_words();
+        format!("{host} {config} PATH={}:$PATH", programs().display())
+    }
+
+    pub fn compose(&self) -> Command {
+        let [program, arguments @ ..] = self.compose_words();
+        let mut command = Command::new(program);
+        command.args(arguments).env_remove("DOCKER_CONTEXT");
+        command
+    }
+}
+
+impl Drop for Docker {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = fs::read_to_string(self.env.dir().join("log")).unwrap_or_default();
+            let errors: Vec<&str> = log.lines().filter(|line| !line.contains("level=info")).collect();
+            eprintln!("--- dockerd\n{}", errors[errors.len().saturating_sub(10)..].join("\n"));
+        }
+        // This closes the standard input first.
+        let _ = self.sandbox.wait();
+    }
+}

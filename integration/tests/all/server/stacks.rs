@@ -1,0 +1,85 @@
+//! A stack's record, and what `tepui apply` checks before and after a change.
+
+use std::fs;
+
+use integration::OrFail;
+use integration::images::busybox;
+
+use super::site::{Site, Size, start_first_server};
+use crate::app_commands::assert_contains;
+
+const SHOP: &str = r"services:
+  db: {image: 'IMAGE', command: sleep 999, volumes: [data:/data]}
+  migrate:
+    image: 'IMAGE'
+    command: sh -c 'echo begin ${STEP:-2} >>/data/log; until [ -e /data/go ]; do sleep 0.1; done; echo end >>/data/log'
+    volumes: [data:/data]
+    depends_on: [db]
+  web:
+    image: 'IMAGE'
+    command: ${COMMAND:-sleep 999}
+    cap_add: ['${CAPABILITY:-KILL}']
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    deploy:
+      resources: {reservations: {cpus: '${CPUS:-0.1}'}}
+      update_config: {failure_action: rollback}
+volumes: {data: }
+";
+const OTHER: &str = "services: {db: {image: 'IMAGE', command: 'false'}}";
+
+#[test]
+#[ignore = "needs root"]
+fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
+    let site = Site::new();
+    let mut server = site.host(1);
+    let image = server.path("busybox");
+    busybox().write(&image);
+    let start = format!(
+        "tepui server --agent --resources=cpus:2 --host_access=none --local_image_dirs={}",
+        image.display()
+    );
+    let user = &site.user;
+    user.run(&start_first_server(&mut server, &start).login);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    user.run("mkdir -p shop other/shop");
+    for (path, text) in [("shop/compose.yaml", SHOP), ("other/shop/compose.yaml", OTHER)] {
+        fs::write(user.path(path), text.replace("IMAGE", &format!("oci:{}", image.display()))).or_fail(path);
+    }
+    let fails = |line: &str, words: &str| assert_contains(&user.try_run(line).expect(1).stderr, &[words]);
+
+    assert_contains(&user.run("tepui apply -f shop --dry-run"), &["+ app /shop/db"]);
+    let first = user.spawn("STEP=1 tepui apply -f shop --default_memory_limit=64");
+    site.wait_for("tepui exec shop/db cat /data/log", |output| output.stdout == "begin 1\n");
+    fails("tepui apply -f shop --timeout=2secs", "is changing the stack shop");
+    let second = user.spawn("tepui apply -f shop --force_unlock 2>second");
+    assert_contains(&first.wait().expect(1).stderr, &["has taken over"]);
+    site.wait_for("cat second", |output| output.stdout.contains("waiting for its earlier run"));
+    user.run("tepui exec shop/db touch /data/go");
+    second.wait().expect(0);
+    assert_eq!(user.run("tepui exec shop/db cat /data/log"), "begin 1\nend\nbegin 2\nend");
+    user.run("tepui diff -f shop --default_memory_limit=64");
+
+    user.run("tepui exec shop/web touch /survivor && tepui team create lab --quota=mem:100MiB");
+    fails("CPUS=3 tepui apply -f shop", "keeps running as it is");
+    fails("CAPABILITY=NET_ADMIN tepui apply -f shop", "forbids cap-add=NET_ADMIN");
+    fails("tepui apply -f other/shop -p lab", "the quota of lab");
+    fails("tepui apply -f other/shop", "belongs to another project");
+    fails("tepui delete -f other/shop", "belongs to another project");
+    user.run("tepui exec shop/web ls /survivor");
+
+    fails("COMMAND=false tepui apply -f shop", "rolled back");
+    assert_contains(&site.api(&server, "/mesos/stacks").send().text, &["rolled back"]);
+    assert_contains(&user.run("tepui compose -p shop ps"), &["update rolled back"]);
+    assert_contains(&user.run("tepui compose ls"), &["rolled back"]);
+    user.run("tepui diff -f shop && cp -r shop copy");
+    assert_contains(&user.run("tepui apply -f copy -p shop 2>&1"), &["last applied from another directory"]);
+    assert_contains(&user.run("tepui compose ls"), &["succeeded"]);
+    for _ in 0..2 {
+        fails("tepui apply -f other/shop -p crash", "keep failing");
+    }
+
+    user.run("tepui delete -p shop");
+    fails("tepui apply -f other/shop", "belongs to another project");
+    assert_contains(&user.run("tepui delete -p shop --volumes --yes"), &["- volume /shop/data"]);
+    assert_eq!(site.api(&server, "/mesos/stacks?name=shop").send().text, r#"{"stacks":[]}"#);
+}

@@ -1,0 +1,118 @@
+//! The differential test: the scenarios in `integration/docker` run on Debian's Docker and on `tepui server --agent` at
+//! the same time, and must observe the same.
+
+mod addresses;
+mod images;
+mod shop;
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use integration::docker::{Docker, scripts};
+use integration::images::{Image, busybox};
+use integration::{CommandOutput, FreshHost, OrFail, needs};
+
+use crate::server::site::{Site, Size, start_first_server};
+
+const DOCKER_HOST: usize = 7;
+const SCENARIO_SECONDS: u64 = 600;
+const OBSERVATION_SECONDS: u64 = 60;
+
+/// A laptop with a registry, and a cluster whose first host is its server.
+struct Comparison {
+    hosts: Vec<FreshHost>,
+    registry: String,
+    site: Site,
+}
+
+impl Comparison {
+    #[track_caller]
+    fn start(agents: usize, images: &[(&str, Image)]) -> Comparison {
+        needs!("docker-registry", "skopeo", "iptables");
+        let mut site = Site::new();
+        let registry = format!("{}:5000", site.user.network.ip);
+        let storage = "{filesystem: {rootdirectory: registry}}";
+        let settings = format!("{{version: 0.1, storage: {storage}, http: {{addr: '{registry}'}}}}");
+        fs::write(site.user.path("registry.yml"), settings).or_fail("registry.yml");
+        site.user.start("docker-registry serve registry.yml >registry.log 2>&1");
+
+        let flags = format!("--insecure_registries={registry} '--resources=cpus:8;mem:8192'");
+        let mut hosts = vec![site.host(1)];
+        let printed = start_first_server(&mut hosts[0], &format!("tepui server --agent {flags}"));
+        hosts
+            .extend((2..=agents).map(|number| site.host_with(number, &format!("{} {flags}", printed.agent))));
+        busybox().write(&site.user.path("images/busybox"));
+        for (name, image) in images {
+            image.write(&site.user.path(&format!("images/{name}")));
+        }
+        site.user.run(&printed.login);
+        site.wait_until_healthy(Size { servers: 1, agents });
+        site.wait_for(&format!("curl {registry}/v2/"), |output| output.code == 0);
+        Comparison { hosts, registry, site }
+    }
+
+    /// Runs a scenario on both sides, each in a copy of its directory, with additional variables.
+    #[track_caller]
+    fn run(&self, scenario: &str, variables: &str) {
+        let Comparison { hosts, registry, site } = self;
+        let docker_host = site.network.host(DOCKER_HOST);
+        let docker = Docker::start(&docker_host, &["--insecure-registry", registry]);
+        let sides = [
+            ("docker", docker.compose_words().join(" "), docker_host.ip),
+            ("tepui", "tepui compose".to_owned(), hosts[0].network.ip),
+        ];
+        let patience = testkit::timeout_secs(OBSERVATION_SECONDS).as_secs();
+        let runs = sides.map(|(side, compose, host)| {
+            site.user.spawn(&format!(
+                "cp -r '{}' {side} && cd {side}/{scenario} && COMPOSE='{compose}' HOST={host} IMAGES=$HOME/images \
+                 REGISTRY={registry}/{side} PATIENCE={patience} {variables} ./steps.sh",
+                scripts().display()
+            ))
+        });
+        let [theirs, ours] = runs.map(|run| run.wait_within(testkit::timeout_secs(SCENARIO_SECONDS)));
+        println!("--- steps on tepui\n{}--- observed on Docker\n{}", ours.stderr, theirs.stdout);
+        let theirs = theirs.expect(0);
+        assert!(!theirs.stdout.contains("TIMEOUT"), "the scenario is wrong about Docker:\n{}", theirs.stderr);
+        let found = differences(scenario, &theirs, &ours);
+        let listed = fs::read_to_string(scripts().join("differences.txt")).or_fail("differences.txt");
+        let deliberate: BTreeSet<String> =
+            listed.lines().filter(|line| line.starts_with(scenario)).map(str::to_owned).collect();
+        let unexpected: Vec<_> = found.difference(&deliberate).collect();
+        let gone: Vec<_> = deliberate.difference(&found).collect();
+        assert!(
+            found == deliberate,
+            "unexpected differences: {unexpected:#?}\nlisted, but not found: {gone:#?}"
+        );
+        assert_eq!(ours.code, 0);
+    }
+}
+
+/// The observations that differ, as lines of `differences.txt`.
+fn differences(scenario: &str, docker: &CommandOutput, tepui: &CommandOutput) -> BTreeSet<String> {
+    let mut observations = BTreeMap::<&str, [Vec<&str>; 2]>::new();
+    for (side, output) in [docker, tepui].into_iter().enumerate() {
+        for line in output.stdout.lines() {
+            let (name, value) = line.split_once(": ").unwrap_or((line, ""));
+            observations.entry(name).or_default()[side].push(value);
+        }
+    }
+    observations.retain(|_, [theirs, ours]| theirs != ours);
+    let lines = observations.iter().map(|(name, [theirs, ours])| {
+        format!("{scenario} | {name} | {} | {}", theirs.join("; "), ours.join("; ")).trim_end().to_owned()
+    });
+    lines.collect()
+}
+
+#[test]
+#[ignore = "needs root, Docker"]
+fn compose_keys_have_the_same_effects_as_under_docker() {
+    Comparison::start(1, &[("declaring", images::declaring("1"))]).run("keys", "");
+}
+
+#[test]
+#[ignore = "needs root, Docker"]
+fn crashes_edits_and_compose_commands_have_the_same_effects_as_under_docker() {
+    let images = [("declaring", images::declaring("1")), ("declaring-2", images::declaring("2"))];
+    Comparison::start(1, &images).run("lifecycle", "");
+}

@@ -1,0 +1,229 @@
+//! A server, two agents and a backup target. The agents run `cp`, `tar` and restic through wrappers, by which a test
+//! holds a transfer at a certain step.
+
+use std::fs;
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use integration::third_party::installed;
+use integration::{FreshHost, OrFail, eventually, needs};
+use serde_json::Value;
+
+use crate::server::site::{Site, Size, start_first_server};
+use crate::system::whole_system::RECORD_PID;
+
+/// Defines `hold STEP`, the other side of [`Hold`], for the directory `$holds`.
+pub const HOLD_FUNCTION: &str = r#"hold() {
+    [ -e "$holds/hold-$1" ] || return 0
+    touch "$holds/held-$1"
+    while [ -e "$holds/hold-$1" ]; do sleep 0.1; done
+}"#;
+/// An upload is held once it has locked the repository. Downloads and streams are held when a part of the data has
+/// arrived, and the file `calls` lists them.
+const WRAPPER: &str = r#"real=$holds/real/${0##*/}
+case "${0##*/} $* " in
+*" --help "* | *" --version "*) ;;
+"cp "*) hold copy ;;
+restic*" backup "*)
+    [ ! -e "$holds/hold-upload" ] || {
+        while kill -0 $$ && [ -z "$(find "$store"/*/*/locks -type f -newer "$holds/hold-upload")" ]; do sleep 0.05; done
+        kill -STOP $$; hold upload; kill -CONT $$
+    } 2>/dev/null & ;;
+restic*" restore "*)
+    echo download >>"$holds/calls"
+    [ ! -e "$holds/hold-download" ] || "$real" "$@" --exclude=large >/dev/null
+    hold download ;;
+"tar "*)
+    echo stream >>"$holds/calls"
+    if [ -e "$holds/hold-stream" ]; then
+        "$real" "$@" | { head -c 5M; hold stream; cat; }
+        exit
+    fi ;;
+esac
+exec "$real" "$@"
+"#;
+/// Without its wrapper, the host then has no restic.
+const INSTALL_WRAPPERS: &str = "set -e; mkdir bin real; touch calls real/restic; \
+     for name in cp tar restic; do install wrapper bin/$name; done; ln -s $(which cp tar) real; \
+     mount --bind $(which restic) real/restic; \
+     while restic=$(which restic); do mount --bind /dev/null $restic; done";
+/// A disk that a test can fill, and whose flushes don't wait for other tests.
+const MOUNT_DISK: &str = "mount -t tmpfs -o size=2g,mode=755 disk /var/lib/tepui";
+const TARGET_PORT: u16 = 9000;
+const TARGET_HOST: usize = 7;
+
+#[derive(Clone, Copy)]
+pub enum Backend {
+    S3,
+    Rest,
+}
+
+pub struct Cluster {
+    /// Their hostnames are `a0`, `a1` and so on. A destroyed one is `None`.
+    pub agents: Vec<Option<FreshHost>>,
+    pub server: FreshHost,
+    pub target: FreshHost,
+    pub site: Site,
+    backend: Backend,
+    started: Instant,
+}
+
+impl Cluster {
+    pub fn start(backend: Backend) -> Cluster {
+        needs!("restic");
+        let started = Instant::now();
+        let site = Site::new();
+        let mut server = site.host(1);
+        let printed = start_first_server(&mut server, &format!("{RECORD_PID} tepui server"));
+        site.user.run(&printed.login);
+        let target = site.host(TARGET_HOST);
+        let mut cluster = Cluster { agents: Vec::new(), server, target, site, backend, started };
+        cluster.add_agent();
+        cluster.add_agent();
+        cluster.start_target();
+        cluster.site.wait_until_healthy(Size { servers: 1, agents: 2 });
+        cluster.write("right", "the-right-passphrase\n");
+        cluster.write("s3.env", "AWS_ACCESS_KEY_ID=tester\nAWS_SECRET_ACCESS_KEY=test-secret\n");
+        cluster.run(&cluster.set_target_command("right"));
+        cluster
+    }
+
+    pub fn add_agent(&mut self) {
+        let agent = self.agents.len();
+        let host = self.site.host(2 + agent);
+        let wrapper = format!(
+            "#!/bin/sh\nholds={} store={}\n{HOLD_FUNCTION}\n{WRAPPER}",
+            host.path("").display(),
+            self.target.path("store").display()
+        );
+        fs::write(host.path("wrapper"), wrapper).or_fail("the wrapper");
+        host.run(&format!("{INSTALL_WRAPPERS}; {MOUNT_DISK}"));
+        self.agents.push(Some(host));
+        self.start_agent(agent, &self.site.join_command("agent"));
+    }
+
+    pub fn start_agent(&mut self, agent: usize, command: &str) {
+        let line = format!(
+            "PATH=$PWD/bin:$PATH; {RECORD_PID} {command} --hostname=a{agent} --local_image_dirs={} \
+             --resources='cpus:8;mem:4096;disk:1024'",
+            self.site.user.path("").display()
+        );
+        self.agents[agent].as_mut().or_fail("the host").start(&line);
+    }
+
+    pub fn start_server(&mut self) {
+        self.server.start(&format!("{RECORD_PID} tepui server"));
+    }
+
+    pub fn start_target(&mut self) {
+        let address = self.target_address();
+        let service = match self.backend {
+            Backend::S3 => "s3 --auth-key=tester,test-secret",
+            Backend::Rest => "restic --user=tester --pass=test-secret",
+        };
+        self.target.start(&format!(
+            "mkdir -p store/bucket; {RECORD_PID} {} serve {service} --addr={address} store",
+            installed().join("rclone/bin/rclone").display()
+        ));
+        eventually("the target listens", || TcpStream::connect(address).ok());
+    }
+
+    fn target_address(&self) -> SocketAddr {
+        self.target.network.socket(TARGET_PORT)
+    }
+
+    pub fn target_url(&self) -> String {
+        match self.backend {
+            Backend::S3 => format!("s3:http://{}/bucket", self.target_address()),
+            Backend::Rest => format!("rest:http://tester:test-secret@{}/bucket", self.target_address()),
+        }
+    }
+
+    pub fn set_target_command(&self, passphrase_file: &str) -> String {
+        let env = if matches!(self.backend, Backend::S3) { "--env_file=s3.env" } else { "" };
+        format!("tepui volume target set {} {env} --passphrase_file={passphrase_file}", self.target_url())
+    }
+
+    #[track_caller]
+    pub fn agent(&self, agent: usize) -> &FreshHost {
+        self.agents[agent].as_ref().or_fail("the host")
+    }
+
+    pub fn volumes_of(&self, agent: usize) -> PathBuf {
+        self.agent(agent).root().join("var/lib/tepui/agent/volumes")
+    }
+
+    /// Writes a file on the user's machine.
+    pub fn write(&self, name: &str, content: &str) {
+        fs::write(self.site.user.path(name), content).or_fail(name);
+    }
+
+    /// Adds a line to the output of the test.
+    pub fn log(&self, text: &str) {
+        println!("{:>6.1} s  {text}", self.started.elapsed().as_secs_f64());
+    }
+
+    /// Runs a shell line of the user, and requires success.
+    #[track_caller]
+    pub fn run(&self, line: &str) -> String {
+        self.log(line);
+        self.site.user.run(line)
+    }
+
+    /// Requires that a command fails with one error, which names the cause and no credentials.
+    #[track_caller]
+    pub fn assert_fails(&self, line: &str, cause: &str) {
+        self.log(line);
+        let message = self.site.user.try_run(line).expect(1).stderr;
+        print!("{message}");
+        let errors: Vec<&str> = message.lines().skip_while(|line| !line.starts_with("tepui: ")).collect();
+        assert!(matches!(errors[..], [error] if error.contains(cause)), "not one error with '{cause}'");
+        assert!(!message.contains("test-secret"));
+    }
+
+    /// The list under a key in the output of a command.
+    #[track_caller]
+    pub fn list(&self, command: &str, key: &str) -> Vec<Value> {
+        let output = self.site.user.run(&format!("{command} --json"));
+        serde_json::from_str::<Value>(&output).or_fail(&output)[key].as_array().or_fail(&output).clone()
+    }
+
+    /// Waits until a volume whose name has this prefix is in use on an agent.
+    #[track_caller]
+    pub fn volume_in_use(&self, prefix: &str, agent: usize) -> Value {
+        let host = format!("a{agent}");
+        eventually(format!("{prefix} is in use on {host}"), || {
+            self.list("tepui volume list", "volumes").into_iter().find(|one| {
+                let is_named = one["volume"].as_str().is_some_and(|name| name.starts_with(prefix));
+                is_named && one["state"] == "in use" && one["host"] == host
+            })
+        })
+    }
+}
+
+/// Makes a script wait at a step, until this is dropped.
+pub struct Hold {
+    request: PathBuf,
+    reply: PathBuf,
+}
+
+impl Hold {
+    pub fn at(directory: &Path, step: &str) -> Hold {
+        let request = directory.join(format!("hold-{step}"));
+        fs::write(&request, "").or_fail(request.display());
+        Hold { request, reply: directory.join(format!("held-{step}")) }
+    }
+
+    pub fn is_reached(&self) -> bool {
+        self.reply.exists()
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        // A failed test may not have reached the step.
+        let _ = fs::remove_file(&self.reply);
+        let _ = fs::remove_file(&self.request);
+    }
+}

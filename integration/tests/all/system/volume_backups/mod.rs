@@ -1,0 +1,8 @@
+//! Backups, restores, archives and moves of volumes, with restic and rclone's S3 and REST servers.
+
+mod cluster;
+mod databases;
+mod failures;
+mod interruptions;
+mod teams;
+mod writer;

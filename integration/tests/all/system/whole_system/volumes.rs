@@ -1,0 +1,107 @@
+//! The database's volume changes its host: by a move, and by a restore after the loss of the host.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::time::Instant;
+
+use integration::{OrFail, eventually, within};
+
+use super::Run;
+use super::cluster::{WORKERS, wait_for_exit};
+use super::plan::Target;
+use super::workloads::{App, DATABASE_VOLUME, find_instance};
+use crate::server::site::CHANGE_TIMEOUT;
+
+/// The database's volume below an agent's volumes.
+const DIRECTORY: &str = "named/shop%2Fdata";
+
+fn read_lines(volume: &Path) -> BTreeSet<u64> {
+    let lines = fs::read_to_string(volume.join("data/lines")).unwrap_or_default();
+    lines.lines().filter_map(|line| line.parse().ok()).collect()
+}
+
+impl Run {
+    pub fn move_volume(&mut self) {
+        let old = find_instance(&self.system, App::Database);
+        let new = (old.agent + 1) % WORKERS;
+        self.system
+            .member
+            .run(&format!("tepui volume move {DATABASE_VOLUME} {}", self.system.hostnames[new]));
+        self.wait_until_kept(old.agent, &old.identity.task);
+        self.converge();
+        assert_eq!(self.agent_of(Target::HostOf(App::Database)), new);
+    }
+
+    /// The host drops off the network with its database running, and returns like that after the restore.
+    pub fn lose_host(&mut self) {
+        let old = find_instance(&self.system, App::Database);
+        let new = (old.agent + 1) % WORKERS;
+        if self.agent_of(Target::HostOf(App::Archive)) == old.agent {
+            self.expected.give_up_volume(App::Archive);
+        }
+        let admin = self.system.admin();
+        let member = &self.system.member;
+        admin.run(
+            "mkdir -p volume-backups && echo passphrase-of-volumes >volumes.pass && \
+             tepui volume target set $PWD/volume-backups --passphrase_file=volumes.pass",
+        );
+        let before_backup = self.wait_for_new_line();
+        member.run(&format!("tepui volume backup {DATABASE_VOLUME}"));
+        let after_backup = self.wait_for_new_line();
+
+        self.isolate(old.agent);
+        self.system.site.wait_for(&format!("tepui volume list | grep {DATABASE_VOLUME}"), |list| {
+            list.stdout.contains("unreachable")
+        });
+        let restore =
+            format!("tepui volume restore {DATABASE_VOLUME} --yes --to={}", self.system.hostnames[new]);
+        let refusal = member.try_run(&restore).expect(1).stderr;
+        assert!(refusal.contains("tepui agents remove"), "{refusal}");
+        admin.run(&format!("tepui agents remove {} --force", self.system.hostnames[old.agent]));
+        member.run(&restore);
+        self.apply_expected();
+        self.wait_for_new_line();
+
+        // The backup has all lines up to some moment while it was taken.
+        let written = self.lines_of(&old.identity.task);
+        let restored = read_lines(&self.system.volumes_of(new).join(DIRECTORY));
+        let last = *written.intersection(&restored).last().or_fail("a restored line");
+        assert!((before_backup..after_backup).contains(&last), "{last}: {before_backup}..{after_backup}");
+        self.expected.rolled_back.extend(written.range(last + 1..));
+
+        self.system.site.network.heal();
+        wait_for_exit(&self.system.agents[old.agent]);
+        self.rejoin_with_volumes(old.agent);
+        self.wait_until_kept(old.agent, &old.identity.task);
+        self.converge();
+        assert_eq!(self.agent_of(Target::HostOf(App::Database)), new);
+    }
+
+    /// Returns the number of a line that was sent and acknowledged during this call.
+    #[track_caller]
+    fn wait_for_new_line(&self) -> u64 {
+        let start = Instant::now();
+        within(CHANGE_TIMEOUT, "the database acknowledges a line", || {
+            let last = self.clients.acknowledged(App::Database).pop()?;
+            (last.began > start).then_some(last.number)
+        })
+    }
+
+    fn lines_of(&self, task: &str) -> BTreeSet<u64> {
+        let lines = self.clients.acknowledged(App::Database).into_iter();
+        lines.filter(|line| line.writer.task == task).map(|line| line.number).collect()
+    }
+
+    /// Waits until an agent has moved its copy to the trash, with all lines of its last writer.
+    #[track_caller]
+    fn wait_until_kept(&self, agent: usize, task: &str) {
+        let volumes = self.system.volumes_of(agent);
+        eventually("the old copy is in the trash", || {
+            let written = self.lines_of(task);
+            let mut entries = fs::read_dir(volumes.join("trash")).ok()?.flatten();
+            let is_kept = entries.any(|entry| read_lines(&entry.path()).is_superset(&written));
+            (is_kept && !volumes.join(DIRECTORY).exists()).then_some(())
+        });
+    }
+}

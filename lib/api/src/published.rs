@@ -1,0 +1,68 @@
+//! The published ports in the definition of an app.
+
+use core::net::Ipv4Addr;
+use std::fmt;
+
+pub use model::services::{
+    ENDPOINT_MODE_LABEL, EXTERNAL_NETWORK_LABEL, INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication, stack_domain,
+};
+use serde_json::Value;
+
+/// Label of a port mapping that has a substitute: the port that the Compose file asks for.
+pub const REQUESTED_LABEL: &str = "tepui.requested_port";
+
+/// A published port or a fixed host port, with one protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Published {
+    /// The port of the hosts.
+    pub port: u16,
+    /// Its address on the instance's host; none if it is open on every agent.
+    pub address: Option<Ipv4Addr>,
+    /// The port in the container.
+    pub target: u16,
+    /// UDP instead of TCP.
+    pub is_udp: bool,
+    /// Differs from `port` if that is a substitute.
+    pub requested: u16,
+}
+
+impl Published {
+    /// Its port and address.
+    pub fn publication(self) -> Publication {
+        Publication { port: self.port, address: self.address }
+    }
+
+    /// `tcp` or `udp`.
+    pub fn protocol(self) -> &'static str {
+        if self.is_udp { "udp" } else { "tcp" }
+    }
+
+    /// Whether a host can't have both.
+    pub fn overlaps(self, other: Published) -> bool {
+        self.is_udp == other.is_udp && self.publication().overlaps(other.publication())
+    }
+}
+
+/// As in `docker ps`.
+impl fmt::Display for Published {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}->{}/{}", self.publication().socket(), self.target, self.protocol())
+    }
+}
+
+/// The published ports and fixed host ports of an app.
+pub fn of_app(app: &Value) -> Vec<Published> {
+    app["container"]["portMappings"].as_array().into_iter().flatten().flat_map(of_mapping).collect()
+}
+
+/// The same for one port mapping.
+pub fn of_mapping(mapping: &Value) -> Vec<Published> {
+    let number = |key: &str| u16::try_from(mapping[key].as_u64()?).ok().filter(|port| *port > 0);
+    let label = |key: &str| mapping["labels"][key].as_str().and_then(Publication::parse);
+    let fixed = number("hostPort").map(|port| Publication { port, address: Some(Ipv4Addr::UNSPECIFIED) });
+    let Some(Publication { port, address }) = label(PUBLISH_LABEL).or(fixed) else { return Vec::new() };
+    let requested = label(REQUESTED_LABEL).map_or(port, |requested| requested.port);
+    let target = number("containerPort").unwrap_or(port);
+    let protocols = mapping["protocol"].as_str().unwrap_or_default().split(',');
+    protocols.map(|name| Published { port, address, target, is_udp: name == "udp", requested }).collect()
+}

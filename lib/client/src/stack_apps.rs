@@ -1,0 +1,98 @@
+//! The apps of a stack as the commands and the console see them: their ports, and how they are stopped and started.
+
+pub use api::labels::STOPPED_LABEL;
+use api::labels::{INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL};
+use api::published::{Published, of_mapping};
+use api::responses::{App, Instance, WithJson};
+use model::overview::STACK_LABEL;
+use serde_json::{Value, json};
+
+api::responses! {
+    struct StackApps { apps: Vec<WithJson<App>> }
+}
+
+impl StackApps {
+    /// Lists the apps of all stacks with their instances.
+    pub const PATH: &str = "/v2/apps?embed=apps.failures&embed=apps.counts&label=tepui.stack";
+
+    pub fn of_stack(mut self, name: &str) -> Vec<WithJson<App>> {
+        self.apps.retain(|app| label(app, STACK_LABEL) == Some(name));
+        self.apps
+    }
+}
+
+fn label<'a>(app: &'a App, key: &str) -> Option<&'a str> {
+    app.labels.get(key)?.as_str()
+}
+
+/// The published ports of an app, with the host ports that an instance was given.
+pub fn ports_of(app: &WithJson<App>, instance: Option<&Instance>) -> Vec<Published> {
+    let mut given = instance.into_iter().flat_map(|instance| &instance.ports);
+    let mappings = app.json["container"]["portMappings"].as_array().into_iter().flatten().cloned();
+    // Published and ingress ports have an internal host port, too.
+    let has_all = given.clone().count() == mappings.clone().count();
+    let ports = mappings.flat_map(|mut mapping| {
+        if (has_all || mapping["hostPort"].is_number())
+            && let Some(port) = given.next()
+            && mapping["hostPort"].is_number()
+        {
+            mapping["hostPort"] = json!(port);
+        }
+        of_mapping(&mapping)
+    });
+    ports.collect()
+}
+
+/// The number of instances, or `all`, that a stopped app had.
+pub fn stopped_count(app: &App) -> Option<&str> {
+    label(app, STOPPED_LABEL).filter(|_| app.instances == 0)
+}
+
+/// The body of the PUT that stops an app; none if it is scaled to 0.
+pub fn stop_change(app: &App) -> Option<Value> {
+    let count = label(app, INSTANCES_LABEL).map_or_else(|| app.instances.to_string(), str::to_owned);
+    (count != "0").then(|| scale_change(app, json!(0), Some(count)))
+}
+
+/// The body of the PUT that starts it again; none if it wasn't stopped.
+pub fn start_change(app: &App) -> Option<Value> {
+    let count = stopped_count(app)?;
+    Some(scale_change(app, count.parse::<u32>().map_or_else(|_| json!(count), Value::from), None))
+}
+
+/// The body of the PUT that sets the number of instances, and the value of [`STOPPED_LABEL`].
+pub fn scale_change(app: &App, instances: Value, stopped: Option<String>) -> Value {
+    let mut labels = app.labels.clone();
+    labels
+        .retain(|key, _| ![INSTANCES_LABEL, STOPPED_LABEL, STOPPED_FOR_VOLUME_LABEL].contains(&key.as_str()));
+    labels.extend(stopped.map(|count| (STOPPED_LABEL.to_owned(), count.into())));
+    json!({"id": app.id, "instances": instances, "labels": labels})
+}
+
+/// Applies such a change to the definition of a pod, which can only be replaced as a whole.
+pub fn change_pod(mut pod: Value, change: &Value) -> Value {
+    pod["labels"] = change["labels"].clone();
+    pod["scaling"]["instances"] = change["instances"].clone();
+    pod
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view;
+
+    #[test]
+    fn a_stopped_app_starts_with_its_former_count() {
+        for (labels, count) in
+            [(json!({"a": "b"}), json!(3)), (json!({"a": "b", INSTANCES_LABEL: "all"}), json!("all"))]
+        {
+            let running: App = view(&json!({"id": "/web", "instances": 3, "labels": labels}));
+            let stopped: App = view(&stop_change(&running).unwrap());
+            assert_eq!((start_change(&running), stop_change(&stopped)), (None, None));
+            assert_eq!(
+                start_change(&stopped),
+                Some(json!({"id": "/web", "instances": count, "labels": {"a": "b"}}))
+            );
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Translates an image's VOLUMEs and anonymous volumes into [volumes of each replica](model::replicas).
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use api::definition::{Container, External, Volume};
+use model::replicas::{mount_point, replica_of, volume_path};
+
+use super::ids;
+use super::mounts::Mounts;
+use super::service::{Service, texts};
+
+/// The mount points of the image's VOLUMEs for which the file has nothing else.
+pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<String> {
+    // The agent keeps those of a job writable.
+    if service.is_legacy() || service.is_job {
+        return BTreeSet::new();
+    }
+    let declared = match service.context.options.images.get(service.name) {
+        Some(image) => image.volumes.clone(),
+        // An outage of the registry must not separate a service from its data.
+        None => deployed(service),
+    };
+    let node = service.node;
+    let tmpfs = texts(node, "tmpfs").filter_map(|(text, _)| Some((text.split(':').next()?, true)));
+    let own = node
+        .list("volumes")
+        .iter()
+        .filter_map(|mount| Some((mount.text("target")?, !mount.flag("read_only"))));
+    let others: Vec<(&str, bool)> =
+        own.chain(tmpfs).chain(mounts.files.keys().map(|file| (file.as_str(), false))).collect();
+    // Docker also puts an anonymous volume inside of a named one, where it hides data and is lost with the project.
+    let is_replaced = |path: &Path| {
+        others
+            .iter()
+            .any(|(other, is_writable)| path == Path::new(other) || *is_writable && path.starts_with(other))
+    };
+    declared
+        .iter()
+        .filter_map(|path| mount_point(path))
+        .filter(|path| !is_replaced(Path::new(path)))
+        .collect()
+}
+
+fn deployed(service: &Service<'_>) -> Vec<String> {
+    let container = service.deployed().map(Container::of).unwrap_or_default();
+    let own =
+        container.volumes.items().iter().filter(|one| one.external_name().and_then(replica_of).is_some());
+    own.filter_map(|one| one.container_path.get().cloned()).collect()
+}
+
+/// The volumes of an app's first replica.
+pub(super) fn volumes(service: &Service<'_>, mounts: &Mounts) -> Vec<Volume> {
+    let [app, _] = ids(&service.context.stack, service.name);
+    if let Some(order) = service.node.find(&["deploy", "update_config", "order"])
+        && order.as_str() == Some("start-first")
+        && let Some(target) = mounts.anonymous.keys().next()
+    {
+        let why = format!(
+            "the new instance takes over the volume at {target}; if that holds no data, list it under tmpfs"
+        );
+        service.warn(order, &format!("start-first has no effect: {why}"));
+    }
+    let volume = |(target, copies): (&String, &bool)| {
+        let mut external = External::new(&volume_path(&app, target)[1..]);
+        external.shared = false.into();
+        if !copies {
+            external.options.edit().insert("dvdi/copy".to_owned(), "false".into());
+        }
+        Volume { external: external.into(), ..Volume::at(target, true) }
+    };
+    mounts.anonymous.iter().map(volume).collect()
+}

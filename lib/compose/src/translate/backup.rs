@@ -1,0 +1,37 @@
+//! Translates a volume's `x-tepui-backup` into its backup schedule.
+
+use std::time::Duration;
+
+use model::volumes::backups::Schedule;
+
+use super::service::Context;
+use crate::Node;
+
+pub(super) fn schedule_of(context: &Context<'_>, volume: &Node) -> Option<Schedule> {
+    let node = volume.get("x-tepui-backup")?;
+    read(node).inspect_err(|why| context.refuse(node, &format!("x-tepui-backup: {why}"))).ok()
+}
+
+fn read(node: &Node) -> Result<Schedule, String> {
+    // Compose's own durations have no days.
+    let duration = |key: &str, default: Duration| match node.text(key) {
+        Some(text) => {
+            crate::units::parse_duration(text).map_or_else(|| model::time::parse_duration(text), Ok)
+        }
+        None => Ok(default),
+    };
+    let count = |key: &str, default: u32| {
+        let given = node.get(key).and_then(Node::as_i64);
+        given.map_or(Ok(default), u32::try_from).map_err(|_| format!("'{key}' is out of range"))
+    };
+    let usual = Schedule::default();
+    let schedule = Schedule {
+        every_secs: duration("every", Duration::from_secs(usual.every_secs))?.as_secs(),
+        keep: count("keep", usual.keep)?,
+        keep_daily: count("keep_daily", usual.keep_daily)?,
+        max_pause: duration("max_pause", usual.max_pause)?,
+        is_from_stack: true,
+    };
+    schedule.check(false)?;
+    Ok(schedule)
+}

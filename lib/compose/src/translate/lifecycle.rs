@@ -1,0 +1,98 @@
+//! Translates restart policies and `update_config` into Marathon's option labels.
+
+use api::definition::AppDefinition;
+use api::labels::RESTART_LABEL;
+use serde_json::json;
+
+use super::health::seconds;
+use super::service::{Service, quoted};
+use crate::Node;
+
+/// Adds the labels. `must_stop_first`: an instance stops before its replacement starts, however many there are.
+pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_first: bool) {
+    if service.is_legacy() {
+        return;
+    }
+    let node = service.node;
+    let update = |key| node.find(&["deploy", "update_config", key]);
+    let time = |node: Option<&Node>| node.and_then(Node::duration).map(|time| seconds(time).to_string());
+    let action = update("failure_action").and_then(Node::as_str);
+    if let Some(unknown) =
+        update("failure_action").filter(|_| !matches!(action, Some("pause" | "rollback" | "continue")))
+    {
+        service.refuse(unknown, "failure_action must be pause, rollback or continue");
+    }
+    let order = if must_stop_first { Some("stop-first") } else { update("order").map(|_| "start-first") };
+    let parallelism = update("parallelism").and_then(Node::as_i64).unwrap_or(1).max(0);
+    let started = node.map("depends_on").filter(|(_, how)| how.text("condition") == Some("service_started"));
+    let started: Vec<String> =
+        started.map(|(name, _)| super::ids(&service.context.stack, name)).map(|[app, _]| app).collect();
+    let labels = [
+        (crate::stack::STARTED_LABEL, (!started.is_empty()).then(|| started.join(","))),
+        (RESTART_LABEL, restart(service)),
+        (
+            "TEPUI_RESTART_WINDOW",
+            time(node.find(&["deploy", "restart_policy", "window"])).filter(|time| time != "0"),
+        ),
+        ("TEPUI_UPDATE_PARALLELISM", Some(parallelism.to_string())),
+        ("TEPUI_UPDATE_ORDER", order.map(str::to_owned)),
+        (
+            "TEPUI_READY_DELAY",
+            if action == Some("continue") { Some("0".to_owned()) } else { time(update("monitor")) },
+        ),
+        // Without a limit, Marathon pauses: old instances stay until new ones work.
+        ("TEPUI_DEPLOYMENT_FAILURES", (action == Some("rollback")).then(|| "0".to_owned())),
+        ("TEPUI_HEALTH_RETRIES", health_retries(service)),
+    ];
+    for (name, value) in labels {
+        if let Some(value) = value {
+            app.labels.edit().entry(name.to_owned()).or_insert(value.into());
+        }
+    }
+}
+
+/// Sets the constant launch delay of `restart_policy.delay`.
+pub(super) fn set_delay(app: &mut serde_json::Value, service: &Service<'_>) {
+    let delay = service.node.find(&["deploy", "restart_policy", "delay"]).and_then(Node::duration);
+    if let Some(delay) = delay.filter(|delay| !delay.is_zero() && !service.is_legacy()) {
+        app["backoffSeconds"] = json!(seconds(delay));
+        app["maxLaunchDelaySeconds"] = json!(seconds(delay));
+    }
+}
+
+fn health_retries(service: &Service<'_>) -> Option<String> {
+    let own =
+        service.node.find(&["healthcheck", "retries"]).and_then(Node::as_i64).filter(|retries| *retries > 0);
+    own.map(|retries| retries.to_string()).or_else(|| {
+        let check = service.context.options.images.get(service.name)?.healthcheck.as_ref()?;
+        (check.retries > 0).then(|| check.retries.to_string())
+    })
+}
+
+fn restart(service: &Service<'_>) -> Option<String> {
+    let policy = service.node.find(&["deploy", "restart_policy"]);
+    let given = policy.and_then(|policy| policy.get("condition")).or(service.node.get("restart"));
+    let text = given.map(super::service::scalar).unwrap_or_default().trim().to_ascii_lowercase();
+    let (name, attempts) = text.split_once(':').unwrap_or((&text, "0"));
+    let has_always_restarted = || {
+        service.deployed().is_some_and(|app| app["id"].is_string() && app["labels"][RESTART_LABEL].is_null())
+    };
+    let attempts = attempts.trim().parse::<u32>().ok();
+    let condition = match name {
+        "" if policy.is_some() => "always",
+        "" if has_always_restarted() => return None,
+        "" | "on-failure" if attempts.is_some() => "on-failure",
+        "always" | "unless-stopped" | "any" => "always",
+        "no" | "none" | "false" => return Some("no".to_owned()),
+        _ => {
+            let expected = "use no, always, unless-stopped, on-failure or on-failure:ATTEMPTS";
+            service.refuse(given?, &format!("{} is not a restart policy; {expected}", quoted(&text)));
+            return None;
+        }
+    };
+    let most = policy.and_then(|policy| policy.get("max_attempts")?.as_i64()).or(attempts.map(i64::from));
+    Some(
+        most.filter(|most| *most > 0)
+            .map_or_else(|| condition.to_owned(), |most| format!("{condition}:{most}")),
+    )
+}

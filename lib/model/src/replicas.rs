@@ -1,0 +1,84 @@
+//! The volumes that each replica of a Compose service has for itself: its image's VOLUMEs and its anonymous volumes.
+//!
+//! They are named volumes such as `/shop/anon.db_var.lib.db.1`. A definition names those of the first replica, and
+//! Marathon replaces the number for the others.
+
+const PREFIX: &str = "anon.";
+/// Maximum number of characters of a service's name, and of a mount point, in the name of a volume.
+const MAX_PART: usize = 40;
+
+/// A text with dots for slashes. It ends with a hash if other texts could give the same result.
+fn name_part(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
+    let part: String = text.chars().take(MAX_PART).map(|c| if is_plain(c) { c } else { '.' }).collect();
+    if part.replace('.', "/") == text {
+        return part;
+    }
+    // FNV-1a, since the name must never change.
+    let hash =
+        text.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    format!("{part}-{hash:08x}")
+}
+
+/// What the paths of all replica volumes of an app start with.
+fn prefix_of(app: &str) -> String {
+    let (group, name) = app.rsplit_once('/').unwrap_or(("", app));
+    format!("{group}/{PREFIX}{}_", name_part(name))
+}
+
+/// The path of the first replica's volume at a mount point.
+pub fn volume_path(app: &str, target: &str) -> String {
+    format!("{}{}.1", prefix_of(app), name_part(target.trim_matches('/')))
+}
+
+/// The number of the replica that has a volume; `None` for other volumes.
+pub fn replica_of(volume: &str) -> Option<u32> {
+    let (_, rest) = volume.rsplit('/').next()?.strip_prefix(PREFIX)?.split_once('_')?;
+    rest.rsplit_once('.')?.1.parse().ok()
+}
+
+/// Whether the volume with this path belongs to a replica of an app.
+pub fn is_of_app(volume: &str, app: &str) -> bool {
+    replica_of(volume).is_some() && volume.starts_with(&prefix_of(app))
+}
+
+/// The volume that a replica mounts in place of the one in its definition.
+pub fn for_replica(volume: &str, replica: u32) -> String {
+    match volume.strip_suffix(".1").filter(|_| replica_of(volume).is_some()) {
+        Some(stem) => format!("{stem}.{replica}"),
+        None => volume.to_owned(),
+    }
+}
+
+/// The mount point of an image's VOLUME, normalized; `None` where containers have filesystems of their own.
+pub fn mount_point(declared: &str) -> Option<String> {
+    let parts: Vec<&str> = declared.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let is_usable = !matches!(*parts.first()?, "dev" | "proc" | "sys") && !parts.contains(&"..");
+    is_usable.then(|| format!("/{}", parts.join("/")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::named_volumes::VolumePath;
+
+    #[test]
+    fn each_replica_and_mount_point_has_its_own_valid_name() {
+        let first = volume_path("/shop/db", "/var/lib/db/");
+        assert_eq!(for_replica(&first, 12), "/shop/anon.db_var.lib.db.12");
+        assert_eq!(for_replica("/shop/data.1", 2), "/shop/data.1");
+        assert!(is_of_app(&first, "/shop/db") && !is_of_app(&first, "/shop/d"));
+        let long = "a".repeat(200);
+        let targets = ["/a/b", "/a.b", "/a_b", "/aüb", &long, &long[1..]];
+        let paths = targets.map(|target| volume_path(&long, target).parse::<VolumePath>().unwrap());
+        assert_eq!(BTreeSet::from(paths).len(), targets.len());
+    }
+
+    #[test]
+    fn declared_volumes_are_normalized() {
+        assert_eq!(mount_point("data//./a/").as_deref(), Some("/data/a"));
+        assert_eq!(["/", "/sys/fs/cgroup", "/a/../b"].map(mount_point), [None, None, None]);
+    }
+}

@@ -1,0 +1,142 @@
+//! The master's record of a stack, and the bodies of `/stacks`. Times are seconds since the epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// A lease that isn't renewed for this long can be taken by another client.
+pub const LEASE_TIME: Duration = Duration::from_secs(20);
+
+/// The response to `GET /stacks`.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StackList {
+    /// Sorted by name.
+    pub stacks: Vec<StackRecord>,
+}
+
+/// What the cluster knows about a stack besides its objects.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StackRecord {
+    /// Its path without the first slash.
+    pub name: String,
+    /// Where it was last applied from.
+    pub origin: Origin,
+    /// What later commands reuse.
+    pub settings: StackSettings,
+    /// Set while a command changes the stack.
+    pub lease: Option<Lease>,
+    /// The outcome of the last `apply` that passed validation; `None` after `delete`.
+    pub last_result: Option<StackResult>,
+}
+
+/// The project that a stack comes from.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    /// The git remote and the path in the repository, as `host/repository#path`; empty without a remote.
+    pub repository: String,
+    /// The directory on the client.
+    pub directory: String,
+    /// The names of its services, or the ids of its native definitions.
+    pub services: BTreeSet<String>,
+}
+
+/// What one command leaves for the next. Flags stay in effect until they are given again.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StackSettings {
+    /// `--dynamic_ports`.
+    pub dynamic_ports: bool,
+    /// `--default_memory_limit`, in MB.
+    pub default_memory_limit: Option<f64>,
+    /// `--pull_secret`.
+    pub pull_secret: Option<String>,
+    /// `--build_registry`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build_registry: Option<String>,
+    /// For each service in the first format of the translation, a hash of the keys that this format ignores.
+    pub legacy: BTreeMap<String, String>,
+    /// The paths of the stack's own named volumes.
+    pub volumes: BTreeSet<String>,
+    /// The image names that the next `apply` resolves again.
+    pub pulled: BTreeSet<String>,
+    /// What deleted apps last ran, as `name:tag@digest` by their ids.
+    pub images: BTreeMap<String, String>,
+}
+
+/// The right of one command to change a stack.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Lease {
+    /// Chosen by the client.
+    pub id: String,
+    /// Who holds it.
+    pub user: String,
+    /// When it was acquired.
+    pub since: f64,
+    /// When it expires unless it is renewed.
+    pub expires: f64,
+}
+
+/// The outcome of an `apply`.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StackResult {
+    /// Whether the command exited with 0.
+    pub is_success: bool,
+    /// Its last line, or its error.
+    pub message: String,
+    /// Who ran it.
+    pub user: String,
+    /// When it finished.
+    pub time: f64,
+}
+
+/// The body of `POST /stacks`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StackRequest {
+    /// The stack.
+    pub name: String,
+    /// The id of the client's lease.
+    pub lease: String,
+    /// What to do.
+    pub change: StackChange,
+}
+
+/// A change of a record. All but the first two need the lease.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "one value per request")]
+pub enum StackChange {
+    /// Takes the lease if it is free or has expired.
+    Acquire,
+    /// Takes the lease from its holder.
+    Seize,
+    /// Extends the lease.
+    Renew,
+    /// Records what an `apply` is about to deploy.
+    Begin {
+        /// Its project.
+        origin: Origin,
+        /// Its flags.
+        settings: StackSettings,
+    },
+    /// Records the outcome, and releases the lease.
+    Finish {
+        /// Whether the stack works.
+        is_success: bool,
+        /// The outcome in words.
+        message: String,
+    },
+    /// Releases the lease.
+    Release,
+    /// Adds to [`StackSettings::pulled`].
+    MarkPulled(BTreeSet<String>),
+    /// Replaces [`StackSettings::images`].
+    KeepImages(BTreeMap<String, String>),
+    /// Removes the record. If these volumes or its images remain, it stays without a result.
+    Delete(BTreeSet<String>),
+}

@@ -1,0 +1,239 @@
+//! The master's records about backups of volumes: the target, the schedules, and the last result for each volume.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use wire::InvalidInput;
+
+use super::transfers::VolumeRef;
+
+/// The repository of volumes outside of all teams. Its presence also shows that the target is mounted.
+pub const ROOT_REPOSITORY: &str = "root";
+/// Maximum number of backups that a team may keep of a volume.
+pub const MAX_TEAM_BACKUPS: u32 = 100;
+/// Maximum number of statuses of deleted and replaced copies in one repository.
+pub const MAX_PAST_STATUSES: usize = 1000;
+/// Below the 20 s after which Marathon's own health checks time out by default.
+pub const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(10);
+/// Upper bound of any pause.
+pub const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const MIN_TEAM_INTERVAL: u64 = 15 * 60;
+const MAX_INTERVAL: u64 = 366 * 86_400;
+const FIRST_RETRY: u64 = 30;
+/// Time for a run, before a short interval counts as missed.
+const GRACE: u64 = 10 * 60;
+const MAX_TARGET_BYTES: usize = 16 << 10;
+
+/// Where backups go, with the credentials.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    /// `s3:…`, `rest:…` or an absolute path.
+    pub url: String,
+    /// The password of all repositories.
+    pub passphrase: String,
+    /// Environment variables for restic.
+    #[serde(default)]
+    pub env: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.shown())
+    }
+}
+
+impl Target {
+    /// The user and password in the URL, with their `@`.
+    pub fn login(&self) -> Option<&str> {
+        let rest = self.url.split_once("://")?.1;
+        Some(&rest[..=rest.rfind('@')?])
+    }
+
+    /// The URL without credentials.
+    pub fn shown(&self) -> String {
+        self.login().map_or_else(|| self.url.clone(), |login| self.url.replace(login, ""))
+    }
+
+    /// Other backends and variables can make restic run programs.
+    pub fn check(&self) -> Result<(), InvalidInput> {
+        if !["s3:", "rest:", "/"].iter().any(|start| self.url.starts_with(start)) {
+            return Err("a target is s3:URL, rest:URL or the absolute path of a directory".into());
+        }
+        if self.passphrase.is_empty() {
+            return Err("the passphrase is empty".into());
+        }
+        let texts = [&self.url, &self.passphrase].into_iter().chain(self.env.keys()).chain(self.env.values());
+        if texts.map(String::len).sum::<usize>() > MAX_TARGET_BYTES {
+            return Err("a target and its credentials have at most 16 kB".into());
+        }
+        let allowed = ["AWS_", "RESTIC_REST_", "SSL_CERT_", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
+        match self.env.keys().find(|name| !allowed.iter().any(|start| name.starts_with(start))) {
+            Some(name) => {
+                Err(format!("the variable {name} is not allowed; names begin with {}", allowed.join(", "))
+                    .into())
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// How often volumes are backed up, and how many backups stay.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Schedule {
+    /// The interval.
+    pub every_secs: u64,
+    /// The number of latest backups to keep.
+    pub keep: u32,
+    /// The number of days whose last backup is kept as well.
+    pub keep_daily: u32,
+    /// How long containers may be frozen.
+    pub max_pause: Duration,
+    /// Whether a Compose file has set it, so that it goes when the file no longer has it.
+    pub is_from_stack: bool,
+}
+
+impl Default for Schedule {
+    fn default() -> Schedule {
+        Schedule {
+            every_secs: 86_400,
+            keep: 24,
+            keep_daily: 0,
+            max_pause: DEFAULT_MAX_PAUSE,
+            is_from_stack: false,
+        }
+    }
+}
+
+impl Schedule {
+    /// Checks the limits, which are tighter for members of teams.
+    pub fn check(&self, is_member: bool) -> Result<(), InvalidInput> {
+        let why = if !(1..=MAX_INTERVAL).contains(&self.every_secs) {
+            "'every' must be between a second and a year"
+        } else if self.keep == 0 {
+            "'keep' must be at least 1"
+        } else if self.max_pause.is_zero() || self.max_pause > LONGEST_PAUSE {
+            "'max_pause' must be above 0 and at most 10 minutes"
+        } else if is_member && self.every_secs < MIN_TEAM_INTERVAL {
+            "a team may back up at most every 15 minutes; an admin can set a shorter interval"
+        } else if is_member && self.keep.saturating_add(self.keep_daily) > MAX_TEAM_BACKUPS {
+            "a team may keep at most 100 backups of a volume; an admin can set more"
+        } else {
+            return Ok(());
+        };
+        Err(why.into())
+    }
+}
+
+/// The results of a recurring run. Times are seconds since the epoch.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// When the first run began.
+    pub since: u64,
+    /// When the last successful run ended.
+    pub succeeded: Option<u64>,
+    /// When the last run ended.
+    pub ended: u64,
+    /// The number of failures in a row.
+    pub failures: u32,
+    /// The cause of the last run's failure.
+    pub error: Option<String>,
+    /// Whether no task had the persistent volume at its last backup.
+    pub was_idle: bool,
+    /// Whether a restore or a move has replaced the persistent volume since.
+    pub is_replaced: bool,
+}
+
+impl History {
+    /// Adds the result of a run.
+    pub fn record(&mut self, now: u64, error: Option<String>) {
+        self.ended = now;
+        self.failures = if error.is_some() { self.failures.saturating_add(1) } else { 0 };
+        self.succeeded = if error.is_some() { self.succeeded } else { Some(now) };
+        self.error = error;
+    }
+
+    /// When the next run is due. Failures are retried with exponential backoff.
+    pub fn due(&self, every: u64) -> u64 {
+        let backoff = self.failures.checked_sub(1).map(|earlier| FIRST_RETRY << earlier.min(7));
+        self.ended.saturating_add(backoff.unwrap_or(every).min(every))
+    }
+
+    /// Whether a whole run was missed under a schedule that exists since `scheduled`.
+    pub fn is_overdue(&self, now: u64, every: u64, scheduled: u64) -> bool {
+        let last = self.succeeded.unwrap_or(self.since).max(scheduled);
+        now.saturating_sub(last) > every.saturating_add(every.max(GRACE))
+    }
+}
+
+/// The backups of one copy of a volume.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BackupStatus {
+    /// The volume.
+    pub volume: VolumeRef,
+    /// The id of a named volume's copy, or the agent of a persistent one.
+    pub copy: String,
+    /// Its runs.
+    pub history: History,
+}
+
+/// What a client may see of these records.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupOverview {
+    /// The target's URL without credentials.
+    pub target: Option<String>,
+    /// The schedules by path.
+    pub schedules: BTreeMap<String, Schedule>,
+    /// Includes deleted volumes, until their backups are purged.
+    pub statuses: Vec<BackupStatus>,
+}
+
+impl BackupOverview {
+    /// The time of each volume's last backup, by its name and [copy](BackupStatus::copy).
+    pub fn last_backups(&self) -> BTreeMap<(&str, &str), u64> {
+        let all = self.statuses.iter();
+        all.filter_map(|one| Some(((one.volume.name.as_str(), one.copy.as_str()), one.history.succeeded?)))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_back_off_and_become_overdue() {
+        let mut history = History::default();
+        history.record(1000, None);
+        assert_eq!(history.due(3600), 4600);
+        let waits = [(); 9].map(|()| {
+            history.record(5000, Some("down".to_owned()));
+            history.due(3600) - 5000
+        });
+        assert_eq!(waits, [30, 60, 120, 240, 480, 960, 1920, 3600, 3600]);
+        assert_eq!([8200, 8201].map(|now| history.is_overdue(now, 3600, 0)), [false, true]);
+        assert!(!history.is_overdue(8201, 3600, 8000));
+    }
+
+    #[test]
+    fn teams_have_tighter_limits() {
+        let usual = Schedule::default();
+        for schedule in [Schedule { every_secs: 899, ..usual }, Schedule { keep_daily: 77, ..usual }] {
+            assert!(schedule.check(false).is_ok() && schedule.check(true).is_err());
+        }
+    }
+
+    #[test]
+    fn a_target_hides_its_login_and_runs_no_programs() {
+        let url = "rest:https://ops:p@ss@backup.example/a".to_owned();
+        let mut target = Target { url, passphrase: "x".to_owned(), env: BTreeMap::new() };
+        assert_eq!(format!("{target:?}"), "rest:https://backup.example/a");
+        assert!(target.check().is_ok());
+        target.env.insert("RESTIC_PASSWORD_COMMAND".to_owned(), "true".to_owned());
+        assert!(target.check().is_err());
+    }
+}

@@ -1,0 +1,145 @@
+//! Describes a task as an instance of its service, and keeps two stacks from publishing the same port.
+
+use core::net::{IpAddr, Ipv4Addr};
+
+use model::Resources;
+use model::endpoints::{Endpoint, EndpointStatus};
+use model::networks::wanted;
+use model::services::{ENDPOINT_MODE_LABEL, Publication, STACK_LABEL, is_external_network, label, stack_of};
+use routing::claims::Claim;
+use routing::dns_labels::{ALIASES_LABEL, parse_aliases};
+use wire::{link, v1};
+
+use crate::logic::endpoints::has_readiness_gate;
+use crate::logic::state::State;
+use crate::logic::tables::{Framework, Task, TaskKey};
+use crate::logic::validate::LaunchContext;
+use crate::logic::vips::mappings_of;
+
+pub(super) fn is_instance(task: &Task) -> bool {
+    is_named(task) || Publication::of_task(task.info.discovery.as_deref()).next().is_some()
+}
+
+fn is_named(task: &Task) -> bool {
+    stack_of(task.info.labels.as_ref(), task.info.container.as_deref()).is_some()
+}
+
+pub(super) fn id_of(key: &TaskKey) -> String {
+    format!("{}/{}", key.framework, key.id)
+}
+
+/// Anybody can set a label, so it counts only below the stack's path.
+fn verified_stack<'a>(labels: Option<&'a v1::Labels>, path: &str) -> Option<&'a str> {
+    label(labels, STACK_LABEL).filter(|stack| path.starts_with(&format!("/{stack}/")))
+}
+
+/// None if the task has stopped.
+pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInstance> {
+    let task = state.tasks.find(key)?;
+    let framework = state.frameworks.get(&key.framework)?;
+    let Endpoint { status, host } = task.endpoint(&state.agents, state.agents.unreachable());
+    if status == EndpointStatus::Down && (task.latest_state.is_terminal() || task.unreachable_since.is_some())
+    {
+        return None;
+    }
+    // Without a gate, a scheduler withholds a task only to drain it.
+    let is_drained = task.is_withheld && !has_readiness_gate(&task.info);
+    let status = if is_drained { status.max(EndpointStatus::Draining) } else { status };
+    let labels = task.info.labels.as_ref();
+    let path = task.object(&framework.info).path.to_string();
+    let stack = verified_stack(labels, &path);
+    let mut names = Vec::new();
+    if stack.is_some() && is_named(task) {
+        names.extend(path.rsplit('/').next().map(|name| name.replace('.', "-")));
+        names.extend(parse_aliases(label(labels, ALIASES_LABEL).unwrap_or_default()).unwrap_or_default());
+    }
+    Some(link::ServiceInstance {
+        id: id_of(key),
+        stack: stack.unwrap_or_default().to_owned(),
+        path,
+        names,
+        interfaces: interfaces(task),
+        ports: ports(state, framework, task),
+        host: if let IpAddr::V4(host) = host { host.to_bits() } else { 0 },
+        rank: status.rank(),
+        has_health_check: task.info.health_check.is_some(),
+        is_round_robin: label(labels, ENDPOINT_MODE_LABEL) == Some("dnsrr"),
+    })
+}
+
+fn interfaces(task: &Task) -> Vec<link::ServiceInterface> {
+    let address_in = |network: &str| {
+        let statuses = task.statuses.iter().rev().flat_map(|status| &status.container_status);
+        let infos = statuses.flat_map(|status| &status.network_infos).filter(|info| info.name() == network);
+        infos.flat_map(|info| &info.ip_addresses).find_map(|one| one.ip_address().parse::<Ipv4Addr>().ok())
+    };
+    let networks = wanted(task.info.container.as_deref()).into_iter().enumerate();
+    let interfaces = networks.map(|(index, one)| link::ServiceInterface {
+        address: address_in(&one.network).map_or(0, Ipv4Addr::to_bits),
+        network: one.network,
+        is_external: is_external_network(task.info.labels.as_ref(), index),
+    });
+    interfaces.collect()
+}
+
+fn is_udp(port: &v1::Port) -> bool {
+    port.protocol().eq_ignore_ascii_case("udp")
+}
+
+fn ports(state: &State, framework: &Framework, task: &Task) -> Vec<link::ServicePort> {
+    let ports = Publication::of_task(task.info.discovery.as_deref()).filter_map(|(published, port)| {
+        // Any other port of the host is another server's.
+        let mapping = mappings_of(state, task)
+            .find(|mapping| mapping.host_port == port.number && mapping.is_udp == is_udp(port))?;
+        state.claims.table.admits(framework, task, &Claim::port(published.port)).then(|| link::ServicePort {
+            port: published.port.into(),
+            udp: is_udp(port),
+            host_port: port.number,
+            address: published.address.map(Ipv4Addr::to_bits),
+            container_port: mapping.container_port,
+        })
+    });
+    ports.collect()
+}
+
+fn has_port(resources: &Resources, port: u16) -> bool {
+    resources.ports().pairs().iter().any(|(first, last)| (*first..=*last).contains(&u64::from(port)))
+}
+
+/// Refuses a launch by which a published port would get the traffic of another workload. The error is the message of its
+/// status.
+pub(in crate::logic) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<(), String> {
+    let state = context.state;
+    let services = &state.networks.services;
+    let wanted: Vec<_> = Publication::of_task(task.discovery.as_ref()).collect();
+    if services.publishers.is_empty() && wanted.is_empty() {
+        return Ok(());
+    }
+    let path = context.path_of(task).to_string();
+    let stack = verified_stack(task.labels.as_ref(), &path);
+    let resources = Resources::from_wire(&task.resources).unwrap_or_default();
+    let rows = services.publishers.iter().filter_map(|key| services.rows.get(key));
+    let others = rows.filter(|row| row.path != path && Some(row.stack.as_str()) != stack);
+    for other in others.flat_map(|row| &row.ports) {
+        let port = u16::try_from(other.port).unwrap_or_default();
+        let theirs = Publication { port, address: other.address.map(Ipv4Addr::from_bits) };
+        if wanted.iter().any(|(own, info)| own.overlaps(theirs) && is_udp(info) == other.udp)
+            || theirs.address.is_none() && has_port(&resources, port)
+        {
+            return Err(format!("Port {port} is published by another service; choose another port"));
+        }
+    }
+    // A task on the host's network doesn't hold its ports until it listens.
+    let owner = context.path_of(task).top_level();
+    let is_foreign = |other: &Task| {
+        let framework = state.frameworks.get(&other.framework);
+        !other.latest_state.is_terminal()
+            && framework.is_some_and(|framework| other.object(&framework.info).path.top_level() != owner)
+    };
+    for (own, _) in wanted.iter().filter(|(own, _)| own.address.is_none()) {
+        if state.tasks.values().any(|other| has_port(&other.resources, own.port) && is_foreign(other)) {
+            return Err(format!("Port {own} is a host port of another task; publish another port"));
+        }
+    }
+    Ok(())
+}

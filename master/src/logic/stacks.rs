@@ -1,0 +1,203 @@
+//! The records of stacks. A lease lets one client at a time change a stack; the objects belong to the schedulers.
+
+use std::collections::BTreeMap;
+
+use model::stacks::{
+    LEASE_TIME, Lease, Origin, StackChange, StackRecord, StackRequest, StackResult, StackSettings,
+};
+use model::{CowMap, Timestamp};
+use security::access::Path;
+
+use super::call_error::CallError;
+use super::calls::OperatorCall;
+use super::ids::CallId;
+use super::pending_writes::PendingWrite;
+use super::registry::RegistryOperation;
+use super::state::State;
+
+const MAX_NAME_LENGTH: usize = 200;
+const MAX_RECORD_BYTES: usize = 64 << 10;
+/// Maximum number of stacks below a top-level path.
+const MAX_NESTED_STACKS: usize = 1000;
+
+/// The records by name.
+pub type StackTable = CowMap<String, StackRecord>;
+
+/// Renewals aren't stored, so a new leader gives each holder a full period to return.
+pub(super) fn on_elected(state: &mut State, records: BTreeMap<String, StackRecord>) {
+    for (name, mut record) in records {
+        if let Some(lease) = &mut record.lease {
+            lease.expires = (state.now + LEASE_TIME).as_secs_f64();
+        }
+        state.stacks.insert(name, record);
+    }
+}
+
+pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackRequest) {
+    let name = request.name.clone();
+    let is_renewal = matches!(request.change, StackChange::Renew);
+    let is_deletion = matches!(request.change, StackChange::Delete(_));
+    let user = call.caller.subject().name.unwrap_or_else(|| "anonymous".to_owned());
+    if let Some(deleted) = find_evicted(&state.stacks, &name) {
+        write(state, deleted, None, None);
+    }
+    match decide(&state.stacks, state.now, user, request) {
+        Err(error) => state.answer(call.id, Err(error)),
+        Ok(Some(record)) if is_renewal => {
+            state.stacks.insert(name, record);
+            state.answer(call.id, Ok(()));
+        }
+        Ok(record) => {
+            if is_deletion {
+                super::volumes::backups::on_stack_deleted(state, &Path::of(&name));
+            }
+            write(state, name, record, Some(call.id));
+        }
+    }
+}
+
+/// The record that makes room for a new stack at the limit: one that only has the images of a deleted stack.
+fn find_evicted(table: &StackTable, name: &str) -> Option<String> {
+    let (top, _) = name.split_once('/').filter(|_| table.get(name).is_none())?;
+    let siblings = || table.range(format!("{top}/")..format!("{top}0")).map(|(_, record)| record);
+    siblings().nth(MAX_NESTED_STACKS - 1)?;
+    siblings()
+        .find(|one| one.lease.is_none() && one.last_result.is_none() && one.settings.volumes.is_empty())
+        .map(|one| one.name.clone())
+}
+
+/// Removes the records of a deleted team.
+pub(super) fn remove_below(state: &mut State, path: &Path) {
+    let names: Vec<String> =
+        state.stacks.keys().filter(|name| path.covers(&Path::of(name))).cloned().collect();
+    for name in names {
+        write(state, name, None, None);
+    }
+}
+
+fn write(state: &mut State, name: String, record: Option<StackRecord>, call: Option<CallId>) {
+    match &record {
+        Some(record) => state.stacks.insert(name.clone(), record.clone()),
+        None => state.stacks.remove(&name),
+    };
+    state.persist(RegistryOperation::SetStack(name, record.map(Box::new)), PendingWrite::Stack(call));
+}
+
+/// The record after a request; `None` removes it.
+fn decide(
+    table: &StackTable,
+    now: Timestamp,
+    user: String,
+    request: StackRequest,
+) -> Result<Option<StackRecord>, CallError> {
+    let StackRequest { name, lease: id, change } = request;
+    let mut record = match table.get(&name) {
+        Some(known) => StackRecord::clone(known),
+        None => new_record(table, &name)?,
+    };
+    let time = now.as_secs_f64();
+    let expires = (now + LEASE_TIME).as_secs_f64();
+    record.lease = Some(match (record.lease.take(), &change) {
+        (Some(own), _) if own.id == id => Lease { expires, ..own },
+        (Some(other), StackChange::Acquire) if other.expires > time => {
+            return Err(CallError::Conflict(format!("{} is changing the stack {name}", other.user)));
+        }
+        (_, StackChange::Acquire | StackChange::Seize) => {
+            Lease { id, user: user.clone(), since: time, expires }
+        }
+        _ => return Err(CallError::Conflict(format!("another command has taken over the stack {name}"))),
+    });
+    match change {
+        StackChange::Acquire | StackChange::Seize | StackChange::Renew => {}
+        StackChange::Begin { origin, settings } => {
+            record.origin = origin;
+            record.settings = settings;
+            // This remains if the client dies.
+            let message = "not finished".to_owned();
+            record.last_result = Some(StackResult { is_success: false, message, user, time });
+        }
+        StackChange::Finish { is_success, message } => {
+            record.last_result = Some(StackResult { is_success, message, user, time });
+            record.lease = None;
+        }
+        StackChange::Release => record.lease = None,
+        StackChange::MarkPulled(services) => record.settings.pulled.extend(services),
+        StackChange::KeepImages(images) => record.settings.images = images,
+        StackChange::Delete(volumes) => {
+            if volumes.is_empty() {
+                record.origin = Origin::default();
+            }
+            let StackSettings { images, mut pulled, .. } = record.settings;
+            pulled.retain(|_| !images.is_empty());
+            record.settings = StackSettings { volumes, pulled, images, ..StackSettings::default() };
+            record.last_result = None;
+            record.lease = None;
+        }
+    }
+    if record.lease.is_none() && record.last_result.is_none() && record.settings == StackSettings::default() {
+        return Ok(None);
+    }
+    if serde_json::to_vec(&record).is_ok_and(|json| json.len() > MAX_RECORD_BYTES) {
+        return Err(CallError::Invalid(format!(
+            "the record of a stack is limited to {MAX_RECORD_BYTES} bytes"
+        )));
+    }
+    Ok(Some(record))
+}
+
+fn new_record(table: &StackTable, name: &str) -> Result<StackRecord, CallError> {
+    let is_segment = |segment: &str| {
+        segment.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && segment.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
+    };
+    if name.len() > MAX_NAME_LENGTH || !name.split('/').all(is_segment) {
+        return Err(CallError::Invalid(format!(
+            "the name of a stack is a path of at most {MAX_NAME_LENGTH} lower-case letters, digits, '-' and '.'"
+        )));
+    }
+    // '0' follows '/'.
+    if let Some((top, _)) = name.split_once('/')
+        && table.range(format!("{top}/")..format!("{top}0")).count() >= MAX_NESTED_STACKS
+    {
+        return Err(CallError::Invalid(format!("/{top} has {MAX_NESTED_STACKS} stacks already; delete one")));
+    }
+    Ok(StackRecord { name: name.to_owned(), ..StackRecord::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn send(table: &mut StackTable, second: f64, client: &str, change: StackChange) -> bool {
+        let request = StackRequest { name: "shop".to_owned(), lease: client.to_owned(), change };
+        let Ok(record) = decide(table, Timestamp::from_secs_f64(second), client.to_owned(), request) else {
+            return false;
+        };
+        *table =
+            record.into_iter().map(|record| (record.name.clone(), std::sync::Arc::new(record))).collect();
+        true
+    }
+
+    #[test]
+    fn one_client_holds_the_lease_until_it_expires_or_is_seized() {
+        let table = &mut StackTable::new();
+        assert!(send(table, 0.0, "anna", StackChange::Acquire));
+        assert!(send(table, 15.0, "anna", StackChange::Renew));
+        assert!(!send(table, 30.0, "ben", StackChange::Acquire));
+        assert!(!send(table, 30.0, "ben", StackChange::Release));
+        assert!(send(table, 36.0, "ben", StackChange::Acquire));
+        assert!(!send(table, 37.0, "anna", StackChange::Renew));
+        assert!(send(table, 38.0, "anna", StackChange::Seize));
+        assert!(send(table, 39.0, "anna", StackChange::Release));
+        assert!(table.is_empty(), "a refused apply leaves no record");
+        assert!(!send(table, 40.0, "ben", StackChange::Renew));
+    }
+
+    #[test]
+    fn names_are_validated() {
+        for name in ["", "/a", "a/../b", "A", "a_b", &"a".repeat(201)] {
+            assert!(new_record(&StackTable::new(), name).is_err(), "{name}");
+        }
+        assert!(new_record(&StackTable::new(), "shop/blog-2").is_ok());
+    }
+}

@@ -1,0 +1,150 @@
+//! Hands the workloads of a copy over to the one that a restore or a move has made.
+//!
+//! The old record goes, and the new one remembers its id. So the old copy is never adopted again, and schedulers of
+//! any version follow. Its agent is told to keep it in the trash. The new copy has those ids on its disk as well.
+
+use model::AgentId;
+use model::named_volumes::is_volume_id;
+use model::volumes::transfers::Replacement;
+use model::volumes::{Origin, Presence, VolumeRecord};
+use wire::link::HeldVolume;
+
+use super::{is_up, write};
+use crate::logic::call_error::CallError;
+use crate::logic::ids::CallId;
+use crate::logic::state::State;
+
+/// Maximum number of replaced copies that a record remembers.
+const MAX_REPLACED: usize = 64;
+
+pub(super) fn is_replaced(copies: &[VolumeRecord], id: &str) -> bool {
+    copies.iter().any(|copy| copy.replaces.iter().any(|old| old == id))
+}
+
+/// Notes the replaced copies in an agent's report.
+pub(super) fn note_outdated(state: &mut State, agent: &AgentId, held: &[&HeldVolume]) {
+    if !held.is_empty() {
+        state
+            .volumes
+            .outdated
+            .insert(agent.clone(), held.iter().map(|one| (one.path.clone(), one.id.clone())).collect());
+    } else if state.volumes.outdated.contains(agent) {
+        state.volumes.outdated.remove(agent);
+    }
+}
+
+/// Makes all replacements or none, so that no workload has its volumes on two agents. It can be repeated.
+pub(in crate::logic) fn replace(state: &mut State, call: CallId, all: &[Replacement]) {
+    if let Err(why) = all.iter().try_for_each(|one| check(state, one)) {
+        return state.answer(call, Err(CallError::Conflict(why)));
+    }
+    for one in all {
+        apply(state, one);
+    }
+    write(state, Some(call));
+}
+
+fn apply(state: &mut State, one: &Replacement) {
+    tracing::info!(volume = one.path, old = one.old, new = one.new, "replacing a copy of a named volume");
+    let mut holder = None;
+    state.change_volume(&one.path, |copies| holder = hand_over(copies, one));
+    super::backups::on_replaced(state, one);
+    // Any other agent reports the copy when it returns.
+    if let Some(agent) = holder.filter(|agent| is_up(state, agent.as_str())) {
+        let mut outdated = state.volumes.outdated.get(&agent).map(|known| known.to_vec()).unwrap_or_default();
+        outdated.push((one.path.clone(), one.old.clone()));
+        state.volumes.outdated.insert(agent, outdated);
+    }
+}
+
+/// Repeats the replacements that a copy's disk records, and that a restored registry has forgotten. A copy that was
+/// used since keeps its workloads, and the conflict becomes a problem.
+pub(super) fn adopt_claims(state: &mut State, agent: &AgentId, held: &HeldVolume) {
+    let claimed = held.replaces.iter().take(MAX_REPLACED).filter(|id| is_volume_id(id) && **id != held.id);
+    for old in claimed {
+        let copies = state.volumes.map.copies(&held.path);
+        let own = copies.iter().position(|copy| copy.id == held.id && copy.agent_id == agent.as_str());
+        let is_news =
+            |own: &usize| !copies[*own].replaces.contains(old) && !copies[*own].contests.contains(old);
+        let Some(own) = own.filter(is_news) else { continue };
+        let is_unused = copies.iter().filter(|copy| copy.id == *old).map(|copy| copy.may_be_replaced).min();
+        match is_unused {
+            Some(true) => {
+                apply(
+                    state,
+                    &Replacement { path: held.path.clone(), old: old.clone(), new: held.id.clone() },
+                );
+            }
+            Some(false) => state.change_volume(&held.path, |copies| remember(&mut copies[own].contests, old)),
+            None => state.change_volume(&held.path, |copies| remember(&mut copies[own].replaces, old)),
+        }
+    }
+}
+
+fn remember(ids: &mut Vec<String>, id: &str) {
+    ids.retain(|known| known != id);
+    ids.push(id.to_owned());
+    ids.drain(..ids.len().saturating_sub(MAX_REPLACED));
+}
+
+fn check(state: &State, Replacement { path, old, new }: &Replacement) -> Result<(), String> {
+    let copies = state.volumes.map.copies(path);
+    if old == new || !copies.iter().any(|copy| copy.id == *new && copy.state == Presence::Present) {
+        return Err(format!("no agent has reported the new copy of {path}"));
+    }
+    let named: Vec<&VolumeRecord> = copies.iter().filter(|copy| copy.id == *old).collect();
+    match named[..] {
+        [] if copies.iter().any(|copy| copy.id == *new && copy.replaces.contains(old)) => Ok(()),
+        [] => Err(format!("another command has replaced or deleted {path}")),
+        [copy] if copy.is_lost() => Ok(()),
+        [copy] if !is_up(state, &copy.agent_id) => Err(format!(
+            "{} doesn't respond, and may still write to {path}; wait for it, or run `tepui agents remove {} --force`",
+            copy.host, copy.agent_id
+        )),
+        [copy] if copy.containers > 0 => Err(format!("{path} is in use on {}", copy.host)),
+        // It may have changed since its data was copied.
+        [copy]
+            if !copy.is_sealed && copies.iter().any(|it| it.id == *new && it.agent_id != copy.agent_id) =>
+        {
+            Err(format!("another command has cancelled the move of {path}"))
+        }
+        [_] => Ok(()),
+        _ => Err(format!("{path} was cloned with its id; remove one clone with `tepui volume delete`")),
+    }
+}
+
+/// Returns the agent that still has the old copy.
+fn hand_over(copies: &mut Vec<VolumeRecord>, wanted: &Replacement) -> Option<AgentId> {
+    let old = copies.iter().find(|copy| copy.id == wanted.old)?.clone();
+    let holder = (!old.is_lost()).then(|| AgentId::from(old.agent_id.as_str()));
+    let new = copies.iter_mut().find(|copy| copy.id == wanted.new)?;
+    new.generation = new.generation.max(old.generation + 1);
+    new.origin = Origin::Created;
+    new.workloads.extend(old.workloads);
+    for id in old.replaces.iter().chain([&old.id]) {
+        remember(&mut new.replaces, id);
+    }
+    copies.retain(|copy| copy.id != wanted.old);
+    holder
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_successor_inherits_workloads_and_all_replaced_ids() {
+        let copy =
+            |id: &str| VolumeRecord { id: id.to_owned(), agent_id: id.to_owned(), ..VolumeRecord::default() };
+        let mut copies = ["a", "b", "c"].map(copy).to_vec();
+        copies[0].workloads.insert("/db".to_owned());
+        for (old, new) in [("a", "b"), ("a", "b"), ("b", "c"), ("c", "a")] {
+            hand_over(
+                &mut copies,
+                &Replacement { path: String::new(), old: old.to_owned(), new: new.to_owned() },
+            );
+        }
+        assert_eq!((copies.len(), copies[0].generation, copies[0].workloads.len()), (1, 2, 1));
+        assert_eq!(["a", "b", "c"].map(|id| is_replaced(&copies, id)), [true, true, false]);
+    }
+}

@@ -1,0 +1,54 @@
+//! Requests that wait for an agent to resolve an image name.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::oneshot;
+use wire::link::{ImageStatus, PullImage};
+
+use super::handle::AgentConnection;
+use crate::logic::{LinkId, PullError, ResolveRequest, State};
+
+/// The agent's last status; none if no agent can resolve names.
+pub(super) type Resolved = Result<Option<Box<ImageStatus>>, PullError>;
+
+/// By the id of the pull.
+#[derive(Default)]
+pub(super) struct Resolutions(BTreeMap<u64, (LinkId, oneshot::Sender<Resolved>)>);
+
+impl Resolutions {
+    /// Returns the message to send, or answers at once.
+    pub(super) fn begin(
+        &mut self,
+        state: &mut State,
+        links: &BTreeMap<LinkId, AgentConnection>,
+        request: ResolveRequest,
+        answer: oneshot::Sender<Resolved>,
+    ) -> Option<(LinkId, PullImage)> {
+        // The oldest time out first.
+        while self.0.first_key_value().is_some_and(|(_, (_, waiting))| waiting.is_closed()) {
+            self.0.pop_first();
+        }
+        match state
+            .resolve_image(request, &|link| links.get(&link).is_some_and(|it| it.features.resolves_images))
+        {
+            Ok(Some((link, message))) => {
+                self.0.insert(message.id, (link, answer));
+                Some((link, message))
+            }
+            other => {
+                let _ = answer.send(other.map(|_| None));
+                None
+            }
+        }
+    }
+
+    pub(super) fn awaits(&self, link: LinkId, status: &ImageStatus) -> bool {
+        self.0.get(&status.id).is_some_and(|(asked, _)| *asked == link)
+    }
+
+    pub(super) fn finish(&mut self, status: Box<ImageStatus>) {
+        if let Some((_, answer)) = self.0.remove(&status.id) {
+            let _ = answer.send(Ok(Some(status)));
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! Sends agents the orders for transfers of volumes, with the credentials of the backup target, and records the results.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use http::StatusCode;
+use model::AgentId;
+use model::volumes::backups::{LONGEST_PAUSE, Target};
+use model::volumes::transfers::{Member, Order, Progress, Replacement, Step, Transfer, VolumeRef};
+use security::Sealed;
+use serde_json::json;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use super::tunnels::own_caller;
+use super::{Handle, Stopped, TunnelError, Tunnels};
+use crate::logic::{BackupChange, Event, OperatorAction, StoredTarget};
+use crate::view::View;
+
+/// What the target is sealed for. No secret can have this path.
+const PURPOSE: &str = "volume backup target";
+const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
+const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_PARALLEL: usize = 256;
+/// Maximum length of a stored error, in characters.
+const MAX_ERROR: usize = 800;
+
+/// Two agents that create one repository at the same time would damage it.
+static CREATING: Mutex<()> = Mutex::const_new(());
+
+#[derive(Debug, thiserror::Error)]
+pub enum TransferError {
+    /// The same request may work later.
+    #[error(transparent)]
+    Unavailable(#[from] TunnelError),
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<Stopped> for TransferError {
+    fn from(_: Stopped) -> TransferError {
+        TunnelError::Stopped.into()
+    }
+}
+
+type Result<T> = std::result::Result<T, TransferError>;
+
+fn refused(why: impl ToString) -> TransferError {
+    TransferError::Refused(why.to_string())
+}
+
+/// The ids of the agents that respond.
+pub(super) fn agents_up(view: &View) -> Vec<String> {
+    let up = view.agents.values().filter(|row| row.link.is_some() && row.silent_since.is_none());
+    up.map(|row| row.facts.id.to_string()).collect()
+}
+
+pub(super) fn open_target(view: &View) -> Result<Target> {
+    let stored = view.volumes.target();
+    let stored = stored.ok_or_else(|| {
+        refused("the cluster has no backup target; an admin sets it with `tepui volume target set`")
+    })?;
+    let keys = view.secrets.keys.as_deref().map_err(refused)?;
+    let json = keys.open(PURPOSE, &Sealed { key_id: stored.key_id.clone(), bytes: stored.sealed.clone() });
+    json.and_then(|json| serde_json::from_slice(&json).ok()).ok_or_else(|| {
+        refused("the backup target was encrypted with another key; repeat `tepui volume target set`")
+    })
+}
+
+#[derive(Clone)]
+pub struct Transfers {
+    pub handle: Handle,
+    pub tunnels: Tunnels,
+}
+
+impl Transfers {
+    /// A request of the master itself.
+    pub(super) fn own(&self, agent: &str, volume: VolumeRef, job: &str, step: Step) -> Transfer {
+        let request = self.handle.clock().now().micros().unsigned_abs();
+        Transfer { agent_id: agent.to_owned(), volume, job: job.to_owned(), request, step, max_pause: None }
+    }
+
+    async fn send(&self, order: &Order) -> Result<Progress> {
+        let agent = AgentId::from(order.transfer.agent_id.as_str());
+        let body = json!(order).to_string();
+        let sent = Box::pin(self.tunnels.post(&self.handle, agent, "/api/volumes?action=order", body));
+        let (status, body) = timeout(ORDER_TIMEOUT, sent).await.map_err(|_| TunnelError::Late)??;
+        match status {
+            StatusCode::OK => serde_json::from_slice(&body).map_err(refused),
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => Err(TunnelError::Away.into()),
+            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => {
+                Err(refused("the agent is too old to copy volumes; upgrade it"))
+            }
+            _ => Err(refused(String::from_utf8_lossy(&body).trim())),
+        }
+    }
+
+    /// Follows a job to its end. The agent delays its answers meanwhile.
+    async fn complete(&self, transfer: Transfer, target: Option<Target>) -> Result<()> {
+        let order = Order { transfer, target, members: Vec::new() };
+        loop {
+            if let Some(outcome) = self.send(&order).await?.outcome {
+                return outcome.map(drop).map_err(refused);
+            }
+        }
+    }
+
+    async fn record(&self, change: BackupChange) -> Result<()> {
+        let action = OperatorAction::Backups(Box::new(change));
+        let caller = own_caller();
+        self.handle.call(|call| Event::Operator { call, caller, action }).await?.map_err(refused)?;
+        Ok(())
+    }
+
+    async fn prepare(
+        &self,
+        agent: &str,
+        volume: VolumeRef,
+        target: &Target,
+        creates_root: bool,
+    ) -> Result<()> {
+        let mut transfer = self.own(agent, volume, "", Step::Prepare { creates_root });
+        // It must not join the test of another target.
+        transfer.job = format!("prepare-{}", transfer.request);
+        self.complete(transfer, Some(target.clone())).await
+    }
+
+    /// Tests a target from every agent, and encrypts it.
+    pub async fn test_target(&self, target: &Target) -> Result<StoredTarget> {
+        target.check().map_err(refused)?;
+        let view = self.handle.view().await?;
+        let keys = view.secrets.keys.as_deref().map_err(refused)?;
+        let Sealed { key_id, bytes } =
+            keys.seal(PURPOSE, json!(target).to_string().as_bytes()).map_err(refused)?;
+        let agents = agents_up(&view);
+        if agents.is_empty() {
+            return Err(refused("no agent is connected that could test the target"));
+        }
+        let _turn = CREATING.lock().await;
+        let (first, others) = agents.split_at(1);
+        for (index, batch) in std::iter::once(first).chain(others.chunks(MAX_PARALLEL)).enumerate() {
+            let mut tests = Vec::new();
+            for agent in batch {
+                tests.push(self.prepare(agent, VolumeRef::default(), target, index == 0));
+            }
+            for (agent, result) in batch.iter().zip(join_all(tests).await) {
+                let host = view.agents.get(agent.as_str()).map_or(agent, |row| &row.facts.info.hostname);
+                result.map_err(|why| refused(format!("{host}: {why}")))?;
+            }
+        }
+        Ok(StoredTarget { url: target.shown(), key_id, sealed: bytes })
+    }
+
+    /// The target, in which the volume's repository then exists.
+    async fn target_for(&self, agent: &str, volume: &VolumeRef) -> Result<Target> {
+        let view = self.handle.view().await?;
+        let target = open_target(&view)?;
+        if view.volumes.repository(volume).is_none() {
+            let _turn = CREATING.lock().await;
+            self.prepare(agent, volume.clone(), &target, false).await?;
+            self.record(BackupChange::Checked(volume.clone(), None)).await?;
+        }
+        Ok(target)
+    }
+
+    /// The volumes of a backup.
+    pub async fn members(&self, transfer: &Transfer) -> Result<Vec<Member>> {
+        let view = self.handle.view().await?;
+        let agent = view.agents.get(transfer.agent_id.as_str()).ok_or(TunnelError::Away)?;
+        let sources = view.volumes.sources(std::iter::once(&**agent));
+        let own =
+            sources.iter().find(|one| one.agent == transfer.agent_id && one.member.volume == transfer.volume);
+        Ok(own
+            .ok_or_else(|| refused(format!("the agent has no volume {}", transfer.volume)))?
+            .group(&sources))
+    }
+
+    async fn dispatch(&self, order: &mut Order) -> Result<Progress> {
+        let Transfer { agent_id, volume, step, .. } = &order.transfer;
+        order.target = match step {
+            Step::Fetch { from, .. } => Some(self.target_for(agent_id, from).await?),
+            Step::Scan => {
+                let view = self.handle.view().await?;
+                Some(open_target(&view)?)
+            }
+            Step::Backup | Step::List | Step::Purge | Step::Maintain => {
+                Some(self.target_for(agent_id, volume).await?)
+            }
+            _ => None,
+        };
+        self.send(order).await
+    }
+
+    /// Starts or follows an authorized transfer.
+    pub async fn advance(&self, mut transfer: Transfer, members: Vec<Member>) -> Result<Progress> {
+        let scheduled = members.iter().filter_map(|member| Some(member.schedule?.max_pause)).max();
+        transfer.max_pause = transfer.max_pause.or(scheduled).map(|limit| limit.min(LONGEST_PAUSE));
+        let view = self.handle.view().await?;
+        if members.iter().any(|member| view.volumes.history(member).is_none()) {
+            if view.volumes.target().is_none() {
+                open_target(&view)?;
+            }
+            self.record(BackupChange::Began(members.clone())).await?;
+        }
+        if transfer.step == Step::Unseal && view.volumes.due_seals().any(|(_, due)| *due == transfer.volume) {
+            self.record(BackupChange::SealSettled(transfer.volume.clone())).await?;
+        }
+        drop(view);
+        let mut order = Order { transfer, target: None, members };
+        let result = self.dispatch(&mut order).await;
+        let error = match &result {
+            Ok(Progress { outcome: Some(outcome), .. }) => outcome.as_ref().err(),
+            Err(TransferError::Refused(why)) => Some(why),
+            _ => return result,
+        };
+        let error: Option<String> = error.map(|why| why.chars().take(MAX_ERROR).collect());
+        let Order { transfer, mut members, .. } = order;
+        let change = match (transfer.step, &result) {
+            (Step::Backup, Ok(progress)) if error.is_none() => {
+                let mut skipped = members.clone();
+                skipped.retain(|member| progress.skipped.contains(&member.volume.name));
+                if !skipped.is_empty() {
+                    self.record(BackupChange::Skipped(skipped)).await?;
+                }
+                // The job may have begun with other volumes.
+                members.retain(|member| progress.saved.contains_key(&member.volume.name));
+                BackupChange::Ended(members, None)
+            }
+            (Step::Backup, _) => BackupChange::Ended(members, error),
+            (Step::Scan, Ok(progress)) if error.is_none() => BackupChange::Found(progress.found.clone()),
+            (Step::Install { .. }, _) if error.is_none() && transfer.volume.path().is_none() => {
+                BackupChange::Replaced(transfer.volume)
+            }
+            (Step::Maintain, _) => BackupChange::Checked(transfer.volume, error),
+            (Step::Purge, _) if error.is_none() => BackupChange::Purged(transfer.volume),
+            _ => return result,
+        };
+        self.record(change).await?;
+        result
+    }
+
+    /// Follows a transfer until its result is recorded. The agent delays its answers meanwhile.
+    pub async fn follow(self, transfer: Transfer, members: Vec<Member>) {
+        while Box::pin(self.advance(transfer.clone(), members.clone()))
+            .await
+            .is_ok_and(|now| now.outcome.is_none())
+        {}
+    }
+
+    /// Has the agent of a new copy store what that replaces. If this fails, the first launch does it.
+    pub async fn mark_successor(&self, replacement: &Replacement) {
+        let Ok(view) = self.handle.view().await else { return };
+        let new = view.volumes.map.copies(&replacement.path).iter().find(|copy| copy.id == replacement.new);
+        let Some(new) = new else { return };
+        let volume = VolumeRef { role: new.role().to_owned(), name: new.path.clone() };
+        let step = Step::Succeed { id: new.id.clone(), replaces: new.replaces.clone() };
+        if let Err(error) = self.complete(self.own(&new.agent_id, volume, "succeed", step), None).await {
+            tracing::warn!(volume = new.path, "failed to mark the new copy of a volume: {error}");
+        }
+    }
+
+    /// Seals a replaced persistent volume: now, or else when its host returns.
+    pub async fn seal(&self, volume: VolumeRef) -> Result<()> {
+        self.record(BackupChange::SealDue(volume.clone())).await?;
+        // The agent sets the seal first, and then waits for the old instance to stop.
+        let _ = timeout(SEAL_TIMEOUT, self.seal_due(Some(&volume))).await;
+        Ok(())
+    }
+
+    /// Has the connected agents set their due seals: all, or that of one volume.
+    pub(super) async fn seal_due(&self, only: Option<&VolumeRef>) {
+        let Ok(view) = self.handle.view().await else { return };
+        let mut due: BTreeSet<&VolumeRef> = view.volumes.due_seals().map(|(_, volume)| volume).collect();
+        due.retain(|volume| only.is_none_or(|only| only == *volume));
+        let mut orders = Vec::new();
+        for row in view.agents.values() {
+            for resource in row.total.volumes() {
+                let name = resource.volume_id().unwrap_or_default().to_owned();
+                let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
+                if row.link.is_some() && due.contains(&volume) {
+                    orders.push(self.set_seal(self.own(row.facts.id.as_str(), volume, "seal", Step::Seal)));
+                }
+            }
+        }
+        for error in join_all(orders).await.into_iter().filter_map(Result::err) {
+            tracing::debug!("a replaced volume is sealed later: {error}");
+        }
+    }
+
+    async fn set_seal(&self, transfer: Transfer) -> Result<()> {
+        let volume = transfer.volume.clone();
+        self.complete(transfer, None).await?;
+        self.record(BackupChange::SealSettled(volume)).await
+    }
+
+    /// Has agents move their replaced copies to the trash: all, or those of one path.
+    pub async fn retire(&self, only: Option<&str>) {
+        let Ok(view) = self.handle.view().await else { return };
+        let mut orders = Vec::new();
+        for (agent, copies) in view.volumes.outdated.iter() {
+            for (path, id) in copies.iter().filter(|(path, _)| only.is_none_or(|only| only == path)) {
+                let Ok(path) = path.parse() else { continue };
+                orders.push(self.own(
+                    agent.as_str(),
+                    VolumeRef::named(&path),
+                    "retire",
+                    Step::Retire { id: id.clone() },
+                ));
+            }
+        }
+        for transfer in orders {
+            if let Err(error) = self.complete(transfer, None).await {
+                tracing::debug!("a replaced volume stays in place for now: {error}");
+            }
+        }
+    }
+}

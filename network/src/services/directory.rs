@@ -1,0 +1,305 @@
+//! The agent's copy of the instances of services, and what each container sees of them. Does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+use model::endpoints::EndpointStatus;
+use model::networks::Subnet;
+use model::services::Publication;
+use wire::link::{self, ServiceInstance};
+
+use super::member::Member;
+use crate::ports::{Protocol, Service};
+
+/// How long the names of a service without instances resolve, so that no client caches their absence during a restart.
+const NAME_RETENTION: Duration = Duration::from_secs(10);
+/// How long a new instance without a health check gets to open its ports, if others can serve meanwhile.
+const WARM_UP: Duration = Duration::from_secs(2);
+
+/// The range of service addresses. It is reserved, so it hides no real host.
+pub(super) fn address_range() -> Subnet {
+    Subnet::around(Ipv4Addr::new(240, 0, 0, 0), 5)
+}
+
+/// The addresses for a service, in order of preference. They follow from its path (FNV-1a), and must never change.
+fn addresses_for(path: &str) -> impl Iterator<Item = Ipv4Addr> + use<> {
+    let hash =
+        path.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let range = address_range();
+    let all = (0..u32::MAX)
+        .map(move |step| range.network() | (Ipv4Addr::from_bits(hash.wrapping_add(step)) & !range.netmask()));
+    all.filter(|address| !matches!(address.octets()[3], 0 | 255))
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Directory {
+    instances: BTreeMap<String, ServiceInstance>,
+    /// The instances that warm up or have stopped, each with the end of that phase.
+    warming: BTreeMap<String, Instant>,
+    stopped: BTreeMap<String, Instant>,
+}
+
+/// The receivers behind an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Backends<T> {
+    /// Those that get new connections.
+    pub serving: Vec<T>,
+    /// Those that keep theirs.
+    pub connected: BTreeSet<T>,
+}
+
+/// A service as one container sees it.
+#[derive(Debug)]
+pub(super) struct Visible<'a> {
+    pub address: Ipv4Addr,
+    /// Each with its address in a common network.
+    pub instances: Vec<(&'a ServiceInstance, Ipv4Addr)>,
+}
+
+fn status(instance: &ServiceInstance) -> EndpointStatus {
+    EndpointStatus::from_rank(instance.rank)
+}
+
+/// The instances that get new connections: the best-rated ones, even if none is healthy.
+fn serving<'a, T: Copy>(all: &[(&'a ServiceInstance, T)]) -> Vec<(&'a ServiceInstance, T)> {
+    let best = all.iter().map(|(one, _)| status(one)).min().filter(|best| *best != EndpointStatus::Down);
+    all.iter().copied().filter(|(one, _)| Some(status(one)) == best).collect()
+}
+
+impl Directory {
+    pub(super) fn from_snapshot(snapshot: link::Services) -> Directory {
+        let instances = snapshot.instances.into_iter().map(|one| (one.id.clone(), one)).collect();
+        Directory { instances, ..Directory::default() }
+    }
+
+    pub(super) fn snapshot(&self) -> link::Services {
+        link::Services { instances: self.instances().cloned().collect(), ..link::Services::default() }
+    }
+
+    /// A copy with the instances that have published ports.
+    pub(super) fn with_ports(&self) -> Directory {
+        let instances = self.instances().filter(|one| !one.ports.is_empty());
+        let instances = instances.map(|one| (one.id.clone(), one.clone())).collect();
+        Directory { instances, warming: self.warming.clone(), stopped: BTreeMap::new() }
+    }
+
+    pub(super) fn instances(&self) -> impl Iterator<Item = &ServiceInstance> {
+        self.instances.values()
+    }
+
+    /// Whether a port is published only by earlier instances of the service at `path`, and by those of its stack that
+    /// stop or are lost. Instances outlive their app while they stop, on a dead host, and after a restore.
+    pub(super) fn is_held_for(&self, port: Service, path: &str) -> bool {
+        use EndpointStatus::{Draining, Silent, Unreachable};
+        let wanted = Publication { port: port.port, address: Some(port.address) };
+        let overlaps = |one: &link::ServicePort| {
+            one.port == u32::from(port.port)
+                && one.udp == (port.protocol == Protocol::Udp)
+                && wanted.overlaps(Publication { address: one.address.map(Ipv4Addr::from_bits), ..wanted })
+        };
+        let stack = path.trim_start_matches('/').rsplit_once('/').map(|(stack, _)| stack);
+        let yields = |one: &ServiceInstance| {
+            one.path == path
+                || stack == Some(one.stack.as_str()) && matches!(status(one), Draining | Silent | Unreachable)
+        };
+        let mut holders = self.instances().filter(|one| one.ports.iter().any(overlaps)).peekable();
+        holders.peek().is_some() && holders.all(yields)
+    }
+
+    pub(super) fn apply(&mut self, message: link::Services, now: Instant) {
+        let removed =
+            if message.replaces { self.instances.keys().cloned().collect() } else { message.removed };
+        for id in removed {
+            if let Some(instance) = self.instances.get_mut(&id) {
+                instance.rank = EndpointStatus::Down.rank();
+                instance.ports.clear();
+                self.stopped.entry(id).or_insert(now + NAME_RETENTION);
+            }
+        }
+        for instance in message.instances {
+            let was_down =
+                self.instances.get(&instance.id).is_none_or(|before| status(before) == EndpointStatus::Down);
+            if was_down && !instance.has_health_check && !message.replaces {
+                self.warming.insert(instance.id.clone(), now + WARM_UP);
+            }
+            self.stopped.remove(&instance.id);
+            self.instances.insert(instance.id.clone(), instance);
+        }
+    }
+
+    /// When [`Directory::expire`] has something to do.
+    pub(super) fn next_expiry(&self) -> Option<Instant> {
+        self.warming.values().chain(self.stopped.values()).min().copied()
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.warming.retain(|_, end| *end > now);
+        for (id, _) in self.stopped.extract_if(.., |_, end| *end <= now) {
+            self.instances.remove(&id);
+        }
+    }
+
+    pub(super) fn backends<T: Copy + Ord>(&self, all: &[(&ServiceInstance, T)]) -> Backends<T> {
+        let mut best = serving(all);
+        if best.iter().any(|(one, _)| !self.warming.contains_key(&one.id)) {
+            best.retain(|(one, _)| !self.warming.contains_key(&one.id));
+        }
+        let reached = all
+            .iter()
+            .filter(|(one, _)| !matches!(status(one), EndpointStatus::Down | EndpointStatus::Unreachable));
+        Backends {
+            serving: best.iter().map(|(_, receiver)| *receiver).collect(),
+            connected: reached.chain(&best).map(|(_, receiver)| *receiver).collect(),
+        }
+    }
+
+    /// The services of a container's stack, and those of other stacks in a network that either side has as external.
+    pub(super) fn visible_to(&self, member: &Member) -> Vec<Visible<'_>> {
+        let mut services: BTreeMap<(bool, &str), Vec<_>> = BTreeMap::new();
+        for instance in self.instances().filter(|instance| !instance.names.is_empty()) {
+            let is_own = instance.stack == member.stack;
+            let common = instance.interfaces.iter().find(|theirs| {
+                member
+                    .networks
+                    .get(&theirs.network)
+                    .is_some_and(|is_external| is_own || *is_external || theirs.is_external)
+            });
+            if let Some(common) =
+                common.filter(|it| it.address != 0 || status(instance) == EndpointStatus::Down)
+            {
+                let address = Ipv4Addr::from_bits(common.address);
+                services.entry((!is_own, instance.path.as_str())).or_default().push((instance, address));
+            }
+        }
+        // The own stack comes first, so that no other one can take an address from it.
+        let mut taken = BTreeSet::new();
+        let visible = services.into_iter().filter_map(|((_, path), instances)| {
+            Some(Visible { address: addresses_for(path).find(|address| taken.insert(*address))?, instances })
+        });
+        visible.collect()
+    }
+
+    /// The addresses of a lower-case name without the final dot; none if it isn't that of a service.
+    pub(super) fn resolve(&self, member: &Member, name: &str) -> Option<Vec<Ipv4Addr>> {
+        let visible = self.visible_to(member);
+        let find = |name: &str, lists_instances: bool| {
+            let distance = |service: &Visible<'_>| {
+                let named =
+                    service.instances.iter().filter(|(one, _)| one.names.iter().any(|own| own == name));
+                named.map(|(one, _)| (one.stack != member.stack, status(one) == EndpointStatus::Down)).min()
+            };
+            let nearest = visible.iter().filter_map(distance).min()?;
+            let mut addresses = Vec::new();
+            for service in visible.iter().filter(|service| distance(service) == Some(nearest)) {
+                let serving = serving(&service.instances);
+                let deciding = if serving.is_empty() { &service.instances } else { &serving };
+                if lists_instances || deciding.iter().any(|(one, _)| one.is_round_robin) {
+                    addresses.extend(serving.iter().map(|(_, address)| *address));
+                } else {
+                    addresses.push(service.address);
+                }
+            }
+            Some(addresses)
+        };
+        find(name, false).or_else(|| find(name.strip_prefix("tasks.")?, true))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An instance at 10.0.0.NUMBER in each network. All but the first are external.
+    fn instance(number: u8, path: &str, networks: &[&str], status: EndpointStatus) -> ServiceInstance {
+        let (stack, name) = path[1..].rsplit_once('/').unwrap();
+        let interfaces = networks.iter().enumerate().map(|(index, network)| link::ServiceInterface {
+            network: (*network).to_owned(),
+            address: Ipv4Addr::new(10, 0, 0, number).to_bits(),
+            is_external: index > 0,
+        });
+        ServiceInstance {
+            id: number.to_string(),
+            path: path.to_owned(),
+            stack: stack.to_owned(),
+            names: vec![name.to_owned()],
+            interfaces: interfaces.collect(),
+            rank: status.rank(),
+            ..ServiceInstance::default()
+        }
+    }
+
+    fn member() -> Member {
+        let networks = [("team".to_owned(), false), ("edge".to_owned(), true)].into();
+        Member { stack: "shop".to_owned(), networks, ..Member::default() }
+    }
+
+    fn message(instances: Vec<ServiceInstance>) -> link::Services {
+        link::Services { instances, ..link::Services::default() }
+    }
+
+    #[test]
+    fn names_reach_the_own_stack_first_and_others_only_through_external_networks() {
+        let ready = |number, path, networks: &[&str]| instance(number, path, networks, EndpointStatus::Ready);
+        let directory = Directory::from_snapshot(message(vec![
+            ready(1, "/shop/web", &["team"]),
+            ready(2, "/blog/web", &["blog", "edge"]),
+            ready(3, "/blog/api", &["blog", "edge"]),
+            ready(4, "/staging/db", &["team"]),
+            ServiceInstance { is_round_robin: true, ..ready(5, "/shop/peer", &["team"]) },
+        ]));
+        let resolve = |name| directory.resolve(&member(), name).map(|all| format!("{all:?}"));
+        assert_eq!(resolve("web").unwrap(), "[243.167.143.167]", "running containers remember this address");
+        assert_eq!(resolve("tasks.web").unwrap(), "[10.0.0.1]");
+        assert_eq!(resolve("tasks.api").unwrap(), "[10.0.0.3]");
+        assert_eq!(resolve("peer").unwrap(), "[10.0.0.5]");
+        assert_eq!(resolve("db"), None);
+    }
+
+    #[test]
+    fn address_leads_to_the_best_instances_and_outlasts_them() {
+        use EndpointStatus::{Draining, NotReady, Ready};
+        let mut directory = Directory::default();
+        let mut now = Instant::now();
+        for (number, status, expected) in [
+            (1, NotReady, &[1][..]),
+            (2, Ready, &[2]),
+            (3, Ready, &[2]),
+            (3, Ready, &[2, 3]),
+            (2, Draining, &[3]),
+        ] {
+            directory.apply(message(vec![instance(number, "/shop/web", &["team"], status)]), now);
+            let serving = directory.backends(&directory.visible_to(&member())[0].instances).serving;
+            assert_eq!(serving.iter().map(|one| one.octets()[3]).collect::<Vec<_>>(), expected);
+            now += WARM_UP;
+            directory.expire(now);
+        }
+        let address = directory.resolve(&member(), "web");
+        directory.apply(link::Services { replaces: true, ..message(Vec::new()) }, now);
+        assert_eq!(directory.resolve(&member(), "web"), address);
+        assert_eq!(directory.resolve(&member(), "tasks.web"), Some(Vec::new()));
+        directory.expire(now + NAME_RETENTION);
+        assert_eq!(directory.resolve(&member(), "web"), None);
+    }
+
+    #[test]
+    fn port_passes_to_its_own_service_and_to_the_successor_of_a_stopping_one() {
+        use EndpointStatus::{Draining, Ready};
+        for (status, port, path, expected) in [
+            (Ready, 5432, "/shop/db", true),
+            (Ready, 5433, "/shop/db", false),
+            (Ready, 5432, "/shop/pg", false),
+            (Draining, 5432, "/shop/pg", true),
+            (Draining, 5432, "/blog/db", false),
+        ] {
+            let ports = vec![link::ServicePort { port: 5432, ..link::ServicePort::default() }];
+            let holder = ServiceInstance { ports, ..instance(1, "/shop/db", &[], status) };
+            let port = Service { address: Ipv4Addr::LOCALHOST, protocol: Protocol::Tcp, port };
+            assert_eq!(
+                Directory::from_snapshot(message(vec![holder])).is_held_for(port, path),
+                expected,
+                "{path}"
+            );
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! The container of a service: its resolver settings, and the nftables table in its network namespace.
+//!
+//! Service addresses are translated there, before a packet leaves. So instances see their client's address, and a
+//! container reaches nothing that it couldn't reach directly.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::{Arc, Weak};
+
+use model::docker::Parameters;
+use model::networks::wanted;
+use model::services::{RESOLVER, is_external_network, stack_domain, stack_of};
+use runtime::{Network, NetworkNamespace};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+
+use super::directory::{Backends, Directory, address_range};
+use crate::dns::{self, DNS_PORT, forwarder::open_sockets};
+use crate::kernel::conntrack;
+use crate::kernel::netlink::Netlink;
+use crate::kernel::nftables::{self, Hook, IPV4, Transaction, Verdict};
+use crate::ports::Protocol;
+use crate::request::Request;
+
+const TABLE: &str = "tepui-services";
+/// Queries are redirected here, so that the container can run a DNS server of its own.
+const LISTENER: SocketAddrV4 = SocketAddrV4::new(RESOLVER, 54);
+/// The number of name servers that libc uses.
+const MAX_UPSTREAMS: usize = 3;
+
+/// Stored as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub stack: String,
+    /// Its networks, each with whether it is external.
+    pub networks: BTreeMap<String, bool>,
+    /// The name servers for all other names.
+    pub upstreams: Vec<IpAddr>,
+    /// The name servers that its network provides, which know the cluster's names.
+    pub cluster_servers: Vec<IpAddr>,
+}
+
+/// Whether a container's `resolv.conf` names the embedded resolver, and has its DNS parameters already.
+#[must_use]
+pub fn has_resolver(network: &Network) -> bool {
+    matches!(network, Network::Attached(network) if network.resolv_conf.starts_with(&format!("nameserver {RESOLVER}\n")))
+}
+
+impl Member {
+    /// The member and its `resolv.conf`, given that of its network; none unless the container is a service's.
+    pub(crate) fn of(request: &Request<'_>, resolv_conf: &str) -> Option<(Member, String)> {
+        let stack = stack_of(request.labels, request.info)?;
+        let mut parameters = Parameters::default();
+        for one in request.info?.docker.as_ref()?.parameters.iter().filter(|one| one.key.contains("dns")) {
+            parameters.add(&one.key, &one.value).ok()?;
+        }
+        let values = |keyword: &str| -> Vec<String> {
+            let lines = resolv_conf.lines().filter_map(|line| line.strip_prefix(keyword));
+            lines.flat_map(str::split_whitespace).map(str::to_owned).collect()
+        };
+        let mut names = parameters.names;
+        names.search.retain(|domain| *domain != stack_domain(stack));
+        if names.search.is_empty() {
+            // Docker: the host's domains are the default. Of several lines the last counts.
+            let last =
+                resolv_conf.lines().rfind(|line| line.starts_with("search") || line.starts_with("domain"));
+            names.search = last.unwrap_or_default().split_whitespace().skip(1).map(str::to_owned).collect();
+        }
+        names.search.retain(|domain| domain != ".");
+        if names.options.is_empty() {
+            names.options = values("options");
+            names.options.retain(|option| !option.starts_with("ndots:"));
+        }
+        // Docker: bare names are tried before the search domains.
+        if !names.options.iter().any(|option| option.starts_with("ndots:")) {
+            names.options.push("ndots:0".to_owned());
+        }
+        let cluster_servers: Vec<IpAddr> =
+            values("nameserver").iter().filter_map(|text| text.parse().ok()).collect();
+        names.servers.retain(|server| *server != IpAddr::V4(RESOLVER));
+        names.servers.truncate(MAX_UPSTREAMS);
+        let networks = wanted(request.info).into_iter().enumerate();
+        let member = Member {
+            stack: stack.to_owned(),
+            networks: networks
+                .map(|(index, one)| (one.network, is_external_network(request.labels, index)))
+                .collect(),
+            upstreams: if names.servers.is_empty() { cluster_servers.clone() } else { names.servers },
+            cluster_servers,
+        };
+        Some((
+            member,
+            dns::resolv_conf(&[RESOLVER], &[("search", &names.search), ("options", &names.options)]),
+        ))
+    }
+}
+
+type Addresses = BTreeMap<Ipv4Addr, Backends<Ipv4Addr>>;
+
+/// A member with sockets in its namespace.
+pub(super) struct OpenMember {
+    pub member: Member,
+    namespace: NetworkNamespace,
+    udp: OwnedFd,
+    tcp: OwnedFd,
+    filter: Arc<Netlink>,
+    /// The rules in the kernel; unknown after a restart or an error.
+    written: Option<Addresses>,
+}
+
+impl OpenMember {
+    pub(super) fn open(member: Member, namespace: &NetworkNamespace) -> io::Result<OpenMember> {
+        namespace.run(|| -> io::Result<OpenMember> {
+            let (udp, tcp) = open_sockets(LISTENER.into())?;
+            let namespace = NetworkNamespace::current()?;
+            Ok(OpenMember {
+                member,
+                namespace,
+                udp,
+                tcp,
+                filter: Arc::new(Netlink::netfilter()?),
+                written: None,
+            })
+        })?
+    }
+
+    /// What the resolver needs.
+    pub(super) fn descriptors(&self) -> [BorrowedFd<'_>; 3] {
+        [self.namespace.as_fd(), self.udp.as_fd(), self.tcp.as_fd()]
+    }
+
+    /// Writes what has changed, or what the container has removed.
+    pub(super) fn write(&mut self, directory: &Directory) -> Result<Option<StaleConnections>, Errno> {
+        let visible = directory.visible_to(&self.member).into_iter();
+        let mut wanted: Addresses =
+            visible.map(|one| (one.address, directory.backends(&one.instances))).collect();
+        wanted.retain(|_, backends| !backends.serving.is_empty());
+        let exists = nftables::has_table(&self.filter, IPV4, TABLE)?;
+        if exists && self.written.as_ref() == Some(&wanted) {
+            return Ok(None);
+        }
+        let before = self.written.take();
+        let mut all = Transaction::new(IPV4, TABLE);
+        if !exists {
+            create(&mut all, self.member.networks.len() > 1);
+        }
+        all.flush("services");
+        for (address, Backends { serving, .. }) in &wanted {
+            for (index, instance) in serving.iter().enumerate() {
+                all.rule("services", |rule| {
+                    rule.sent_to(*address).one_in(serving.len() - index).translate_address(*instance);
+                });
+            }
+        }
+        all.commit(&self.filter)?;
+        let keeps_all = |before: Addresses| {
+            before
+                .iter()
+                .all(|(address, old)| old.connected.iter().all(|one| leads_to(&wanted, *address, *one)))
+        };
+        let has_lost = exists && !before.is_some_and(keeps_all);
+        let stale =
+            has_lost.then(|| StaleConnections { filter: Arc::downgrade(&self.filter), kept: wanted.clone() });
+        self.written = Some(wanted);
+        Ok(stale)
+    }
+}
+
+fn leads_to(addresses: &Addresses, address: Ipv4Addr, instance: Ipv4Addr) -> bool {
+    addresses.get(&address).is_some_and(|backends| backends.connected.contains(&instance))
+}
+
+/// A container's connections to instances that are gone.
+pub(super) struct StaleConnections {
+    filter: Weak<Netlink>,
+    kept: Addresses,
+}
+
+impl StaleConnections {
+    /// UDP clients get another instance, and TCP clients a reset instead of silence. Takes milliseconds.
+    pub(super) fn forget(&self) -> Result<(), Errno> {
+        let Some(filter) = self.filter.upgrade() else { return Ok(()) };
+        conntrack::forget_stale(&filter, true, |addressed, reached| {
+            matches!((addressed.address, reached.address), (IpAddr::V4(address), IpAddr::V4(instance))
+                if address_range().contains(address) && !leads_to(&self.kept, address, instance))
+        })
+    }
+}
+
+fn create(all: &mut Transaction<'_>, has_several_networks: bool) {
+    all.add_table();
+    all.chain("services");
+    // A container may route for others, as a VPN server does.
+    for (chain, hook) in [("local", Hook::Output), ("arriving", Hook::Prerouting)] {
+        all.base_chain(chain, "nat", hook, -105);
+        all.rule(chain, |rule| rule.sent_to_range(address_range()).end(Verdict::Goto("services")));
+    }
+    for protocol in [Protocol::Udp, Protocol::Tcp] {
+        all.rule("local", |rule| {
+            rule.sent_to(RESOLVER).sent_to_port(protocol, DNS_PORT).translate_to(LISTENER);
+        });
+    }
+    all.base_chain("refuse", "filter", Hook::Output, 0);
+    all.rule("refuse", |rule| rule.sent_to_range(address_range()).begins_connection().reset());
+    all.rule("refuse", |rule| rule.sent_to_range(address_range()).begins_connection().reject());
+    if has_several_networks {
+        // The kernel has chosen the sender for the default route.
+        all.base_chain("leaving", "nat", Hook::Postrouting, 95);
+        all.rule("leaving", |rule| rule.sent_by("lo").end(Verdict::Return));
+        all.rule("leaving", |rule| rule.translated().masquerade());
+    }
+}

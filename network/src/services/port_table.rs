@@ -1,0 +1,136 @@
+//! The nftables table of published ports, on the host and in the relay's namespace.
+//!
+//! ```text
+//! chain ports    tcp dport 3000 numgen random mod 2 0 dnat to 10.215.0.2:31005
+//!                tcp dport 3000 dnat to 10.215.0.3:3000
+//! ```
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+
+use model::networks::Subnet;
+use rustix::io::Errno;
+
+use super::directory::Backends;
+use crate::kernel::conntrack;
+use crate::kernel::netlink::Netlink;
+use crate::kernel::nftables::{self, Hook, IPV4, SERVICE, Transaction, Verdict, service_key};
+use crate::ports::{Protocol, Service};
+use crate::vip::rules::read_key;
+
+/// Name prefix of the tables of all agents.
+const TABLES: &str = "tepui-published-";
+/// The set of the table's ports, for other agents of the host and for the next process.
+const HELD: &str = "held";
+
+/// The address 0.0.0.0 stands for all of the namespace's.
+pub(super) type Routes = BTreeMap<Service, Backends<SocketAddrV4>>;
+
+pub(super) struct PortTable {
+    name: String,
+    is_relay: bool,
+    /// The rules in the kernel, and the handle of their table; unknown after a restart or an error.
+    written: Option<(Routes, Option<u64>)>,
+}
+
+fn held_in(filter: &Netlink, table: &str) -> Result<BTreeSet<Service>, Errno> {
+    Ok(nftables::elements(filter, IPV4, table, HELD)?.iter().filter_map(|(key, _)| read_key(key)).collect())
+}
+
+impl PortTable {
+    pub(super) fn new(suffix: &str, is_relay: bool) -> PortTable {
+        PortTable { name: format!("{TABLES}{suffix}"), is_relay, written: None }
+    }
+
+    /// Whether another agent of this host publishes a port.
+    pub(super) fn is_held_by_peer(&self, filter: &Netlink, port: Service) -> bool {
+        let tables = nftables::tables(filter, IPV4).unwrap_or_default();
+        let mut peers = tables.iter().filter(|name| name.starts_with(TABLES) && **name != self.name);
+        peers.any(|name| held_in(filter, name).is_ok_and(|held| held.contains(&port)))
+    }
+
+    /// Writes what has changed, or what another program has removed.
+    pub(super) fn write(&mut self, filter: &Netlink, routes: Routes) -> Result<(), Errno> {
+        let handle = nftables::table_handle(filter, IPV4, &self.name)?;
+        if self.written.as_ref().is_some_and(|(before, known)| *before == routes && *known == handle) {
+            return Ok(());
+        }
+        self.written = None;
+        let before = held_in(filter, &self.name)?;
+        if routes.is_empty() {
+            nftables::delete_table(filter, IPV4, &self.name)?;
+        } else {
+            let mut all = Transaction::new(IPV4, &self.name);
+            if handle.is_none() {
+                self.create(&mut all);
+            }
+            all.update_set(HELD, &before, &routes.keys().copied().collect(), service_key);
+            all.flush("ports");
+            routes.iter().for_each(|(port, backends)| distribute(&mut all, *port, &backends.serving));
+            all.commit(filter)?;
+        }
+        if !before.is_empty() || !routes.is_empty() {
+            drop_stale_connections(filter, &before, &routes)?;
+        }
+        self.written = Some((routes, nftables::table_handle(filter, IPV4, &self.name)?));
+        Ok(())
+    }
+
+    fn create(&self, all: &mut Transaction<'_>) {
+        all.add_table();
+        all.set(HELD, &SERVICE, &[]);
+        all.chain("ports");
+        all.base_chain("arriving", "nat", Hook::Prerouting, -102);
+        // A neighbour can address packets to 127.0.0.1, and the kernel would drop them only after the translation.
+        all.rule("arriving", |rule| {
+            rule.sent_to_range(Subnet::around(Ipv4Addr::LOCALHOST, 8)).end(Verdict::Return);
+        });
+        all.base_chain("local", "nat", Hook::Output, -102);
+        for chain in ["arriving", "local"] {
+            all.rule(chain, |rule| rule.sent_to_host().end(Verdict::Goto("ports")));
+        }
+        if self.is_relay {
+            all.base_chain("leaving", "nat", Hook::Postrouting, 100);
+            all.rule("leaving", |rule| rule.translated().masquerade());
+            all.base_chain("forward", "filter", Hook::Forward, 0);
+            all.rule("forward", |rule| rule.translated().end(Verdict::Accept));
+            all.rule("forward", |rule| rule.end(Verdict::Drop));
+        }
+    }
+}
+
+fn distribute(all: &mut Transaction<'_>, port: Service, receivers: &[SocketAddrV4]) {
+    for (index, receiver) in receivers.iter().enumerate() {
+        all.rule("ports", |rule| {
+            if !port.address.is_unspecified() {
+                rule.sent_to(port.address);
+            }
+            rule.sent_to_port(port.protocol, port.port)
+                .one_in(receivers.len() - index)
+                .translate_to(*receiver);
+        });
+    }
+}
+
+/// Drops the connections to receivers that are gone, and the UDP flows that began without a rule.
+fn drop_stale_connections(
+    filter: &Netlink,
+    before: &BTreeSet<Service>,
+    routes: &Routes,
+) -> Result<(), Errno> {
+    let only_redirected = routes.keys().all(|port| port.protocol == Protocol::Tcp);
+    conntrack::forget_stale(filter, only_redirected, |addressed, reached| {
+        let (IpAddr::V4(address), IpAddr::V4(receiver)) = (addressed.address, reached.address) else {
+            return false;
+        };
+        let ports = [address, Ipv4Addr::UNSPECIFIED].map(|address| Service {
+            address,
+            protocol: addressed.protocol,
+            port: addressed.port,
+        });
+        let is_stale = match ports.iter().find_map(|port| routes.get(port)) {
+            Some(backends) => !backends.connected.contains(&SocketAddrV4::new(receiver, reached.port)),
+            None => ports.iter().any(|port| before.contains(port)),
+        };
+        is_stale && conntrack::is_own(addressed.address)
+    })
+}

@@ -1,0 +1,56 @@
+//! Connects the image registry to its server: the other servers, the grants, and the images in use.
+
+use std::sync::OnceLock;
+
+use client::Master;
+use cluster::Handle;
+use coordination::{HostPort, StoreContents};
+use image_registry::{BoxFuture, Cluster, Scope, Uses};
+use sdk::http::HttpClient;
+use security::access::AccessPolicy;
+
+use super::stores::{Component, Stores};
+
+pub(super) struct Surroundings {
+    /// Set as soon as the cluster service has started with the registry's routes.
+    pub handle: OnceLock<Handle>,
+    pub stores: Stores,
+}
+
+impl Surroundings {
+    async fn read(&self, component: Component) -> Option<StoreContents> {
+        self.stores.reader(component).await.ok()?.read().await.ok()?
+    }
+
+    async fn find_uses(&self, scope: Scope) -> Option<Uses> {
+        let marathon = self.read(Component::Marathon).await?;
+        let chronos = self.read(Component::Chronos).await?;
+        let leader = self.handle.wait().detector().leader().borrow().clone()?;
+        crate::image_uses::find(scope, &marathon, &chronos, &Master::new(self.client(), leader.address)).await
+    }
+}
+
+impl Cluster for Surroundings {
+    fn peers(&self) -> Vec<HostPort> {
+        let handle = self.handle.wait();
+        handle.peers().into_iter().map(|peer| authority::host_port(peer, handle.ports().cluster)).collect()
+    }
+
+    fn client(&self) -> &HttpClient {
+        self.handle.wait().client()
+    }
+
+    fn policy(&self) -> Option<AccessPolicy> {
+        self.handle.wait().current_policy()
+    }
+
+    fn team_deleted_at(&self, name: &str) -> Option<i64> {
+        let grants =
+            self.policy().map(|policy| policy.grants).or_else(|| self.handle.wait().stored_grants())?;
+        Some(grants.deleted_teams.get(name).copied().unwrap_or_default())
+    }
+
+    fn uses(&self, scope: Scope) -> BoxFuture<'_, Option<Uses>> {
+        Box::pin(self.find_uses(scope))
+    }
+}

@@ -1,0 +1,51 @@
+//! Actions of the buttons on a stack's page. Each is a request to Marathon for every app that it applies to.
+
+use axum::extract::Path;
+use axum::response::Response;
+use bytes::Bytes;
+use client::delegated::RequestError;
+use client::stack_apps::{change_pod, start_change, stop_change};
+use http::Method;
+use wire::query::Query;
+
+use super::app::{api_path, pod_path};
+use super::{stack_details, stack_link};
+use crate::frame::{NavItem, change_error, go_to};
+use crate::session::PageRequest;
+
+async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result<(), RequestError> {
+    let marathon = request.marathon()?;
+    if let Some(user) = stack_details::Details::read(request, stack, &[]).await.changed_by {
+        let why = format!("{user} is changing this stack. Try again when that command has finished.");
+        return Err(RequestError::Refused(http::StatusCode::CONFLICT, why));
+    }
+    for app in stack_details::apps(request, stack).await? {
+        let change = match action {
+            "restart" if app.tasks.is_empty() => continue,
+            "restart" => {
+                marathon
+                    .change(Method::POST, &format!("{}/restart?force=true", api_path(&app.id)), None)
+                    .await?;
+                continue;
+            }
+            "stop" => stop_change(&app),
+            "start" => start_change(&app),
+            _ => return Err(super::unknown_action()),
+        };
+        if let Some(change) = change {
+            let path = if app.pod.is_some() { pod_path(&app.id) } else { api_path(&app.id) };
+            let change =
+                if app.pod.is_some() { change_pod(marathon.get(&path).await?, &change) } else { change };
+            marathon.change(Method::PUT, &format!("{path}?force=true"), Some(&change)).await?;
+        }
+    }
+    Ok(())
+}
+
+pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) -> Response {
+    let form = Query::parse(&String::from_utf8_lossy(&body));
+    match change_apps(&request, &name, form.get("action").unwrap_or_default()).await {
+        Ok(()) => go_to(&stack_link(&name)),
+        Err(why) => change_error(&request, NavItem::Stacks, &why),
+    }
+}

@@ -1,0 +1,128 @@
+//! The parts of a stack's page that the overviews of its apps and jobs lack: ports, the log and the last result.
+
+use std::collections::BTreeSet;
+
+use api::published::Published;
+use client::delegated::RequestError;
+use client::stack_apps::{StackApps, ports_of, stopped_count};
+use client::{App, History, WithJson, escape};
+use futures_util::future::join_all;
+use model::overview::{Apps, Jobs, Task};
+use model::stacks::{StackList, StackResult};
+
+use super::app_log::{self, MAX_TASKS, MergedLog};
+use super::app_state;
+use crate::session::PageRequest;
+
+pub struct Details {
+    pub ports: Vec<PortRow>,
+    pub last_result: Option<StackResult>,
+    /// The user whose command is changing the stack.
+    pub changed_by: Option<String>,
+    /// Whether an app can be started again.
+    pub has_stopped: bool,
+}
+
+pub struct PortRow {
+    pub app: String,
+    pub port: Published,
+    pub hosts: String,
+}
+
+/// The apps of a stack with their instances.
+pub async fn apps(request: &PageRequest, stack: &str) -> Result<Vec<WithJson<App>>, RequestError> {
+    Ok(request.marathon()?.get::<WithJson<StackApps>>(StackApps::PATH).await?.typed.of_stack(stack))
+}
+
+impl Details {
+    pub fn new(apps: &[WithJson<App>], mut last_result: Option<StackResult>) -> Details {
+        // `compose up -d` records its result before the watch for failures is over.
+        if let Some(result) = last_result.as_mut().filter(|result| result.is_success)
+            && let Some((id, why)) =
+                apps.iter().find_map(|app| Some((&app.id, app.progress.rolled_back.as_ref()?)))
+        {
+            result.is_success = false;
+            result.message = format!("{id}: the change was rolled back: {why}");
+        }
+        let mut ports = Vec::new();
+        for app in apps {
+            let instances = app.tasks.iter().map(Some).chain([None]);
+            for port in instances.flat_map(|instance| ports_of(app, instance)).collect::<BTreeSet<_>>() {
+                let serving = app.tasks.iter().filter(|one| ports_of(app, Some(one)).contains(&port));
+                let hosts = serving.map(|one| one.host.as_str()).collect::<Vec<_>>().join(", ");
+                let hosts = match port.address {
+                    None => "every agent".to_owned(),
+                    Some(address) if address.is_unspecified() || hosts.is_empty() => hosts,
+                    Some(address) => format!("{address} of {hosts}"),
+                };
+                ports.push(PortRow { app: app.id.clone(), port, hosts });
+            }
+        }
+        Details {
+            ports,
+            last_result,
+            changed_by: None,
+            has_stopped: apps.iter().any(|app| stopped_count(app).is_some()),
+        }
+    }
+
+    pub async fn read(request: &PageRequest, stack: &str, apps: &[WithJson<App>]) -> Details {
+        // Earlier masters have no records.
+        let records = request.master().get::<StackList>("/stacks").await.map(|list| list.stacks);
+        let record = records.unwrap_or_default().into_iter().find(|record| record.name == stack);
+        let record = record.unwrap_or_default();
+        let changed_by =
+            record.lease.filter(|lease| lease.expires > crate::time::now()).map(|lease| lease.user);
+        Details { changed_by, ..Details::new(apps, record.last_result) }
+    }
+}
+
+/// The output of the apps and of each job's last run. If there are too many tasks, failing services come first.
+pub async fn log(request: &PageRequest, apps: &[WithJson<App>], rows: &Apps, jobs: &Jobs) -> MergedLog {
+    let is_fine = |app: &App| rows.apps.iter().all(|row| row.id != app.id || row.headline.is_empty());
+    let mut apps: Vec<&App> = apps.iter().map(|app| &app.typed).collect();
+    apps.sort_by_cached_key(|app| is_fine(app));
+    let mut of_apps = Vec::new();
+    for (index, app) in apps.into_iter().enumerate() {
+        let has_ended = index < MAX_TASKS && (app.tasks.is_empty() || !is_fine(app));
+        of_apps.push(app_tasks(request, rows.framework_id.as_deref().unwrap_or_default(), app, has_ended));
+    }
+    let mut shown: Vec<_> = jobs.jobs.iter().collect();
+    shown.sort_by_key(|job| job.failures == 0);
+    shown.truncate(MAX_TASKS);
+    let failed = shown.partition_point(|job| job.failures > 0);
+    let chronos = jobs.framework_id.as_deref().unwrap_or_default();
+    let of_jobs: Vec<_> = shown.iter().map(|job| last_run(request, chronos, &job.name)).collect();
+    let (of_apps, of_jobs) = tokio::join!(join_all(of_apps), join_all(of_jobs));
+    let mut services: Vec<Vec<(String, Task)>> = of_jobs.into_iter().map(Vec::from_iter).collect();
+    services.splice(failed..failed, of_apps);
+    // One task of each service, before the second of any.
+    let mut tasks: Vec<_> = services.into_iter().flat_map(|tasks| tasks.into_iter().enumerate()).collect();
+    tasks.sort_by_key(|(rank, _)| *rank);
+    let tasks = tasks.into_iter().map(|(_, task)| task).collect();
+    app_log::read_tasks(request, tasks, "tepui compose logs").await
+}
+
+async fn app_tasks(
+    request: &PageRequest,
+    framework: &str,
+    app: &App,
+    has_ended: bool,
+) -> Vec<(String, Task)> {
+    let overview = if has_ended { app_state::read(request, &[("id", &app.id)]).await.ok() } else { None };
+    let details = overview.and_then(|overview| overview.details).unwrap_or_default();
+    let mut tasks = app_log::tasks_of(framework, app, &details);
+    let service = app.id.rsplit('/').next().unwrap_or_default();
+    let is_single = tasks.len() == 1;
+    for (label, _) in &mut tasks {
+        *label = if is_single { service.to_owned() } else { format!("{service} {label}") };
+    }
+    tasks
+}
+
+async fn last_run(request: &PageRequest, framework: &str, job: &str) -> Option<(String, Task)> {
+    let path = format!("/v1/scheduler/job/history/{}", escape(job));
+    let history: WithJson<History> = request.chronos().ok()?.get(&path).await.ok()?;
+    let task = history.runs.iter().find_map(|run| run.task.as_ref())?;
+    Some((job.to_owned(), app_log::locate(framework, &App::default(), &task.id, &task.agent)))
+}

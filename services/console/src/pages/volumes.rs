@@ -1,0 +1,165 @@
+//! `/ui/volumes`: the named and persistent volumes, with their sizes, users and last backups.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use axum::response::Response;
+use client::Volumes;
+use http::StatusCode;
+use model::overview::Reservations;
+use model::volumes::backups::History;
+use model::volumes::{ListedVolume, VolumeList};
+
+use super::agent_link;
+use crate::frame::{Frame, NavItem, error_page, page};
+use crate::session::PageRequest;
+use crate::{amounts, time};
+
+/// Maximum number of rows. Those with a problem come first.
+const MAX_ROWS: usize = 500;
+/// Maximum number of reservations that are searched for persistent volumes.
+const MAX_RESERVATIONS: usize = 5000;
+
+#[derive(Default)]
+struct Row {
+    name: String,
+    copy: String,
+    link: String,
+    host: String,
+    size: String,
+    users: String,
+    backup: String,
+    problem: String,
+}
+
+#[derive(Template)]
+#[template(path = "volumes.html")]
+pub struct VolumesPage {
+    frame: Frame,
+    target: String,
+    rows: Vec<Row>,
+    is_partial: bool,
+    has_trash: bool,
+}
+
+pub async fn show(request: PageRequest) -> Response {
+    let list = match request.master().get::<VolumeList>("/volumes").await {
+        Ok(list) => list,
+        Err(why) => return error_page(&request, NavItem::Volumes, "list of volumes", &why),
+    };
+    let mut reserved = Reservations::default();
+    let is_complete = loop {
+        let path = format!("/overview/reservations?offset={}", reserved.reservations.len());
+        let Ok(more) = request.master().get::<Reservations>(&path).await else { break false };
+        let is_last = more.reservations.is_empty();
+        reserved.reservations.extend(more.reservations);
+        if is_last || reserved.reservations.len() >= more.found.min(MAX_RESERVATIONS) {
+            break more.found <= MAX_RESERVATIONS;
+        }
+    };
+    // The page also works without Marathon.
+    let known = async { request.marathon()?.get::<Volumes>("/v2/volumes").await }.await.unwrap_or_default();
+    let mut rows = rows_of(&list, &reserved, &known, time::now());
+    let is_partial = !is_complete || rows.len() > MAX_ROWS;
+    rows.truncate(MAX_ROWS);
+    let target = list.backups.and_then(|backups| backups.target).unwrap_or_default();
+    let frame = Frame::load(&request, NavItem::Volumes, "Volumes", "GET /volumes".to_owned()).await;
+    page(
+        StatusCode::OK,
+        &VolumesPage { frame, target, rows, is_partial, has_trash: !list.with_trash.is_empty() },
+    )
+}
+
+fn users_of(volume: &ListedVolume) -> String {
+    let idle = volume.record.workloads.difference(&volume.users).filter(|path| *path != "/");
+    Vec::from_iter(volume.users.iter().cloned().chain(idle.map(|path| format!("{path} (not running)"))))
+        .join(", ")
+}
+
+fn rows_of(list: &VolumeList, reserved: &Reservations, known: &Volumes, now: f64) -> Vec<Row> {
+    let outage =
+        |agent: &str| if list.down.contains(agent) { "its agent doesn't respond" } else { "" }.to_owned();
+    let named = list.volumes.iter().map(|one| Row {
+        name: one.record.path.clone(),
+        copy: one.record.id.clone(),
+        link: agent_link(&one.record.agent_id),
+        host: one.record.host.clone(),
+        size: one.record.bytes.map(|bytes| amounts::bytes(bytes as f64)).unwrap_or_default(),
+        users: users_of(one),
+        problem: match &one.record {
+            record if record.is_lost() => record.loss(),
+            record if record.is_sealed => "it is being moved".to_owned(),
+            record => outage(&record.agent_id),
+        },
+        ..Row::default()
+    });
+    let mut of_apps = BTreeMap::new();
+    for app in &known.apps {
+        for one in &app.volumes {
+            let users = match one.state.as_str() {
+                "in use" => app.id.clone(),
+                "replaced" | "lost" => format!("none: a replaced volume of {}", app.id),
+                _ => format!("{} (not running)", app.id),
+            };
+            of_apps.insert(one.persistence_id.as_str(), (one, users));
+        }
+    }
+    let persistent = reserved.reservations.iter().filter_map(|one| {
+        let size = one.amounts.strip_prefix("disk:").and_then(|size| size.parse::<f64>().ok());
+        Some(Row {
+            name: one.volume.clone()?,
+            copy: one.agent.clone(),
+            link: agent_link(&one.agent),
+            host: one.hostname.clone(),
+            size: size.map(|size| format!("{} reserved", amounts::megabytes(size))).unwrap_or_default(),
+            users: of_apps
+                .remove(one.volume.as_deref()?)
+                .map_or_else(|| one.used_by.join(", "), |(_, users)| users),
+            problem: outage(&one.agent),
+            ..Row::default()
+        })
+    });
+    let statuses = list.backups.iter().flat_map(|backups| &backups.statuses);
+    let mut histories: BTreeMap<(String, String), &History> =
+        statuses.map(|one| ((one.volume.name.clone(), one.copy.clone()), &one.history)).collect();
+    let mut rows: Vec<Row> = named.chain(persistent).collect();
+    // The master doesn't know the reservations of a lost agent.
+    let lost = of_apps.into_values().filter(|(one, _)| list.down.contains(&one.agent_id));
+    rows.extend(lost.map(|(one, users)| Row {
+        name: one.persistence_id.clone(),
+        copy: one.agent_id.clone(),
+        link: agent_link(&one.agent_id),
+        host: one.host.clone(),
+        users,
+        problem: outage(&one.agent_id),
+        ..Row::default()
+    }));
+    for row in &mut rows {
+        let history = histories.remove(&(row.name.clone(), row.copy.clone())).cloned().unwrap_or_default();
+        let ago = |at: u64| format!("{} ago", time::words((now - at as f64).max(0.0)));
+        row.backup = history.succeeded.map_or_else(|| "never".to_owned(), ago);
+        if row.problem.is_empty() {
+            row.problem = history.error.unwrap_or_default();
+        }
+    }
+    rows.sort_by_key(|row| row.problem.is_empty());
+    rows
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_volume_with_a_failed_backup_comes_first() {
+        let status = json!({"volume": {"role": "*", "name": "/b"}, "copy": "2", "history": {"succeeded": 1, "error": "full"}});
+        let volumes = json!([{"path": "/a", "id": "1"}, {"path": "/b", "id": "2", "users": ["/db"]}]);
+        let list =
+            serde_json::from_value(json!({"volumes": volumes, "backups": {"statuses": [status]}})).unwrap();
+        let rows = rows_of(&list, &Reservations::default(), &Volumes::default(), 100.0);
+        assert_eq!([&rows[0].users, &rows[0].problem, &rows[1].backup], ["/db", "full", "never"]);
+        assert!(rows[0].backup.ends_with(" ago"));
+    }
+}

@@ -1,0 +1,290 @@
+//! Saves the registry's directory to the backup target with restic, and restores the blobs that no server has. Only the
+//! server with the leading master knows the target; the others get restored blobs from that one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use images::Digest;
+use model::cluster_images::Repository;
+use model::volumes::backups::{ROOT_REPOSITORY, Target};
+use serde::Deserialize;
+use serving::problems::{self, Problem, Subject};
+use tokio::sync::{oneshot, watch};
+
+use crate::blobs::{PARTIAL_PREFIX, create_private};
+use crate::uploads::WRITE_BYTES;
+use crate::{CATALOG_FILE, Catalog, DAY, HOUR, Registry, SECOND, now};
+
+/// Runs restic on a repository of the target, in a directory, and returns its output. Blocks.
+pub type Restic = fn(&Target, &str, &Path, &[&str]) -> io::Result<String>;
+
+/// Its name at the target, beside those of the volumes.
+const REPOSITORY: &str = "images";
+const PROBLEM_SOURCE: &str = "image backup";
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a failure, and between two checks for lost blobs.
+const PAUSE: i64 = 30 * SECOND;
+/// Number of blobs that are restored at once.
+const BATCH: usize = 200;
+
+/// An entry in the output of `restic find`.
+#[derive(Deserialize)]
+struct Found {
+    snapshot: String,
+    matches: Vec<FoundFile>,
+}
+
+#[derive(Deserialize)]
+struct FoundFile {
+    path: String,
+}
+
+struct LostBlob {
+    repository: Repository,
+    digest: Digest,
+    size: u64,
+}
+
+/// The work with one target.
+struct Backups {
+    registry: Arc<Registry>,
+    restic: Restic,
+    target: Target,
+    /// Selects this cluster's snapshots.
+    host: String,
+    is_open: bool,
+    /// The catalog of the last backup.
+    saved: Arc<Catalog>,
+    /// The blobs that the target lacks too, each with the time of the search.
+    searched: BTreeMap<String, i64>,
+    expired: i64,
+    paused_until: i64,
+    has_failed: bool,
+}
+
+impl Registry {
+    /// Never returns.
+    pub async fn keep_backups(
+        self: Arc<Self>,
+        cluster_id: String,
+        targets: watch::Receiver<Option<Target>>,
+        restic: Restic,
+    ) {
+        let mut current: Option<Backups> = None;
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let target = targets.borrow().clone();
+            if target.as_ref() != current.as_ref().map(|backups| &backups.target) {
+                problems::clear(PROBLEM_SOURCE);
+                current = target.map(|target| Backups {
+                    registry: self.clone(),
+                    restic,
+                    target,
+                    host: format!("--host={cluster_id}"),
+                    is_open: false,
+                    saved: Arc::default(),
+                    searched: BTreeMap::new(),
+                    expired: now() - DAY + HOUR,
+                    paused_until: 0,
+                    has_failed: false,
+                });
+            }
+            let Some(backups) = current.as_mut().filter(|backups| backups.is_due()) else {
+                continue;
+            };
+            let failure = Box::pin(backups.advance()).await.err();
+            backups.has_failed = failure.is_some();
+            let has_images = self.has_images();
+            if failure.is_some() || has_images {
+                backups.paused_until = now() + if has_images { PAUSE } else { 20 * PAUSE };
+            }
+            problems::set(PROBLEM_SOURCE, failure.filter(|_| has_images).map(|error| describe(&error)));
+        }
+    }
+
+    fn has_images(&self) -> bool {
+        self.catalog().repositories.values().any(|records| records.live().next().is_some())
+    }
+}
+
+fn describe(error: &io::Error) -> Problem {
+    let cause = format!("it can't back up or restore the cluster's images: {error}");
+    let remedy = "each server needs restic, and access to the backup target of the volumes";
+    Problem::warning("image_backup_failed", Subject::this_host(), cause, remedy)
+}
+
+impl Backups {
+    fn is_due(&self) -> bool {
+        self.paused_until <= now()
+            || !self.has_failed && self.registry.catalog().repositories != self.saved.repositories
+    }
+
+    async fn run_on(&self, repository: &'static str, arguments: &[&str]) -> io::Result<String> {
+        let restic = self.restic;
+        let target = self.target.clone();
+        let dir = self.registry.dir.clone();
+        let arguments: Vec<String> = arguments.iter().copied().map(str::to_owned).collect();
+        let (sender, output) = oneshot::channel();
+        // A blocking task of the runtime would delay the server's shutdown.
+        std::thread::Builder::new().spawn(move || {
+            let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+            drop(sender.send(restic(&target, repository, &dir, &arguments)));
+        })?;
+        output.await.map_err(io::Error::other)?
+    }
+
+    async fn run(&self, arguments: &[&str]) -> io::Result<String> {
+        self.run_on(REPOSITORY, arguments).await
+    }
+
+    async fn advance(&mut self) -> io::Result<()> {
+        let is_restored = self.registry.catalog().is_paused(now());
+        if !is_restored && !self.registry.has_images() {
+            return Ok(());
+        }
+        if !self.is_open {
+            self.open(is_restored).await?;
+            self.is_open = true;
+        }
+        let restored = self.restore().await;
+        let saved = self.save().await;
+        // The repository may have been deleted.
+        self.is_open = saved.is_ok();
+        restored.and(saved)?;
+        if !is_restored && now() - self.expired > DAY {
+            self.run(&[
+                "forget",
+                &self.host,
+                "--group-by=host",
+                "--keep-within=1d",
+                "--keep-daily=30",
+                "--prune",
+            ])
+            .await?;
+            self.expired = now();
+        }
+        Ok(())
+    }
+
+    /// Creates the repository, or adds the images that were pushed after the restored backup of the cluster.
+    async fn open(&self, is_restored: bool) -> io::Result<()> {
+        let Ok(list) = self.run(&["snapshots", "--json", "--no-lock", "--latest=1", &self.host]).await else {
+            // Without the root repository, the target is not mounted here.
+            self.run_on(ROOT_REPOSITORY, &["cat", "config", "--no-lock"]).await?;
+            return self.run(&["init"]).await.map(drop);
+        };
+        if !is_restored || serde_json::from_str::<serde_json::Value>(&list)?[0].is_null() {
+            return Ok(());
+        }
+        let json =
+            self.run(&["dump", "--no-lock", &self.host, "latest", &format!("/{CATALOG_FILE}")]).await?;
+        let mut saved: Catalog = serde_json::from_str(&json)?;
+        // Restored apps may use images that were deleted later.
+        for records in saved.repositories.values_mut() {
+            records.images.retain(|_, entry| entry.is_live());
+            records.tags.retain(|_, entry| entry.is_live());
+        }
+        self.registry.merge(saved).await.map_err(io::Error::other)
+    }
+
+    async fn save(&mut self) -> io::Result<()> {
+        let catalog = self.registry.catalog();
+        if catalog.repositories == self.saved.repositories {
+            return Ok(());
+        }
+        self.registry.repair().await;
+        create_private(&self.registry.dir.join("blobs"))?;
+        let exclude = format!("--exclude={PARTIAL_PREFIX}*");
+        self.run(&["backup", "--json", &self.host, &exclude, "blobs", CATALOG_FILE]).await?;
+        let stamps =
+            catalog.repositories.values().flat_map(|records| records.live().map(|(_, entry)| entry.stamp));
+        let backed_up = stamps.max().unwrap_or_default();
+        self.registry.commit(Catalog { backed_up, ..Catalog::default() }).await.map_err(io::Error::other)?;
+        self.saved = catalog;
+        Ok(())
+    }
+
+    /// The blobs that no server sends, by their paths in a snapshot.
+    async fn lost_blobs(&self) -> BTreeMap<String, LostBlob> {
+        let registry = &self.registry;
+        let mut lost = BTreeMap::new();
+        for gap in registry.gaps().await {
+            for (digest, size) in gap.image.blobs {
+                let file = registry.blobs.path(&gap.repository, &digest);
+                let path = format!("/{}", file.strip_prefix(&registry.dir).unwrap_or(&file).display());
+                if !self.searched.contains_key(&path)
+                    && registry.ensure(&gap.repository, &digest, size).await.is_err()
+                {
+                    lost.insert(path, LostBlob { repository: gap.repository.clone(), digest, size });
+                }
+            }
+        }
+        lost
+    }
+
+    async fn restore(&mut self) -> io::Result<()> {
+        self.searched.retain(|_, time| now() - *time < HOUR);
+        let lost = self.lost_blobs().await;
+        let paths: Vec<&str> = lost.keys().map(String::as_str).collect();
+        let staging = self.registry.dir.join("restoring");
+        for batch in paths.chunks(BATCH) {
+            let bytes = batch.iter().map(|path| lost[*path].size).sum();
+            self.registry.blobs.require_room(bytes).map_err(io::Error::other)?;
+            let mut left: BTreeSet<&str> = batch.iter().copied().collect();
+            let mut snapshots = vec!["latest".to_owned()];
+            while let Some(snapshot) = snapshots.pop().filter(|_| !left.is_empty()) {
+                let mut arguments = vec!["restore", &snapshot, &self.host, "--no-lock", "--target=restoring"];
+                arguments.extend(left.iter().flat_map(|path| ["--include", *path]));
+                let restored = self.run(&arguments).await;
+                for path in left.clone() {
+                    if self.adopt(staging.join(&path[1..]), &lost[path]).await.is_ok() {
+                        left.remove(path);
+                    }
+                }
+                // Only empty directories are left, if any.
+                let _ = fs::remove_dir_all(&staging);
+                if snapshot == "latest" && !left.is_empty() {
+                    snapshots = self.find(&left).await?;
+                } else {
+                    restored?;
+                }
+            }
+            self.searched.extend(left.into_iter().map(|path| (path.to_owned(), now())));
+        }
+        Ok(())
+    }
+
+    /// Some snapshots that together have all of these blobs that any has.
+    async fn find(&self, paths: &BTreeSet<&str>) -> io::Result<Vec<String>> {
+        let mut arguments = vec!["find", "--json", "--no-lock", &self.host];
+        arguments.extend(paths.iter().copied());
+        let found: Vec<Found> = serde_json::from_str(&self.run(&arguments).await?)?;
+        let mut left = paths.clone();
+        let useful = found
+            .into_iter()
+            .filter(|one| one.matches.iter().filter(|file| left.remove(file.path.as_str())).count() > 0);
+        Ok(useful.map(|one| one.snapshot).collect())
+    }
+
+    /// Verifies and stores a restored file.
+    async fn adopt(&self, path: PathBuf, blob: &LostBlob) -> crate::Result<()> {
+        let repository = blob.repository.clone();
+        let copy = move |own: &Registry| {
+            let mut file = File::open(&path)?;
+            fs::remove_file(&path)?;
+            let mut partial = own.blobs.begin(repository)?;
+            let mut buffer = vec![0; WRITE_BYTES];
+            while let length @ 1.. = file.read(&mut buffer)? {
+                own.blobs.require_room(0)?;
+                partial.write(&buffer[..length])?;
+            }
+            Ok(partial)
+        };
+        let partial = self.registry.blocking(copy).await?;
+        self.registry.finish_copy(partial, blob.digest.clone()).await
+    }
+}

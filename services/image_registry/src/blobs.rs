@@ -1,0 +1,225 @@
+//! The blobs on a server's disk. Each path has its own directory, so a digest gives no access to another path's content.
+//! A file's modification time is that of the last push that needed it. All functions block.
+
+use std::fs::{self, DirBuilder, File, Metadata};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use axum::body::{Body, Bytes};
+use futures_util::stream;
+use images::{Algorithm, Digest, Hasher};
+use model::cluster_images::Repository;
+use tempfile::NamedTempFile;
+
+use crate::buffer::FOR_READS;
+use crate::error::{Error, Result};
+use crate::{lock, micros};
+
+pub(crate) const PARTIAL_PREFIX: &str = "partial-";
+const READ_BYTES: u64 = 256 << 10;
+/// What the smallest file counts for, which bounds the number of files.
+const MIN_FILE_BYTES: u64 = 16 << 10;
+/// The room that is left for the cluster's state; a quarter of a small disk.
+const MIN_FREE_BYTES: u64 = 2 << 30;
+
+pub(crate) struct Blobs {
+    root: PathBuf,
+    /// Held while a file is renewed, or deleted for its age.
+    ages: Mutex<()>,
+}
+
+/// A blob that is being written. Dropping it deletes its file.
+pub(crate) struct Partial {
+    pub repository: Repository,
+    file: NamedTempFile,
+    hasher: Hasher,
+}
+
+impl Partial {
+    pub fn id(&self) -> String {
+        self.file.path().file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    pub fn size(&self) -> u64 {
+        self.hasher.bytes()
+    }
+
+    /// Makes the next bytes count for the quota before they are written.
+    pub fn reserve(&self, bytes: u64) -> io::Result<()> {
+        self.file.as_file().set_len(self.size() + bytes)
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.hasher.update(bytes);
+        self.file.write_all(bytes)?;
+        // Gigabytes of dirty pages would stall the syncs of the cluster's stores.
+        self.file.as_file().sync_data()
+    }
+}
+
+pub(crate) fn create_private(dir: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
+fn is_partial(file: &Path) -> bool {
+    file.file_name().unwrap_or_default().to_string_lossy().starts_with(PARTIAL_PREFIX)
+}
+
+pub(crate) fn modified(metadata: &Metadata) -> i64 {
+    metadata.modified().map_or(i64::MAX, micros)
+}
+
+impl Blobs {
+    pub fn open(root: PathBuf) -> io::Result<Blobs> {
+        let blobs = Blobs { root, ages: Mutex::default() };
+        blobs.files(None)?.into_iter().filter(|file| is_partial(file)).try_for_each(fs::remove_file)?;
+        Ok(blobs)
+    }
+
+    fn directory(&self, repository: &Repository) -> PathBuf {
+        self.root.join(repository.directory().replace('/', "+"))
+    }
+
+    pub fn path(&self, repository: &Repository, digest: &Digest) -> PathBuf {
+        self.directory(repository).join(digest.hex())
+    }
+
+    /// The files of one top-level path, or all.
+    fn files(&self, top_level: Option<&str>) -> io::Result<Vec<PathBuf>> {
+        let mut files = Vec::new();
+        if !self.root.exists() {
+            return Ok(files);
+        }
+        for directory in fs::read_dir(&self.root)? {
+            let directory = directory?;
+            let name = directory.file_name().to_string_lossy().into_owned();
+            if name.starts_with('+')
+                && top_level.is_none_or(|path| name.split('+').nth(1) == path.strip_prefix('/'))
+            {
+                files.extend(fs::read_dir(directory.path())?.flatten().map(|file| file.path()));
+            }
+        }
+        Ok(files)
+    }
+
+    /// The bytes of a top-level path, in the files whose time `counts`.
+    pub fn used(&self, top_level: &str, counts: impl Fn(i64) -> bool) -> io::Result<u64> {
+        let files = self.files(Some(top_level))?.into_iter().filter_map(|file| file.metadata().ok());
+        Ok(files.filter(|file| counts(modified(file))).map(|file| file.len().max(MIN_FILE_BYTES)).sum())
+    }
+
+    pub fn require_room(&self, bytes: u64) -> Result<()> {
+        create_private(&self.root)?;
+        let disk = rustix::fs::statvfs(&self.root).map_err(io::Error::from)?;
+        let reserve = (disk.f_blocks.saturating_mul(disk.f_frsize) / 4).min(MIN_FREE_BYTES);
+        let left = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(bytes);
+        if left < reserve || serving::full_disk::is_full() { Err(Error::DiskLow) } else { Ok(()) }
+    }
+
+    pub fn begin(&self, repository: Repository) -> io::Result<Partial> {
+        let directory = self.directory(&repository);
+        if !directory.exists() {
+            create_private(&directory)?;
+            // The first push also creates the directories above.
+            self.root.ancestors().take(4).try_for_each(|above| File::open(above)?.sync_all())?;
+        }
+        let file = tempfile::Builder::new().prefix(PARTIAL_PREFIX).rand_bytes(24).tempfile_in(directory)?;
+        Ok(Partial { repository, file, hasher: Hasher::new(Algorithm::Sha256) })
+    }
+
+    /// Verifies a blob, and stores it durably with the time of its push.
+    pub fn finish(&self, partial: Partial, expected: Digest, pushed: i64) -> Result<()> {
+        let Partial { repository, file, hasher } = partial;
+        let actual = hasher.finish();
+        if actual != expected {
+            return Err(Error::WrongDigest { expected, actual });
+        }
+        file.as_file().set_modified(UNIX_EPOCH + Duration::from_micros(pushed.unsigned_abs()))?;
+        {
+            let _ages = lock(&self.ages);
+            file.persist(self.path(&repository, &expected)).map_err(|error| error.error)?;
+        }
+        Ok(File::open(self.directory(&repository))?.sync_all()?)
+    }
+
+    /// Makes a blob young, and returns its size; none if it is missing.
+    pub fn renew(&self, repository: &Repository, digest: &Digest) -> Option<u64> {
+        let _ages = lock(&self.ages);
+        let file = File::open(self.path(repository, digest)).ok()?;
+        file.set_modified(SystemTime::now()).ok()?;
+        Some(file.metadata().ok()?.len())
+    }
+
+    pub fn has(&self, repository: &Repository, digest: &Digest, size: u64) -> bool {
+        self.path(repository, digest).metadata().is_ok_and(|file| file.len() == size)
+    }
+
+    /// Whether a blob's file is at or below a path.
+    pub fn is_below(file: &Path, path: &str) -> bool {
+        let directory = file.parent().and_then(Path::file_name).unwrap_or_default();
+        Path::new(&directory.to_string_lossy().replace('+', "/")).starts_with(path)
+    }
+
+    /// Deletes each blob that is older than the time that `limit` gives for it.
+    pub fn sweep(&self, limit: impl Fn(&Path) -> Option<i64>) -> io::Result<()> {
+        for file in self.files(None)?.into_iter().filter(|file| !is_partial(file)) {
+            let Some(limit) = limit(&file) else { continue };
+            let _ages = lock(&self.ages);
+            if file.metadata().is_ok_and(|about| modified(&about) <= limit) {
+                fs::remove_file(file)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens a blob at an offset. It is verified if that is 0.
+    pub fn read(&self, repository: &Repository, digest: Digest, from: u64) -> Result<Reader> {
+        let path = self.path(repository, &digest);
+        let Ok(mut file) = File::open(&path) else { return Err(Error::NoBlob(digest)) };
+        let left = file.metadata()?.len().saturating_sub(from);
+        file.seek(SeekFrom::Start(from))?;
+        Ok(Reader { path, file, left, digest, hasher: (from == 0).then(|| Hasher::new(Algorithm::Sha256)) })
+    }
+}
+
+pub(crate) struct Reader {
+    path: PathBuf,
+    file: File,
+    left: u64,
+    digest: Digest,
+    hasher: Option<Hasher>,
+}
+
+impl Reader {
+    /// A damaged blob is deleted before its last piece is sent, so the next request fetches it from another server.
+    fn advance(mut self) -> io::Result<Option<(Bytes, Reader)>> {
+        let length = self.left.min(READ_BYTES);
+        let mut buffer = FOR_READS.take();
+        buffer.bytes.reserve_exact(READ_BYTES as usize);
+        if (&self.file).take(length).read_to_end(&mut buffer.bytes)? != length as usize {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let piece = Bytes::from_owner(buffer);
+        self.left -= length;
+        if let Some(hasher) = &mut self.hasher {
+            hasher.update(&piece);
+        }
+        if self.left == 0 && self.hasher.take().is_some_and(|hasher| hasher.finish() != self.digest) {
+            tracing::error!("removing the damaged blob {}", self.path.display());
+            fs::remove_file(&self.path)?;
+            return Err(io::Error::other("the blob is damaged"));
+        }
+        Ok((!piece.is_empty()).then_some((piece, self)))
+    }
+
+    /// The body has no known length, so no server on its way buffers it.
+    pub fn into_body(self) -> Body {
+        Body::from_stream(stream::try_unfold(self, |reader: Reader| async move {
+            let read = tokio::task::spawn_blocking(move || reader.advance()).await;
+            read.unwrap_or_else(|error| Err(io::Error::other(error)))
+        }))
+    }
+}

@@ -1,0 +1,218 @@
+//! The registry `tepui.internal`: every server keeps the pushed images, and serves the OCI distribution API.
+//!
+//! ```text
+//!   user ──▶ gateway ──▶ /v2/ ──▶ any server ◀──blobs, catalog──▶ other servers
+//!   agent ───────▶ /hosts/v2/ ──▶ any server
+//! ```
+//!
+//! It has no leader. The [`Catalog`] lists manifests, tags and quotas; two copies merge entry by entry, and the later
+//! entry wins. A change first reads a majority of the servers and then writes to one, so it follows every acknowledged
+//! change. A manifest enters the catalog only when a majority has all its blobs. Pulls by digest need only one server.
+
+#![forbid(unsafe_code)]
+
+mod admin_api;
+mod backup;
+mod blobs;
+mod buffer;
+mod catalog;
+mod distribution_api;
+mod error;
+mod manifests;
+mod peers;
+mod removal;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+mod uploads;
+mod uses;
+
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, io};
+
+use axum::Router;
+use coordination::HostPort;
+pub use futures_util::future::BoxFuture;
+use http_client::HttpClient;
+use images::{Algorithm, Digest};
+use model::cluster_images::Repository;
+use security::Caller;
+use security::access::{self, AccessPolicy, Action, Object, SERVER_PRINCIPAL};
+
+pub use backup::Restic;
+use blobs::Blobs;
+pub use catalog::Catalog;
+use catalog::Records;
+use error::{Error, Result};
+pub use uses::{Scope, Uses};
+
+const CATALOG_FILE: &str = "catalog.json";
+/// Times are microseconds since 1970.
+const SECOND: i64 = 1_000_000;
+const HOUR: i64 = 3600 * SECOND;
+const DAY: i64 = 24 * HOUR;
+/// A request waits this many pauses for the grants, which a server gets shortly after its start.
+const POLICY_ATTEMPTS: usize = 30;
+const POLICY_PAUSE: Duration = Duration::from_millis(100);
+
+/// What the registry needs from its server.
+pub trait Cluster: Send + Sync {
+    /// The registries of the other servers.
+    fn peers(&self) -> Vec<HostPort>;
+    /// A client that authenticates as this server.
+    fn client(&self) -> &HttpClient;
+    /// None until a master has sent the grants.
+    fn policy(&self) -> Option<AccessPolicy>;
+    /// When a team of this name was last deleted: 0 if never, none if that is unknown.
+    fn team_deleted_at(&self, name: &str) -> Option<i64>;
+    /// None unless all sources have answered.
+    fn uses(&self, scope: Scope) -> BoxFuture<'_, Option<Uses>>;
+}
+
+/// The registry of one server.
+pub struct Registry {
+    cluster: Arc<dyn Cluster>,
+    dir: PathBuf,
+    blobs: Blobs,
+    /// The catalog that is on disk, and the digest of its JSON.
+    stored: Mutex<(Arc<Catalog>, Digest)>,
+    /// Held while the catalog is written.
+    writing: Mutex<()>,
+    /// Held from the check of a quota until the room is taken.
+    admitting: Mutex<()>,
+    uploads: uploads::Sessions,
+    fetches: peers::Fetches,
+}
+
+impl Registry {
+    /// The directory is created with the first push. Blocks.
+    pub fn open(dir: &Path, cluster: Arc<dyn Cluster>) -> io::Result<Arc<Registry>> {
+        let blobs = Blobs::open(dir.join("blobs"))?;
+        let catalog = read_catalog(dir)?;
+        let digest = Digest::of(Algorithm::Sha256, &serde_json::to_vec(&catalog)?);
+        Ok(Arc::new(Registry {
+            cluster,
+            dir: dir.to_owned(),
+            blobs,
+            stored: Mutex::new((Arc::new(catalog), digest)),
+            writing: Mutex::default(),
+            admitting: Mutex::default(),
+            uploads: Mutex::default(),
+            fetches: Mutex::default(),
+        }))
+    }
+
+    /// The routes expect the [`Caller`] in the request's extensions. Those below `/hosts/v2/` check the client's
+    /// certificate instead, so no gateway may forward them.
+    pub fn routes(self: &Arc<Self>) -> Router {
+        distribution_api::routes().merge(admin_api::routes()).merge(peers::routes()).with_state(self.clone())
+    }
+
+    fn catalog(&self) -> Arc<Catalog> {
+        lock(&self.stored).0.clone()
+    }
+
+    /// Adds entries to this server's catalog.
+    async fn merge(self: &Arc<Self>, other: Catalog) -> Result<()> {
+        self.blocking(move |own| {
+            let _writing = lock(&own.writing);
+            let before = own.catalog();
+            let mut catalog = Catalog::clone(&before);
+            catalog.merge(other, now());
+            if catalog != *before {
+                let json = serde_json::to_vec(&catalog).map_err(io::Error::from)?;
+                blobs::create_private(&own.dir)?;
+                atomic_file::write(&own.dir.join(CATALOG_FILE), &json)?;
+                *lock(&own.stored) = (Arc::new(catalog), Digest::of(Algorithm::Sha256, &json));
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Registry) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let own = self.clone();
+        tokio::task::spawn_blocking(move || work(&own)).await.map_err(io::Error::other)?
+    }
+
+    async fn require(&self, caller: &Caller, action: Action, path: &str) -> Result<()> {
+        if is_server(caller) {
+            return Ok(());
+        }
+        for _ in 0..POLICY_ATTEMPTS {
+            if let Some(policy) = self.cluster.policy() {
+                let allowed = policy.require(&caller.subject(), action, &Object::at(access::Path::of(path)));
+                return allowed.map_err(|denied| Error::Denied(denied.to_string()));
+            }
+            tokio::time::sleep(POLICY_PAUSE).await;
+        }
+        Err(Error::Unavailable("no master has sent the permissions".to_owned()))
+    }
+
+    /// Whether something was stored by a deleted team. A new team of that name must not get it.
+    fn is_orphan(&self, path: &str, stored: i64) -> bool {
+        stored < self.owned_since(path)
+    }
+
+    fn owned_since(&self, path: &str) -> i64 {
+        self.cluster.team_deleted_at(path.split('/').nth(1).unwrap_or_default()).unwrap_or_default()
+    }
+
+    /// A repository's entries, without those of deleted teams.
+    fn visible<'a>(&self, catalog: &'a Catalog, repository: &Repository) -> Cow<'a, Records> {
+        let mut records = Cow::Borrowed(catalog.records(repository));
+        let since = self.owned_since(&repository.top_level());
+        if since > 0 {
+            records.to_mut().images.retain(|_, entry| entry.stamp >= since);
+            records.to_mut().tags.retain(|_, entry| entry.stamp >= since);
+        }
+        records
+    }
+}
+
+/// The catalog in a registry's directory. Blocks.
+pub fn read_catalog(dir: &Path) -> io::Result<Catalog> {
+    let file = dir.join(CATALOG_FILE);
+    let json = match fs::read(&file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Catalog::default()),
+        read => read?,
+    };
+    Ok(serde_json::from_slice(&json).unwrap_or_else(|error| {
+        tracing::error!(
+            "{} is damaged: {error}; images that no other server lists must be pushed again",
+            file.display()
+        );
+        Catalog { restored: now(), ..Catalog::default() }
+    }))
+}
+
+/// Adds the catalog of a backup to the directory of a stopped registry, and pauses the collection. Blocks.
+pub fn restore(dir: &Path, saved: Catalog) -> io::Result<()> {
+    let mut catalog = read_catalog(dir)?;
+    catalog.merge(Catalog { restored: now(), ..saved }, now());
+    blobs::create_private(dir)?;
+    atomic_file::write(&dir.join(CATALOG_FILE), serde_json::to_vec(&catalog)?)
+}
+
+fn is_server(caller: &Caller) -> bool {
+    caller.principal.as_deref() == Some(SERVER_PRINCIPAL)
+}
+
+fn micros(time: SystemTime) -> i64 {
+    i64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros()).unwrap_or_default()
+}
+
+fn now() -> i64 {
+    micros(SystemTime::now())
+}
+
+/// No code of this crate panics while it holds a lock, so poisoning is ignored.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,281 @@
+//! The calls between servers, both sides: they exchange catalogs, and fetch blobs from each other.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn};
+use axum::response::Response;
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use coordination::HostPort;
+use http_client::streaming::StreamingResponse;
+use http_client::{HttpClient, HttpRequest};
+use images::Digest;
+use model::cluster_images::Repository;
+use security::Caller;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use serving::Json;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::blobs::Partial;
+use crate::buffer::FOR_WRITES;
+use crate::catalog::{Catalog, Image};
+use crate::error::{Error, Result, invalid};
+use crate::uploads::WRITE_BYTES;
+use crate::{Registry, is_server, lock, now};
+
+const CATALOG_PATH: &str = "/registry/catalog";
+const MERGE_PATH: &str = "/registry/merge";
+const COPY_PATH: &str = "/registry/copy";
+const BLOB_PATH: &str = "/registry/blob";
+const DISCARD_PATH: &str = "/registry/discard";
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+const COPY_TIMEOUT: Duration = Duration::from_secs(1500);
+const MAX_MESSAGE_BYTES: usize = 256 << 20;
+
+/// A lock for each blob that is being fetched.
+pub(crate) type Fetches = Mutex<BTreeMap<PathBuf, Weak<tokio::sync::Mutex<()>>>>;
+
+pub(crate) fn routes() -> Router<Arc<Registry>> {
+    Router::new()
+        .route(CATALOG_PATH, get(send_catalog))
+        .route(MERGE_PATH, post(merge))
+        .route(COPY_PATH, post(copy))
+        .route(BLOB_PATH, post(send_blob))
+        .route(DISCARD_PATH, post(discard))
+        .route_layer(from_fn(authorize))
+}
+
+async fn authorize(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Result<Response> {
+    if !is_server(&caller) {
+        return Err(Error::Denied("only servers may make this call".to_owned()));
+    }
+    // The server that has received the push audits it.
+    serving::audit::set_is_change(false);
+    Ok(next.run(request).await)
+}
+
+async fn read<T: DeserializeOwned>(body: Body) -> Result<T> {
+    serde_json::from_slice(&to_bytes(body, MAX_MESSAGE_BYTES).await.map_err(invalid)?).map_err(invalid)
+}
+
+/// Responds with null if the query is the digest of this catalog.
+async fn send_catalog(State(registry): State<Arc<Registry>>, uri: http::Uri) -> Json<Option<Catalog>> {
+    let (catalog, digest) = lock(&registry.stored).clone();
+    Json((uri.query() != Some(digest.hex())).then(|| Catalog::clone(&catalog)))
+}
+
+async fn discard(State(registry): State<Arc<Registry>>, body: Body) -> Result<()> {
+    // The blobs of an image that this server has missed must stay.
+    registry.refresh().await?;
+    registry.sweep(now(), read(body).await?).await
+}
+
+async fn merge(State(registry): State<Arc<Registry>>, body: Body) -> Result<()> {
+    registry.merge(read(body).await?).await
+}
+
+async fn copy(State(registry): State<Arc<Registry>>, body: Body) -> Result<()> {
+    let (repository, image): (Repository, Image) = read(body).await?;
+    registry.complete(&repository, &image).await?;
+    let renew = move |own: &Registry| {
+        let missing = image.blobs.into_keys().find(|digest| own.blobs.renew(&repository, digest).is_none());
+        missing.map_or(Ok(()), |digest| Err(Error::NoBlob(digest)))
+    };
+    registry.blocking(renew).await
+}
+
+async fn send_blob(State(registry): State<Arc<Registry>>, body: Body) -> Result<Body> {
+    let (repository, digest): (Repository, Digest) = read(body).await?;
+    Ok(registry.blocking(move |own| own.blobs.read(&repository, digest, 0)).await?.into_body())
+}
+
+fn request(path: &str, body: &Value) -> HttpRequest {
+    let post = HttpRequest::post(path, wire::media::JSON, body.to_string().into());
+    HttpRequest { timeout: CALL_TIMEOUT, limit: MAX_MESSAGE_BYTES, ..post }
+}
+
+/// Makes a call, and merges the catalog in its response if there is one.
+async fn call(
+    registry: Arc<Registry>,
+    peer: HostPort,
+    request: HttpRequest,
+) -> std::result::Result<(), String> {
+    let host = &peer.host;
+    let response = Box::pin(registry.cluster.client().send_request(&peer, &request)).await;
+    let response = response.map_err(|_| format!("{host} doesn't answer"))?;
+    if !response.status.is_success() {
+        let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        return Err(match body["message"].as_str() {
+            _ if response.status == http::StatusCode::NOT_FOUND && body["errors"].is_null() => {
+                format!("{host} needs an upgrade")
+            }
+            Some(message) => format!("{host}: {message}"),
+            None => format!("{host} responds with {}", response.status),
+        });
+    }
+    if request.path.starts_with(CATALOG_PATH) {
+        let catalog: Option<Catalog> =
+            serde_json::from_slice(&response.body).map_err(|why| format!("{host}: {why}"))?;
+        if let Some(catalog) = catalog {
+            registry.merge(catalog).await.map_err(|error| error.to_string())?;
+        }
+    }
+    Ok(())
+}
+
+async fn open(client: HttpClient, peer: HostPort, request: HttpRequest) -> Option<StreamingResponse> {
+    let response = timeout(CALL_TIMEOUT, client.open(&peer, &request)).await.ok()?.ok()?;
+    response.status.is_success().then_some(response)
+}
+
+impl Registry {
+    /// Calls all other servers, and returns once they are a majority with this one. The remaining calls go on.
+    async fn call_majority(self: &Arc<Self>, request: HttpRequest) -> Result<()> {
+        let mut calls = JoinSet::new();
+        for peer in self.cluster.peers() {
+            calls.spawn(call(self.clone(), peer, request.clone()));
+        }
+        let mut needed = calls.len().div_ceil(2);
+        let mut failures = Vec::new();
+        while needed > 0 {
+            match calls.join_next().await {
+                Some(Ok(Ok(()))) => needed -= 1,
+                Some(Ok(Err(why))) => failures.push(why),
+                Some(Err(error)) => failures.push(error.to_string()),
+                None => {
+                    let why = failures.join(", and ");
+                    return Err(Error::Unavailable(format!(
+                        "this needs a majority of the servers, but {why}"
+                    )));
+                }
+            }
+        }
+        calls.detach_all();
+        Ok(())
+    }
+
+    /// Learns all acknowledged changes.
+    pub(crate) async fn refresh(self: &Arc<Self>) -> Result<()> {
+        let known = lock(&self.stored).1.clone();
+        let get = HttpRequest::get(format!("{CATALOG_PATH}?{}", known.hex()));
+        self.call_majority(HttpRequest { timeout: CALL_TIMEOUT, limit: MAX_MESSAGE_BYTES, ..get }).await
+    }
+
+    /// Frees the room of deleted images at once, and that of unfinished pushes below `path`.
+    pub(crate) async fn discard(self: &Arc<Self>, path: Option<String>) -> Result<()> {
+        let message = request(DISCARD_PATH, &json!(path));
+        self.sweep(now(), path).await?;
+        self.call_majority(message).await
+    }
+
+    /// After a failure the change may still take effect.
+    pub(crate) async fn commit(self: &Arc<Self>, change: Catalog) -> Result<()> {
+        let message = request(MERGE_PATH, &json!(change));
+        self.call_majority(message).await?;
+        self.merge(change).await
+    }
+
+    /// Has the other servers fetch the blobs of an image.
+    pub(crate) async fn replicate(self: &Arc<Self>, repository: &Repository, image: &Image) -> Result<()> {
+        let message = request(COPY_PATH, &json!([repository, image]));
+        self.call_majority(HttpRequest { timeout: COPY_TIMEOUT, ..message }).await
+    }
+
+    /// Fetches the blobs of an image that this server lacks.
+    pub(crate) async fn complete(self: &Arc<Self>, repository: &Repository, image: &Image) -> Result<()> {
+        for (digest, size) in &image.blobs {
+            self.ensure(repository, digest, *size).await?;
+        }
+        Ok(())
+    }
+
+    /// Fetches a blob unless this server has it. That goes on if the client gives up.
+    pub(crate) async fn ensure(
+        self: &Arc<Self>,
+        repository: &Repository,
+        digest: &Digest,
+        size: u64,
+    ) -> Result<()> {
+        if self.blobs.has(repository, digest, size) {
+            return Ok(());
+        }
+        let fetching = tokio::spawn(self.clone().fetch(repository.clone(), digest.clone(), size));
+        fetching.await.map_err(std::io::Error::other)?
+    }
+
+    fn fetch_lock(&self, file: PathBuf) -> Arc<tokio::sync::Mutex<()>> {
+        let mut all = lock(&self.fetches);
+        all.retain(|_, turn| turn.strong_count() > 0);
+        let turn = all.get(&file).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(file, Arc::downgrade(&turn));
+        turn
+    }
+
+    async fn fetch(self: Arc<Self>, repository: Repository, digest: Digest, size: u64) -> Result<()> {
+        let turn = self.fetch_lock(self.blobs.path(&repository, &digest));
+        let _turn = turn.lock().await;
+        if self.blobs.has(&repository, &digest, size) {
+            return Ok(());
+        }
+        self.blobs.require_room(size)?;
+        // All are asked at once, so that a dead server causes no delay.
+        let message = request(BLOB_PATH, &json!([repository, digest]));
+        let mut offers = JoinSet::new();
+        for peer in self.cluster.peers() {
+            offers.spawn(open(self.cluster.client().clone(), peer, message.clone()));
+        }
+        while let Some(offer) = offers.join_next().await {
+            let Ok(Some(response)) = offer else { continue };
+            let Some(partial) = self.download(repository.clone(), response, size).await? else { continue };
+            match self.finish_copy(partial, digest.clone()).await {
+                Err(Error::WrongDigest { .. }) => {}
+                stored => return stored,
+            }
+        }
+        Err(Error::NoBlob(digest))
+    }
+
+    /// A copy keeps the time of its push, so that it stays closed to a later team of the same name.
+    pub(crate) async fn finish_copy(self: &Arc<Self>, partial: Partial, digest: Digest) -> Result<()> {
+        let catalog = self.catalog();
+        let users = catalog
+            .records(&partial.repository)
+            .live()
+            .filter(|(_, entry)| entry.value.blobs.contains_key(&digest));
+        let pushed = users.map(|(_, entry)| entry.stamp).max().unwrap_or_else(now);
+        self.blocking(move |own| own.blobs.finish(partial, digest, pushed)).await
+    }
+
+    /// None if the other server stops sending.
+    async fn download(
+        self: &Arc<Self>,
+        repository: Repository,
+        mut response: StreamingResponse,
+        size: u64,
+    ) -> Result<Option<Partial>> {
+        let mut partial = self.blocking(move |own| Ok(own.blobs.begin(repository)?)).await?;
+        while partial.size() < size {
+            let mut buffer = FOR_WRITES.take();
+            while buffer.bytes.len() < WRITE_BYTES && partial.size() + (buffer.bytes.len() as u64) < size {
+                let Ok(Ok(Some(piece))) = timeout(CALL_TIMEOUT, response.next()).await else {
+                    return Ok(None);
+                };
+                buffer.bytes.extend_from_slice(&piece);
+            }
+            let write = move |own: &Registry| -> Result<Partial> {
+                own.blobs.require_room(0)?;
+                partial.write(&buffer.bytes)?;
+                Ok(partial)
+            };
+            partial = self.blocking(write).await?;
+        }
+        Ok(Some(partial))
+    }
+}

@@ -1,0 +1,131 @@
+//! Receives blobs within the quota of their top-level path. An upload exists only on the server that has begun it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use axum::body::Body;
+use futures_util::StreamExt as _;
+use images::Digest;
+use model::cluster_images::{QuotaUse, Repository};
+
+use crate::blobs::{Partial, modified};
+use crate::buffer::{Buffer, FOR_WRITES};
+use crate::error::{Error, Result};
+use crate::{HOUR, Registry, SECOND, lock, now};
+
+const DEFAULT_QUOTA: u64 = 10 << 30;
+/// Data is written, and the quota checked, in pieces of this size.
+pub(crate) const WRITE_BYTES: usize = 4 << 20;
+/// Maximum number of waiting uploads of a top-level path. The oldest gives way.
+const MAX_WAITING: usize = 64;
+/// An upload that has waited this long gives way when the quota is full. It is usually an interrupted attempt.
+const MAX_IDLE: i64 = 5 * SECOND;
+
+/// The uploads that wait for their next request, by id, each with the time of its last one.
+pub(crate) type Sessions = Mutex<BTreeMap<String, (i64, Partial)>>;
+
+impl Registry {
+    pub(crate) fn limit(&self, path: &str) -> u64 {
+        let catalog = self.catalog();
+        let own = catalog.quotas.get(path).filter(|entry| !self.is_orphan(path, entry.stamp));
+        own.map_or(DEFAULT_QUOTA, |entry| entry.value)
+    }
+
+    /// Blocks.
+    pub(crate) fn quota(&self, path: &str) -> Result<QuotaUse> {
+        let since = self.owned_since(path);
+        Ok(QuotaUse { used: self.blobs.used(path, |time| time >= since)?, limit: self.limit(path) })
+    }
+
+    /// Blocks.
+    fn admit(&self, repository: &Repository, bytes: u64) -> Result<()> {
+        let path = repository.top_level();
+        let QuotaUse { mut used, limit } = self.quota(&path)?;
+        if used.saturating_add(bytes) > limit {
+            lock(&self.uploads)
+                .retain(|_, (time, other)| now() - *time < MAX_IDLE || other.repository.top_level() != path);
+            used = self.quota(&path)?.used;
+        }
+        if used.saturating_add(bytes) > limit {
+            return Err(Error::Quota { path, limit });
+        }
+        self.blobs.require_room(bytes)
+    }
+
+    /// The size of a blob that a push may use. From now on it counts as young. Blocks.
+    pub(crate) fn claim(&self, repository: &Repository, digest: &Digest) -> Option<u64> {
+        let stored = modified(&self.blobs.path(repository, digest).metadata().ok()?);
+        if self.is_orphan(&repository.directory(), stored) {
+            None
+        } else {
+            self.blobs.renew(repository, digest)
+        }
+    }
+
+    /// `expected` is the number of bytes that the client has announced.
+    pub(crate) async fn begin_upload(
+        self: &Arc<Self>,
+        repository: Repository,
+        expected: u64,
+    ) -> Result<Partial> {
+        self.blocking(move |own| {
+            own.admit(&repository, expected)?;
+            Ok(own.blobs.begin(repository)?)
+        })
+        .await
+    }
+
+    pub(crate) async fn receive(self: &Arc<Self>, mut partial: Partial, body: Body) -> Result<Partial> {
+        let mut pieces = body.into_data_stream();
+        let mut buffer = FOR_WRITES.take();
+        while let Some(piece) = pieces.next().await {
+            buffer.bytes.extend_from_slice(&piece.map_err(|_| Error::NoUpload)?);
+            if buffer.bytes.len() >= WRITE_BYTES {
+                partial = self.append(partial, buffer).await?;
+                buffer = FOR_WRITES.take();
+            }
+        }
+        if buffer.bytes.is_empty() { Ok(partial) } else { self.append(partial, buffer).await }
+    }
+
+    async fn append(self: &Arc<Self>, mut partial: Partial, buffer: Buffer) -> Result<Partial> {
+        self.blocking(move |own| {
+            let bytes = &buffer.bytes;
+            let admitting = lock(&own.admitting);
+            own.admit(&partial.repository, bytes.len() as u64)?;
+            partial.reserve(bytes.len() as u64)?;
+            drop(admitting);
+            partial.write(bytes)?;
+            Ok(partial)
+        })
+        .await
+    }
+
+    pub(crate) async fn finish_upload(self: &Arc<Self>, partial: Partial, digest: Digest) -> Result<()> {
+        self.blocking(move |own| own.blobs.finish(partial, digest, now())).await
+    }
+
+    /// Keeps an upload until its next request.
+    pub(crate) fn suspend(&self, partial: Partial) {
+        let path = partial.repository.top_level();
+        let mut all = lock(&self.uploads);
+        let own = all.iter().filter(|(_, (_, other))| other.repository.top_level() == path);
+        let own: Vec<(i64, String)> = own.map(|(id, (time, _))| (*time, id.clone())).collect();
+        if let Some((_, oldest)) = own.iter().min().filter(|_| own.len() >= MAX_WAITING) {
+            all.remove(oldest);
+        }
+        all.insert(partial.id(), (now(), partial));
+    }
+
+    pub(crate) fn resume(&self, repository: &Repository, id: &str) -> Result<Partial> {
+        let mut all = lock(&self.uploads);
+        if all.get(id).is_some_and(|(_, partial)| partial.repository != *repository) {
+            return Err(Error::NoUpload);
+        }
+        all.remove(id).map(|(_, partial)| partial).ok_or(Error::NoUpload)
+    }
+
+    pub(crate) fn expire_uploads(&self, now: i64) {
+        lock(&self.uploads).retain(|_, (time, _)| now - *time < HOUR);
+    }
+}
