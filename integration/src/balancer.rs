@@ -1,7 +1,8 @@
-//! HAProxy in front of an app, reconfigured from Marathon's events as marathon-lb does it: its port stays open during
-//! each change.
+//! HAProxy in front of an app, whose servers follow Marathon's events as those of marathon-lb do.
+//!
+//! Changes go through HAProxy's runtime API: two reloads in quick succession can close its port for a second.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -10,9 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::client::{Next, Request, Stream, get};
@@ -24,14 +24,13 @@ use crate::{Marathon, OrFail, eventually};
 const RELEVANT_EVENTS: [&str; 3] = ["api_post_event", "health_status_changed_event", "status_update_event"];
 /// Interval at which the event thread checks whether it must end.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time after which HAProxy gets another signal if it still has an earlier configuration.
-const RELOAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A load balancer. Ends when dropped.
 #[derive(Debug)]
 pub struct Balancer {
     is_stopping: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
+    haproxy: Daemon,
     env: TestEnv,
 }
 
@@ -42,21 +41,23 @@ impl Balancer {
         let env = TestEnv::new();
         let events = Request::new("GET", "/v2/events").header("Accept", "text/event-stream");
         let events = events.events(marathon.address()).or_fail("the events");
-        let (app, marathon, at) = (app.to_owned(), marathon.address(), env.socket(0));
-        let mut servers = Servers { app, marathon, at, dir: env.dir().to_owned(), written: String::new() };
-        servers.write();
-        // A master process, which starts another worker for each configuration.
+        let (file, socket) = (env.dir().join("haproxy.cfg"), env.dir().join("socket"));
+        let at = env.socket(0);
+        fs::write(&file, configuration(&socket, at)).or_fail("writing haproxy.cfg");
         let mut command = pdeathsig_command("haproxy");
-        command.args(["-W", "-f"]).arg(servers.file());
+        command.args(["-db", "-f"]).arg(file);
         let mut haproxy = Daemon::start("haproxy", &mut command, &env.dir().join("log"));
         eventually("haproxy listens", || {
             assert!(haproxy.runs(), "{}", haproxy.log());
-            TcpStream::connect(at).ok()
+            TcpStream::connect(at).and(UnixStream::connect(&socket)).ok()
         });
+        let mut servers =
+            Servers { app: app.to_owned(), marathon: marathon.address(), socket, added: BTreeMap::new() };
+        servers.update();
         let is_stopping = Arc::new(AtomicBool::new(false));
         let stop_flag = is_stopping.clone();
-        let thread = std::thread::spawn(move || update_servers(&mut servers, &events, &haproxy, &stop_flag));
-        Balancer { is_stopping, thread: Some(thread), env }
+        let thread = std::thread::spawn(move || update_servers(&mut servers, &events, &stop_flag));
+        Balancer { is_stopping, thread: Some(thread), haproxy, env }
     }
 
     /// The load balancer's address.
@@ -64,10 +65,9 @@ impl Balancer {
         self.env.socket(0)
     }
 
-    /// Its configuration and its log.
+    /// Its log, which has each change of a server.
     pub fn logs(&self) -> String {
-        let read = |name: &str| fs::read_to_string(self.env.dir().join(name)).unwrap_or_default();
-        format!("----- haproxy.cfg\n{}----- haproxy\n{}", read("haproxy.cfg"), read("log"))
+        self.haproxy.log()
     }
 }
 
@@ -80,81 +80,74 @@ impl Drop for Balancer {
     }
 }
 
-/// Rewrites the configuration whenever events report changed instances, until Marathon's event stream ends.
-fn update_servers(servers: &mut Servers, events: &Stream, haproxy: &Daemon, is_stopping: &AtomicBool) {
-    let mut signalled = Instant::now();
+/// Updates the servers whenever events report changed instances, until Marathon's event stream ends.
+fn update_servers(servers: &mut Servers, events: &Stream, is_stopping: &AtomicBool) {
     while !is_stopping.load(Ordering::SeqCst) {
         let mut is_relevant = false;
         let mut next = events.next(POLL_INTERVAL);
         while let Next::Record(event) = next {
             is_relevant |= RELEVANT_EVENTS.iter().any(|kind| event["eventType"] == *kind);
-            // Events that have arrived meanwhile are covered by the same new configuration.
+            // Events that have arrived meanwhile are covered by the same update.
             next = events.next(Duration::ZERO);
         }
         if next == Next::End {
             return;
         }
-        let is_new = is_relevant && servers.write();
-        // HAProxy loses a signal that comes while it starts the worker for an earlier one.
-        let is_overdue = || signalled.elapsed() > RELOAD_TIMEOUT && !servers.are_active();
-        if is_new || is_overdue() {
-            // The old worker hands over its sockets and finishes open requests.
-            haproxy.signal(Signal::USR2);
-            signalled = Instant::now();
+        if is_relevant {
+            servers.update();
         }
     }
 }
 
-/// The instances that get requests, written as HAProxy's configuration.
+/// The app's instances in HAProxy.
 struct Servers {
     app: String,
     marathon: SocketAddr,
-    at: SocketAddr,
-    dir: PathBuf,
-    written: String,
+    socket: PathBuf,
+    /// Whether each one gets requests, by task ID.
+    added: BTreeMap<String, bool>,
 }
 
 impl Servers {
-    fn file(&self) -> PathBuf {
-        self.dir.join("haproxy.cfg")
-    }
-
-    /// Writes the configuration for the current instances. Returns whether it has changed.
-    fn write(&mut self) -> bool {
-        let text = configuration(&self.dir, self.at, &self.lines());
-        let is_new = text != self.written;
-        if is_new {
-            fs::write(self.file(), &text).or_fail("writing haproxy.cfg");
-            self.written = text;
+    /// A disabled server finishes its open requests.
+    fn update(&mut self) {
+        let serving = self.fetch_serving();
+        for (id, address) in &serving {
+            let was_enabled = self.added.insert(id.clone(), true);
+            if was_enabled.is_none() {
+                send(&self.socket, &format!("add server app/{id} {address}"), "New server registered.");
+            }
+            if was_enabled != Some(true) {
+                send(&self.socket, &format!("enable server app/{id}"), "");
+            }
         }
-        is_new
+        for (id, is_enabled) in &mut self.added {
+            if !serving.contains_key(id) && std::mem::take(is_enabled) {
+                send(&self.socket, &format!("disable server app/{id}"), "");
+            }
+        }
     }
 
-    /// Whether HAProxy has loaded the written configuration.
-    fn are_active(&self) -> bool {
-        let mut table = String::new();
-        let read = UnixStream::connect(self.dir.join("socket")).and_then(|mut socket| {
-            socket.write_all(b"show stat\n")?;
-            socket.read_to_string(&mut table)
-        });
-        let name = |line: &str| Some(line.strip_prefix("app,")?.split(',').next()?.to_owned());
-        let is_server = |name: &String| !["FRONTEND", "BACKEND"].contains(&name.as_str());
-        let active: BTreeSet<String> = table.lines().filter_map(name).filter(is_server).collect();
-        let written = self.written.lines().filter_map(|line| line.trim().strip_prefix("server "));
-        let written = written.filter_map(|server| Some(server.split(' ').next()?.to_owned()));
-        read.is_ok() && active == written.collect()
-    }
-
-    fn lines(&self) -> String {
+    /// Addresses by task ID.
+    fn fetch_serving(&self) -> BTreeMap<String, String> {
         let apps = get(self.marathon, "/v2/apps?embed=apps.tasks").expect(200).json();
         let app = apps["apps"].as_array().into_iter().flatten().find(|app| app["id"] == self.app.as_str());
         let tasks = app.and_then(|app| app["tasks"].as_array()).into_iter().flatten();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let line = |task: &Value| {
-            format!("    server {} {}:{}\n", text(&task["id"]), text(&task["host"]), task["ports"][0])
-        };
-        tasks.filter(|task| is_serving(task)).map(line).collect()
+        let entry =
+            |task: &Value| (text(&task["id"]), format!("{}:{}", text(&task["host"]), task["ports"][0]));
+        tasks.filter(|task| is_serving(task)).map(entry).collect()
     }
+}
+
+#[track_caller]
+fn send(socket: &Path, command: &str, expected: &str) {
+    let mut stream = UnixStream::connect(socket).or_fail("HAProxy's socket");
+    // HAProxy 2.4 and 2.5 add servers only in this mode.
+    stream.write_all(format!("experimental-mode on; {command}\n").as_bytes()).or_fail(command);
+    let mut response = String::new();
+    stream.read_to_string(&mut response).or_fail(command);
+    assert_eq!(response.trim(), expected, "{command}");
 }
 
 /// marathon-lb: only running tasks with a passed health check get requests.
@@ -164,11 +157,11 @@ fn is_serving(task: &Value) -> bool {
 }
 
 /// Without retries, so that each request to an ended instance fails.
-fn configuration(dir: &Path, at: SocketAddr, servers: &str) -> String {
+fn configuration(socket: &Path, at: SocketAddr) -> String {
     format!(
         "global
     maxconn 200
-    stats socket {}/socket mode 600 expose-fd listeners
+    stats socket {} mode 600 level admin
 defaults
     mode http
     option http-server-close
@@ -179,7 +172,7 @@ defaults
 listen app
     bind {at}
     balance roundrobin
-{servers}",
-        dir.display()
+",
+        socket.display()
     )
 }
