@@ -1,5 +1,7 @@
 //! A network with a user's machine, on which servers and agents are started by the commands that the first server prints.
 
+use std::cell::RefCell;
+use std::fmt;
 use std::time::Duration;
 
 use integration::network::PROGRAMS;
@@ -96,10 +98,11 @@ impl Site {
     /// Repeats a command of the user until its output is as expected.
     #[track_caller]
     pub fn wait_for(&self, line: &str, is_expected: impl Fn(&CommandOutput) -> bool) -> CommandOutput {
-        let mut last = LastOutput(None);
-        within(CHANGE_TIMEOUT, line, || {
-            let output = last.0.insert(self.user.try_run(line));
-            is_expected(output).then(|| output.clone())
+        let seen = SeenOutputs::default();
+        within(CHANGE_TIMEOUT, format_args!("{line}{seen}"), || {
+            let output = self.user.try_run(line);
+            seen.add(&output);
+            is_expected(&output).then_some(output)
         })
     }
 
@@ -152,13 +155,24 @@ pub struct Size {
     pub agents: usize,
 }
 
-/// Shows the last output of a repeated command if the wait for it fails.
-struct LastOutput(Option<CommandOutput>);
+/// The different outputs of a repeated command. Shows the last three, newest first: an earlier one may be the cause.
+#[derive(Default)]
+struct SeenOutputs(RefCell<Vec<String>>);
 
-impl Drop for LastOutput {
-    fn drop(&mut self) {
-        if let Some(output) = self.0.as_ref().filter(|_| std::thread::panicking()) {
-            eprintln!("its last output:\n{}{}", output.stdout, output.stderr);
+impl SeenOutputs {
+    fn add(&self, output: &CommandOutput) {
+        let text = format!("{}{}", output.stderr, output.stdout);
+        let mut seen = self.0.borrow_mut();
+        if seen.last() != Some(&text) {
+            seen.push(text);
         }
+    }
+}
+
+impl fmt::Display for SeenOutputs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seen = self.0.borrow();
+        let mut outputs = ["last output", "before", "before"].into_iter().zip(seen.iter().rev());
+        outputs.try_for_each(|(label, text)| write!(f, "\n{label}: {}", text.trim_end()))
     }
 }

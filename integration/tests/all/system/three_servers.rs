@@ -1,5 +1,6 @@
 //! Clusters with three servers and a real ZooKeeper ensemble.
 
+use std::cell::Cell;
 use std::time::Instant;
 
 use integration::{FreshHost, OrFail};
@@ -87,7 +88,13 @@ fn replace(
     // Without its link, the host can't close its connections, as after a power failure.
     lost.network.shell("ip link set eth0 down");
     drop(lost);
-    site.wait_for(&format!("tepui servers remove {address}"), |output| output.code == 0);
+    // An attempt that found no leader may still take effect, and reach the view before the next attempt.
+    let may_be_removed = Cell::new(false);
+    site.wait_for(&format!("tepui servers remove {address}"), |output| {
+        let is_unlisted = output.stderr.contains("no server has the address");
+        may_be_removed.set(may_be_removed.get() || output.stderr.contains("has no leader"));
+        output.code == 0 || may_be_removed.get() && is_unlisted
+    });
     let replacement = site.host_with(number, &site.join_command("server"));
     site.wait_until_healthy(Size { servers: 3, agents: 1 });
     traffic.into_iter().for_each(Traffic::assert_none_failed);

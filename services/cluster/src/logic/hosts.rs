@@ -219,9 +219,11 @@ impl State {
         &mut self,
         address: IpAddr,
         kind: Option<HostKind>,
+        seen: Option<u64>,
         now: u64,
     ) -> Result<HostInfo<String>, Refusal> {
-        let Some(info) = self.host(address).map(|host| host.info.clone()) else {
+        let removed = || self.ledger.removed_since(&address.to_string(), seen?);
+        let Some(info) = self.host(address).map(|host| &host.info).or_else(removed).cloned() else {
             return Err(Reason::NotFound.because(format!("no host has joined as {address}")));
         };
         if kind.is_some_and(|kind| kind != info.kind) {

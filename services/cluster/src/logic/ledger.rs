@@ -41,6 +41,9 @@ pub(super) struct RemovedHost {
     /// Whether it has only lost its address. Its key is valid again once it has one.
     #[serde(default)]
     pub(super) may_return: bool,
+    /// The response to a repeated removal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) info: Option<HostInfo<String>>,
 }
 
 impl RemovedHost {
@@ -99,8 +102,20 @@ impl Ledger {
         }
         self.removed.insert(
             key.hash(),
-            RemovedHost { address: info.address, version, keep_until, may_return: false },
+            RemovedHost {
+                address: info.address.clone(),
+                version,
+                keep_until,
+                may_return: false,
+                info: Some(info),
+            },
         );
+    }
+
+    /// The host with this name whose key was revoked after this version of the view.
+    pub(super) fn removed_since(&self, name: &str, version: u64) -> Option<&HostInfo<String>> {
+        let mut removed = self.removed.rows().values();
+        removed.find(|host| host.address == name && host.version > version && !host.may_return)?.info.as_ref()
     }
 
     pub(crate) fn revoked_keys(&self, now: u64) -> Vec<String> {

@@ -65,9 +65,12 @@ pub(crate) enum Call {
         certificate_until: u64,
     },
     Hosts,
+    /// `seen` is the version of the caller's view. A later removal counts as this one: the write of an earlier attempt
+    /// can take effect after its leader has stepped down.
     RemoveHost {
         address: IpAddr,
         kind: Option<HostKind>,
+        seen: Option<u64>,
     },
     RevokedKeys,
     CreateToken {
@@ -233,7 +236,7 @@ impl State {
             }
             Call::Acme(call) => json!(self.acme.apply(call, now)?),
             Call::Hosts => json!(self.host_infos()),
-            Call::RemoveHost { address, kind } => json!(self.remove_host(address, kind, now)?),
+            Call::RemoveHost { address, kind, seen } => json!(self.remove_host(address, kind, seen, now)?),
             Call::RevokedKeys => json!(self.ledger.revoked_keys(now)),
             Call::CreateToken { hash, token, origin } => {
                 self.ledger.create_token(hash, token, origin, self.view.version, now)?;

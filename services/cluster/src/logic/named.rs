@@ -99,6 +99,7 @@ impl Records {
                     version: 0,
                     keep_until,
                     may_return: false,
+                    info: None,
                 },
             );
         }

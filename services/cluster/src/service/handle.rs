@@ -244,7 +244,7 @@ impl Handle {
             let why = format!("the server {address} is running; stop `tepui server` there first");
             return Err(Reason::Conflict.because(why).into());
         }
-        self.call(Call::RemoveHost { address, kind }).await
+        self.call(Call::RemoveHost { address, kind, seen: Some(view.version) }).await
     }
 
     pub(super) fn announcement(&self) -> Announcement {

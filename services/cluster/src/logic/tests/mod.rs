@@ -83,7 +83,7 @@ impl Cluster {
     }
 
     fn remove(&mut self, last: u8) -> Result<Value, Refusal> {
-        self.call(Call::RemoveHost { address: ip(last), kind: None })
+        self.call(Call::RemoveHost { address: ip(last), kind: None, seen: None })
     }
 
     fn is_revoked(&self, key: &HostKey) -> bool {
@@ -131,12 +131,29 @@ fn retried_join_does_not_consume_the_token_again() {
 }
 
 #[test]
+fn a_removal_whose_response_was_lost_can_be_repeated() {
+    for (token, kind) in [("agent", HostKind::Agent), ("server", HostKind::Server)] {
+        let mut cluster = Cluster::new();
+        cluster.join(token, 2, kind, &key()).unwrap();
+        let remove = |last, seen| Call::RemoveHost { address: ip(last), kind: Some(kind), seen: Some(seen) };
+        let before = cluster.state().view.version;
+        let first = cluster.call(remove(2, before)).unwrap();
+        let after = cluster.state().view.version;
+
+        assert_eq!(cluster.call(remove(2, before)).unwrap(), first);
+        assert_eq!(cluster.state().view.version, after);
+        assert_refused(cluster.call(remove(2, after)), "no host has joined");
+        assert_refused(cluster.call(remove(3, before)), "no host has joined");
+    }
+}
+
+#[test]
 fn a_removed_agent_needs_a_new_token_and_a_new_key() {
     let mut cluster = Cluster::new();
     let old = key();
     cluster.join("agent", 4, HostKind::Agent, &old).unwrap();
     assert_refused(
-        cluster.call(Call::RemoveHost { address: ip(4), kind: Some(HostKind::Server) }),
+        cluster.call(Call::RemoveHost { address: ip(4), kind: Some(HostKind::Server), seen: None }),
         "agents remove",
     );
     cluster.remove(4).unwrap();
