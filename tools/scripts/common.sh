@@ -58,6 +58,8 @@ build_with_lints() {
     cargo fmt --all --check
     step "building and lints"
     export RUSTC_WORKSPACE_WRAPPER=$PWD/tools/scripts/rustc_with_lints.sh
+    TEST_PACKAGED_BIN=${TEPUI_BIN:-$(target_dir)/debug/tepui-pie}
+    export TEST_PACKAGED_BIN
     # With huge pages that it never returns, rustc's allocator causes a seventh of the page faults.
     MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1 cargo build --workspace --all-targets --locked
 }

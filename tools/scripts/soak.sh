@@ -6,6 +6,7 @@
 #   SIM_CONTENDING     seeds with masters that contend, as many as SIM_SEEDS
 #   SIM_MARATHONS      seeds of the Marathon scheduler, as many as SIM_SEEDS
 #   SIM_CHRONOS_COUNT  seeds of the Chronos scheduler, as many as SIM_SEEDS
+#   SOAK_PERCENT=100   how many of their additional repetitions the long forms of tests make
 #   TASKS=10000        tasks through one agent
 #   TERMS=50           leaders that lose their sessions, one after another
 #   SYSTEM_SEEDS=20    seeds of the whole-system test
@@ -41,17 +42,15 @@ seeds() {
 }
 
 tests() {
-    step "building"
-    cargo build --workspace --all-targets --locked
+    build_with_lints
     step "every test in its long form, ${TASKS:=10000} tasks through one agent"
     share_ensemble
     SOAK=1 TASKS="$TASKS" TERMS="${TERMS:-50}" tools/scripts/nextest.sh soak \
-        'not test(/^large::|^election::/) and not test(/^seeds::(single_master|no_task_is_lost)|^(marathon|chronos)::seeds::/)'
+        'not test(/^large::|^election::|^system::whole_system::/) and not test(/^seeds::(single_master|no_task_is_lost)|^(marathon|chronos)::seeds::/)'
 }
 
 system() {
-    step "building"
-    cargo build --workspace --all-targets --locked
+    build_with_lints
     local seed
     for seed in $(seq 1 2 "${SYSTEM_SEEDS:-20}"); do
         step "the whole system: seeds $seed and $((seed + 1))"
@@ -74,8 +73,9 @@ kills() {
 tools/scripts/deps.sh test
 if [ $# -eq 0 ]; then set -- seeds tests system fuzz kills; fi
 for part in "$@"; do
+    # In a subshell, so that its build settings and its ensemble end with it.
     case "$part" in
-    seeds | tests | system | fuzz | kills) "$part" ;;
+    seeds | tests | system | fuzz | kills) ("$part") ;;
     *) die "use: $0 [seeds|tests|system|fuzz|kills]…" ;;
     esac
 done

@@ -26,8 +26,6 @@ else
 fi
 
 build_with_lints
-TEST_PACKAGED_BIN=${TEPUI_BIN:-$(target_dir)/debug/tepui-pie}
-export TEST_PACKAGED_BIN
 
 step "what tests need beside it"
 if [ -n "${preparing:-}" ]; then

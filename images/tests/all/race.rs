@@ -132,7 +132,7 @@ async fn symlink_race_during_unpack_cannot_escape_the_store() {
     let attack = AttackerProcess(
         rerun_test(CHILD_TEST, None, &environment).stdout(std::process::Stdio::null()).spawn().unwrap(),
     );
-    let rounds = if testkit::is_soak() { 1000 } else { 30 };
+    let rounds = testkit::rounds(30, 1000);
     let (mut whole, mut failed, mut damaged) = (0, 0, 0);
     for round in 0..rounds {
         let root = stores.join(round.to_string());

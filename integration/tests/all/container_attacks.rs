@@ -12,8 +12,7 @@ use serde_json::json;
 #[ignore = "needs root"]
 fn k25_an_agent_responds_while_containers_misbehave() {
     needs!("docker-registry", "skopeo");
-    let soak = testkit::is_soak();
-    let duration = Duration::from_secs(if soak { 600 } else { 6 });
+    let duration = Duration::from_secs(testkit::rounds(6, 600));
     let registry = Registry::start();
     let image = registry.push("busybox", &busybox()).name;
     let cluster = Cluster::start();

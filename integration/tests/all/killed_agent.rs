@@ -98,7 +98,7 @@ fn check_tasks(scheduler: &Scheduler, starts: &str, tasks: &[(String, &str)]) {
 #[ignore = "needs root"]
 fn no_task_is_lost_or_started_twice_when_its_agent_is_killed() {
     needs!();
-    let kills = if testkit::is_soak() { SOAK_KILLS } else { KILLS };
+    let kills = testkit::rounds(KILLS, SOAK_KILLS);
     let (mut random, server) = (seeded_rng(), FileServer::start());
     // So large that the agent may be killed while it downloads or unpacks the file.
     let noise: String = (0..1_000_000).map(|number| format!("{number}\n")).collect();

@@ -270,7 +270,7 @@ impl Load {
 fn no_container_is_lost_or_duplicated_when_the_agent_is_killed() {
     needs!("python3");
     let mut load = Load::start();
-    let kills = if testkit::is_soak() { SOAK_KILLS } else { KILLS };
+    let kills = testkit::rounds(KILLS, SOAK_KILLS);
     (0..kills).for_each(|_| load.run_and_kill_agent());
     load.end_all();
     load.check();

@@ -147,7 +147,7 @@ fn keeper(cluster: &Cluster) -> u32 {
 #[ignore = "needs root"]
 fn many_sessions_leave_nothing_behind() {
     needs!();
-    let count = if testkit::is_soak() { 1000 } else { 50 };
+    let count = testkit::rounds(50, 1000);
     let mut cluster = Cluster::start();
     let _scheduler = start_long_task(&cluster);
     let run_sessions = |cluster: &Cluster| {

@@ -53,7 +53,7 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Targe
     }
 }
 
-/// Returns what is no longer busy.
+/// Waits for a transfer, and returns the agent and the repository that it has occupied.
 async fn follow(transfers: Transfers, transfer: Transfer, members: Vec<Member>) -> Vec<String> {
     transfers.follow(transfer.clone(), members).await;
     let repository = (transfer.step == Step::Maintain).then(|| transfer.volume.repository());

@@ -7,10 +7,9 @@ use runtime::{
     Check, CheckResults, ContainerSpec, Finding, Health, HealthCheck, KeeperHandle, KillReason, Network,
     Probe,
 };
+use testkit::rounds;
 
-use crate::world::{
-    World, eventually, keeper_pid, open_descriptors, resident_kilobytes, rounds, wait_for, world,
-};
+use crate::world::{World, eventually, keeper_pid, open_descriptors, resident_kilobytes, wait_for, world};
 
 const OFTEN: Duration = Duration::from_millis(100);
 

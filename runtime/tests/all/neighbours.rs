@@ -7,9 +7,10 @@ use std::path::Path;
 use std::process::Command as Process;
 
 use runtime::{ContainerSpec, Exit, KeeperHandle, Rootfs};
+use testkit::rounds;
 
 use crate::canary::Canary;
-use crate::world::{PROBE, World, eventually, rounds, world};
+use crate::world::{PROBE, World, eventually, world};
 
 /// Starts a container that attacks until it is stopped.
 fn start_attacker(world: &World, spec: &ContainerSpec) -> KeeperHandle {

@@ -9,9 +9,10 @@ use runtime::{
     ContainerKind, ContainerSpec, Exit, Failure, FailureKind, KeeperHandle, Stdin, WindowSize,
     receive_with_descriptors,
 };
+use testkit::rounds;
 
 use crate::namespaces::{IDS, mapping_world};
-use crate::world::{World, eventually, keeper_pid, open_descriptors, resident_kilobytes, rounds, world};
+use crate::world::{World, eventually, keeper_pid, open_descriptors, resident_kilobytes, world};
 
 /// A connection to a keeper on which a request was sent.
 struct Connection {

@@ -8,10 +8,11 @@ use runtime::{
 };
 use rustix::event::{Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process};
+use testkit::rounds;
 
 use crate::canary::Canary;
 use crate::namespaces::{IDS, mapping_world};
-use crate::world::{World, eventually, keeper_pid, resident_kilobytes, rounds, world};
+use crate::world::{World, eventually, keeper_pid, resident_kilobytes, world};
 
 /// A container without a command, whose network has only a loopback interface.
 fn parent(world: &World, id: &str) -> ContainerSpec {

@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use runtime::{ContainerSpec, Exit, FailureKind, Rootfs, Stage};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::process::{Signal, kill_process};
+use testkit::rounds;
 
 use crate::canary::Canary;
 use crate::namespaces::{IDS, mapping_world};
-use crate::world::{eventually, keeper_pid, open_descriptors, resident_kilobytes, rounds, world};
+use crate::world::{eventually, keeper_pid, open_descriptors, resident_kilobytes, world};
 
 #[test]
 #[ignore = "needs root, idmapped mounts"]

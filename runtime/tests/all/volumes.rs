@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use runtime::{ContainerSpec, Exit, FailureKind, MemoryDir, Rootfs, Secret, Volume, VolumeSource};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use testkit::rounds;
 
 use crate::canary::Canary;
 use crate::namespaces::{IDS, mapping_world};
-use crate::world::{World, eventually, rounds, world};
+use crate::world::{World, eventually, world};
 
 fn volume(target: impl Into<PathBuf>, source: VolumeSource, read_only: bool) -> Volume {
     Volume { target: target.into(), source, read_only }

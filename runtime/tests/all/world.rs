@@ -55,11 +55,6 @@ pub fn world() -> World {
     World { dir, runtime, config, marker }
 }
 
-/// Number of rounds of a test: the first usually, the second with `SOAK=1`.
-pub fn rounds<T>(usual: T, soak: T) -> T {
-    if testkit::is_soak() { soak } else { usual }
-}
-
 fn make_rootfs(root: &Path) {
     for directory in ["bin", "etc", "tmp", "root", "sbin"] {
         fs::create_dir_all(root.join(directory)).unwrap();

@@ -52,6 +52,23 @@ pub fn is_soak() -> bool {
     std::env::var_os("SOAK").is_some()
 }
 
+/// A test's number of repetitions: `usual`, or in `make soak` `SOAK_PERCENT` (100) of the way from there to `soak`.
+#[must_use]
+pub fn rounds<T: TryInto<u64> + TryFrom<u64>>(usual: T, soak: T) -> T {
+    if !is_soak() {
+        return usual;
+    }
+    let text = std::env::var("SOAK_PERCENT").unwrap_or_else(|_| "100".to_owned());
+    interpolate(usual, soak, &text)
+        .unwrap_or_else(|| panic!("SOAK_PERCENT must be a whole number from 0 to 100, not '{text}'"))
+}
+
+fn interpolate<T: TryInto<u64> + TryFrom<u64>>(from: T, to: T, percent: &str) -> Option<T> {
+    let percent: u64 = percent.trim().parse().ok().filter(|percent| *percent <= 100)?;
+    let (from, to): (u64, u64) = (from.try_into().ok()?, to.try_into().ok()?);
+    (from + (to.saturating_sub(from) * percent).div_ceil(100)).try_into().ok()
+}
+
 /// Fails the test unless it runs as root.
 #[track_caller]
 pub fn require_root() {
@@ -75,6 +92,12 @@ mod tests {
     fn timeout_scale_must_be_a_small_integer() {
         assert_eq!(["", " 3\n", "100"].map(parse_scale), [Some(1), Some(3), Some(100)]);
         assert_eq!(["0", "101", "1.5", "x"].map(parse_scale), [None; 4]);
+    }
+
+    #[test]
+    fn soak_percent_selects_a_count_between_the_short_and_the_long_form() {
+        let counts = ["0", "1", " 50\n", "100", "101", "x"].map(|percent| interpolate(2, 20, percent));
+        assert_eq!(counts, [Some(2), Some(3), Some(11), Some(20), None, None]);
     }
 
     #[test]

@@ -43,7 +43,7 @@ async fn exactly_one_master_leads_after_quorum_returns() {
     let watcher = ZooKeeper::start(url(&ensemble, "/mesos"), SESSION);
     until("one leads", &masters, |leader| leader.is_some()).await;
     let (mut waits, mut changes, mut roused) = (Vec::new(), 0, 0);
-    for cycle in 0..if testkit::is_soak() { 1000 } else { 6 } {
+    for cycle in 0..testkit::rounds(6, 1000) {
         let before = leading(&masters);
         // Any two servers: the ensemble's leader is among them, or the only one left.
         let two = [cycle % 3, (cycle + 1) % 3];

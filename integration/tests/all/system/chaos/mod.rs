@@ -239,7 +239,7 @@ fn no_work_is_lost_or_duplicated_under_random_faults() {
     );
 
     let kills = number_from_env("KILLS").and_then(|kills| usize::try_from(kills).ok());
-    let kills = kills.unwrap_or(if soak { 160 } else { faults::KILLS });
+    let kills = kills.unwrap_or(testkit::rounds(faults::KILLS, 160));
     let quorum_lost = number_from_env("QUORUM_LOST").map(Duration::from_secs);
     let quorum_lost = quorum_lost.unwrap_or(if soak { LONG_QUORUM_LOSS } else { faults::FAULT_DURATION });
     let selected = if soak { &faults::ALL[..] } else { &faults::MAIN };

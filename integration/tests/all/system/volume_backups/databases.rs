@@ -37,7 +37,7 @@ fn busy_databases_come_back_from_s3_after_the_loss_of_one_and_all_hosts() {
     ));
     let mut transfers = 0;
     let mut counter = 0;
-    for round in 0..if testkit::is_soak() { SOAK_ROUNDS } else { ROUNDS } {
+    for round in 0..testkit::rounds(ROUNDS, SOAK_ROUNDS) {
         transfers = check_database_copy(&cluster, &format!("db{round}"), transfers);
         counter = check_mmap_copy(&cluster, &format!("map{round}"), counter);
     }
