@@ -19,6 +19,8 @@ use super::status::StatusDraft;
 pub(super) struct HeldTasks {
     /// For each task that came after pending operations, the value of `Operations::dequeued` after these.
     after_operations: BTreeMap<TaskKey, u64>,
+    /// Tasks that may use the result of a failed operation. They are dropped once their checkpoint is written.
+    after_failure: BTreeSet<TaskKey>,
     /// Runs of executors whose next tasks wait.
     runs: BTreeSet<Arc<RunId>>,
 }
@@ -33,12 +35,32 @@ impl State {
         }
     }
 
+    /// Marks the waiting tasks that use a kind of resources which failed operations would have `given`. The agent may
+    /// have more of that kind, but the master has given it to others.
+    pub(super) fn fail_tasks_using(&mut self, given: &Resources) {
+        let uses = |resources: &Resources| {
+            resources.allocated_to(None).iter().any(|used| given.iter().any(|it| it.kind == used.kind))
+        };
+        let mut failed = Vec::new();
+        for executor in self.executors() {
+            let is_affected = executor.stage == ExecutorStage::Saving && uses(&executor.own_resources());
+            let waiting = self.undelivered(executor).filter(|(key, _)| self.awaits_operations(key));
+            failed.extend(waiting.filter(|(_, task)| is_affected || uses(&task.resources)).map(|it| it.0));
+        }
+        self.held.after_failure.extend(failed);
+    }
+
+    /// Whether all received operations have their result, and the tasks that needed a failed one are dropped.
+    pub(super) fn are_resources_settled(&self) -> bool {
+        self.operations.queue.is_empty() && self.held.after_failure.is_empty()
+    }
+
     /// Whether an executor's next tasks wait for their resources. If so, it is advanced again after each event.
     pub(super) fn holds_tasks_of(&mut self, run: &RunId) -> bool {
         let Some(executor) = self.executor(run).cloned() else { return false };
         let is_held = self.undelivered(&executor).any(|(key, task)| {
             let needed = needed(&executor, task);
-            self.awaits_operations(&key) || self.lacks(&needed) || self.is_in_use(&needed, &key)
+            self.awaits_operations(&key) || self.lacks(&key, &needed) || self.is_in_use(&needed, &key)
         });
         if is_held {
             self.held.runs.insert(executor.run.clone());
@@ -50,22 +72,32 @@ impl State {
     pub(super) fn resume_held_tasks(&mut self) {
         let dequeued = self.operations.dequeued;
         self.held.after_operations.retain(|_, count| *count > dequeued);
+        for key in std::mem::take(&mut self.held.after_failure) {
+            match self.task(&key).map(|task| task.stage) {
+                Some(Stage::Saving) => _ = self.held.after_failure.insert(key),
+                Some(Stage::Queued) => self.drop_without_resources(&key),
+                _ => {}
+            }
+        }
         for run in std::mem::take(&mut self.held.runs) {
             let Some(executor) = self.executor(&run).cloned() else { continue };
             let is_hopeless = |(key, task): &(TaskKey, &Task)| {
                 task.stage == Stage::Queued
                     && !self.awaits_operations(key)
-                    && self.lacks(&needed(&executor, task))
+                    && self.lacks(key, &needed(&executor, task))
             };
             let hopeless: Vec<TaskKey> =
                 self.undelivered(&executor).filter(is_hopeless).map(|it| it.0).collect();
             for key in hopeless {
-                let why =
-                    "The agent doesn't have the task's reservations or volumes: an earlier operation failed";
-                self.end(&key, StatusDraft::agent(TaskState::Dropped, Reason::ResourcesUnknown, why));
+                self.drop_without_resources(&key);
             }
             self.advance(&run);
         }
+    }
+
+    fn drop_without_resources(&mut self, key: &TaskKey) {
+        let why = "The agent doesn't have the task's reservations or volumes: an earlier operation failed";
+        self.end(key, StatusDraft::agent(TaskState::Dropped, Reason::ResourcesUnknown, why));
     }
 
     /// Why a running custom executor can't get tasks: GPUs are assigned only when a container starts.
@@ -87,8 +119,8 @@ impl State {
         self.held.after_operations.get(key).is_some_and(|count| *count > self.operations.dequeued)
     }
 
-    fn lacks(&self, needed: &Resources) -> bool {
-        !self.operations.total.contains(needed)
+    fn lacks(&self, key: &TaskKey, needed: &Resources) -> bool {
+        self.held.after_failure.contains(key) || !self.operations.total.contains(needed)
     }
 
     /// The tasks of an executor that it has not got yet.

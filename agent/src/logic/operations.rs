@@ -168,6 +168,10 @@ impl State {
     /// Fails the first operation of the queue, discards the others, and reconnects.
     fn fail_operation(&mut self, why: String) {
         let queue = std::mem::take(&mut self.operations.queue);
+        let steps = queue.iter().filter_map(|operation| Conversion::of(&operation.info, None).ok()).flatten();
+        let mut given = Resources::none();
+        steps.for_each(|step| given.add(&step.given));
+        self.fail_tasks_using(&given);
         self.operations.dequeued += queue.len() as u64;
         let Some(operation) = queue.into_iter().next() else { return };
         self.warn(format!("{} failed: {why}", operation.info.r#type().as_str_name()));

@@ -168,7 +168,7 @@ impl State {
     pub(super) fn check_registration(&mut self) {
         match self.registration {
             // The registration has to contain the results of all operations that the agent has received.
-            RegistrationState::Connected { .. } if !self.operations.queue.is_empty() => {}
+            RegistrationState::Connected { .. } if !self.are_resources_settled() => {}
             RegistrationState::Connected { link, tries, next } if next <= self.now => {
                 let next = self.now + self.backoff(tries + 1);
                 self.registration = RegistrationState::Connected { link, tries: tries + 1, next };
@@ -189,7 +189,7 @@ impl State {
     pub(super) fn registration_due(&self) -> Option<Timestamp> {
         match self.registration {
             RegistrationState::Disconnected => None,
-            RegistrationState::Connected { next, .. } => self.operations.queue.is_empty().then_some(next),
+            RegistrationState::Connected { next, .. } => self.are_resources_settled().then_some(next),
             RegistrationState::Registered { ping_timeout, pinged, .. } => Some(pinged + ping_timeout),
         }
     }

@@ -9,6 +9,7 @@ mod executors;
 mod groups;
 mod limits;
 mod networks;
+mod operations;
 mod recorded;
 mod recovery;
 mod registration;
