@@ -99,14 +99,14 @@ done </runtime-tests.list
 
 before=$(processes)
 
-# A fork bomb reaches the pids limit, and all its processes end when it is killed. 16384 processes take minutes here, so the
-# limit is checked and then lowered, except in long runs.
+# A fork bomb reaches the pids limit, and all its processes end when it is killed. 16384 processes don't fit into its
+# memory, so the limit is checked and then lowered.
 run --name=bomb --resources='cpus:2;mem:900' --kill_grace=1secs \
     -- sh -c 'echo up >lit; until [ -e go ]; do sleep 1; done; f() { f | f & }; f & exec sleep 1000' >/tmp/bomb.out 2>&1 &
 runner=$!
 within 30 find_sandbox lit
 result pids_max "$(cat "$(group)/pids.max")"
-[ -e /soak ] || echo 100 >"$(group)/pids.max"
+if [ -e /soak ]; then echo 2000; else echo 100; fi >"$(group)/pids.max"
 touch "$sandbox/go"
 limited() { g=$(group) && [ -n "$g" ] && grep -q 'max [1-9]' "$g/pids.events"; }
 within 150 limited

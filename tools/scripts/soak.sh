@@ -4,6 +4,7 @@
 # Usage: soak.sh [seeds|tests|system|fuzz|kills]…     all of them if none is named
 #   SIM_SEEDS=100000   seeds of the simulation; SIM_FIRST=0 is the first
 #   SIM_CONTENDING     seeds with masters that contend, as many as SIM_SEEDS
+#   SIM_OPERATIONS=400 seeds with operations on reservations and volumes
 #   SIM_MARATHONS      seeds of the Marathon scheduler, as many as SIM_SEEDS
 #   SIM_CHRONOS_COUNT  seeds of the Chronos scheduler, as many as SIM_SEEDS
 #   SOAK_PERCENT=100   how many of their additional repetitions the long forms of tests make
@@ -25,6 +26,9 @@ seeds() {
     step "the simulation: ${SIM_CONTENDING:=$SIM_SEEDS} seeds with masters that contend"
     SIM_SEEDS="$SIM_CONTENDING" SIM_AUDIT="${SIM_AUDIT:-7}" cargo nextest run --profile soak --cargo-profile soak --no-capture \
         -p simulation -E 'test(=seeds::no_task_is_lost_under_master_and_zookeeper_faults)'
+    step "the simulation: ${SIM_OPERATIONS:=400} seeds with operations on reservations and volumes"
+    SIM_SEEDS="$SIM_OPERATIONS" SIM_AUDIT="${SIM_AUDIT:-1}" cargo nextest run --profile soak --cargo-profile soak --no-capture \
+        -p simulation -E 'test(=seeds::no_operation_is_lost_or_done_twice)'
     step "the simulation: as many elections as seeds"
     SIM_ELECTIONS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
         -p simulation -E 'test(/^election::/)'
@@ -46,7 +50,7 @@ tests() {
     step "every test in its long form, ${TASKS:=10000} tasks through one agent"
     share_ensemble
     SOAK=1 TASKS="$TASKS" TERMS="${TERMS:-50}" tools/scripts/nextest.sh soak \
-        'not test(/^large::|^election::|^system::whole_system::/) and not test(/^seeds::(single_master|no_task_is_lost)|^(marathon|chronos)::seeds::/)'
+        'not test(/^large::|^election::|^system::whole_system::/) and not test(/^seeds::(single_master|no_task_is_lost|no_operation)|^(marathon|chronos)::seeds::/)'
 }
 
 system() {
