@@ -124,18 +124,19 @@ impl Connection {
         self.send(&frame(HEADERS, END_HEADERS, stream, &fields));
     }
 
-    /// Reads the client's preface and sends a server's settings.
+    /// Sends a server's settings, and waits until the client has opened [`STREAM`]. What a later frame means depends on
+    /// that.
     pub fn accept_client(&mut self) -> io::Result<()> {
         let mut preface = [0; PREFACE.len()];
         self.socket.read_exact(&mut preface)?;
         self.send(&frame(SETTINGS, 0, 0, &[]));
+        while self.next()?.kind != HEADERS {}
         Ok(())
     }
 
-    /// Sends a server's settings, waits until the client has opened [`STREAM`], and responds with status 200.
+    /// As [`Connection::accept_client`], and responds with status 200.
     pub fn accept_stream(&mut self) -> io::Result<()> {
         self.accept_client()?;
-        while self.next()?.kind != HEADERS {}
         let fields = [field(":status", "200"), field("content-type", "application/grpc")].concat();
         self.send(&frame(HEADERS, END_HEADERS, STREAM, &fields));
         Ok(())

@@ -184,7 +184,7 @@ fn hostile_master(
     listener: TcpListener,
     scripts: Vec<(&'static str, Script, bool)>,
     good: SocketAddr,
-    sender: &mpsc::Sender<&'static str>,
+    sender: &mpsc::Sender<()>,
 ) {
     let accept = || Connection::from_socket(listener.accept().or_fail("an agent").0);
     for (what, script, accepts_stream) in scripts {
@@ -193,7 +193,7 @@ fn hostile_master(
         begun.or_fail(what);
         script(&mut connection);
         connection.wait_for_end().or_fail(what);
-        sender.send(what).or_fail("the test listens");
+        sender.send(()).or_fail("the test listens");
     }
     let near = accept().into_socket();
     let far = TcpStream::connect(good).or_fail("the good master");
@@ -257,14 +257,14 @@ fn test_agent(scripts: Vec<(&'static str, Script, bool)>) {
     let listener = TcpListener::bind("127.0.0.1:0").or_fail("an address");
     cluster.options().agent_master = Some(listener.local_addr().or_fail("an address"));
     let (sender, done) = mpsc::channel();
-    let (good, count) = (cluster.master(), scripts.len());
+    let good = cluster.master();
+    let names: Vec<&str> = scripts.iter().map(|script| script.0).collect();
     std::thread::spawn(move || hostile_master(listener, scripts, good, &sender));
     cluster.start_agent();
     let (to, pid) = (cluster.agent(), cluster.agent_process().pid());
     let (before, open) = (memory(pid), descriptors(pid));
-    for _ in 0..count {
-        let what =
-            done.recv_timeout(2 * default_timeout()).or_fail("the agent ends its link and makes another");
+    for what in names {
+        done.recv_timeout(2 * default_timeout()).or_fail(format!("the agent reconnects after {what}"));
         assert!(cluster.agent_process().runs(), "{what}");
         get(to, "/health").expect(200);
         get(to, "/state").expect(200);

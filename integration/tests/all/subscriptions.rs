@@ -185,14 +185,16 @@ fn a_scheduler_that_does_not_read_is_disconnected_and_others_continue() {
     let tasks: Vec<Value> =
         (0..2000).map(|i| json!({"task_id": {"value": format!("{i}-{}", "x".repeat(200))}})).collect();
     let call = json!({"type": "RECONCILE", "framework_id": id, "reconcile": {"tasks": tasks}});
-    eventually("the scheduler that reads nothing is disconnected", || {
+    // A slow host takes long to fill the queue, so the bound is on the amount: each call adds at least 400 kB.
+    let is_disconnected = (0..1000).any(|_| {
         // 403 means that it is no longer subscribed.
         let reply = Request::post(PATH, &call)
             .header("Mesos-Stream-Id", stream_id.as_str())
             .send(cluster.master())
             .unwrap();
-        (reply.status == 403).then_some(())
+        reply.status == 403
     });
+    assert!(is_disconnected, "the scheduler that reads nothing is still subscribed");
     other.start(|offer| task("fine", offer, shell("true")));
     assert_eq!(other.wait_for_end("fine")["state"], "TASK_FINISHED");
 }
