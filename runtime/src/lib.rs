@@ -85,6 +85,7 @@ pub use host::{Host, Missing, ProbeError};
 pub use host_user::HostUser;
 pub use keeper::output_times::OUTPUT_TIMES;
 pub use keeper::supervise_main;
+pub use kernel::heap::disable_delayed_purge;
 pub use kernel::priority::set_realtime_priority;
 pub use launch::{KeeperHandle, LaunchError, Runtime, Started};
 #[doc(hidden)]

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use rustix::mount::MountAttrFlags;
 
 pub mod bpf;
+pub mod heap;
 pub(crate) mod linux;
 mod open;
 pub mod priority;
