@@ -116,7 +116,9 @@ impl State {
                 && let Some(end) =
                     trial.as_mut().and_then(|trial| trial.end(instance)).filter(|end| *end > now)
             {
-                availability = Availability::Starting;
+                // If its start was reported late, it may have passed its trial long ago.
+                availability =
+                    if instance.health_unobserved { Availability::Unknown } else { Availability::Starting };
                 wakeup = wakeup.into_iter().chain(Some(end)).min();
             }
             let record = &instance.record;

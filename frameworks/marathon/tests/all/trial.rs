@@ -186,3 +186,20 @@ fn new_leader_applies_the_same_trial_period() {
     let killed: usize = all.iter().map(|id| kills(&next.report(id, TaskState::Running)).len()).sum();
     assert!(killed == 4 && started(&next) == before, "the start is that of the instance, not of the leader");
 }
+
+#[test]
+fn instances_that_started_during_a_failover_keep_the_minimum_capacity() {
+    let mut scheduler = running(&json!({}));
+    let old = scheduler.instances("/web");
+    scheduler.put("/web", json!({"cmd": "run 2"}));
+    let new = scheduler.offer(&[PLENTY; 4]);
+    assert_eq!(new.len(), 4);
+    old.iter().for_each(|id| drop(scheduler.report(id, TaskState::Failed)));
+    let mut scheduler = scheduler.fail_over(std::time::Duration::from_secs(60));
+    assert!(kills(&scheduler.put("/web", json!({"cmd": "run 3"}))).is_empty());
+    for launch in new {
+        assert!(kills(&scheduler.report(&launch.id, TaskState::Running)).is_empty());
+    }
+    assert_eq!(launch(&mut scheduler).0.len(), 4);
+    assert_eq!(kills(&scheduler.wait(10)).len(), 4);
+}
