@@ -170,6 +170,16 @@ impl Launches {
         }
     }
 
+    /// Records an event that a master sends. A task that was lost with a machine's maintenance is killed if it returns.
+    pub fn on_scheduler_event(&mut self, now: Timestamp, event: &SchedulerEvent) {
+        let SchedulerEvent::Update(status, _) = event else { return };
+        if status.state() == v1::TaskState::TaskLost && status.message().ends_with("'Machine DOWN'") {
+            let lost =
+                self.rows.values_mut().filter(|launched| launched.task.as_str() == status.task_id.value);
+            lost.for_each(|launched| launched.kill_requested = Some(now));
+        }
+    }
+
     /// A master kills a launch without a request of its scheduler.
     pub fn request_kill(&mut self, now: Timestamp, launch: &ContainerId) {
         if let Some(launched) = self.rows.get_mut(launch) {
@@ -230,9 +240,12 @@ impl Launches {
         if !state.is_terminal() || is_same {
             return Ok(());
         }
+        // Mesos: the tasks that a leaving agent kills are LOST, even if they exit with 0.
+        let is_leaving = state == TaskState::Lost && status.reason() == v1::task_status::Reason::AgentRemoved;
+        let meaning = if is_leaving && launched.is_killed { TaskState::Killed } else { state };
         // An agent whose disk has refused an end may find another one after a restart.
         let key = (launched.framework.clone(), launched.task.clone());
-        let is_true = launched.is_truth(state) || host.may_repeat(&key, state);
+        let is_true = launched.is_truth(meaning) || host.may_repeat(&key, state);
         launched.reported.get_or_insert(FinalStatus { uuid, state, sent: now });
         if is_true { Ok(()) } else { Err(format!("{state:?} is reported of {launched:?}")) }
     }

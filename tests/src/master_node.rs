@@ -345,7 +345,10 @@ impl World {
             Effect::Persist { write_id, change } => self.write_registry(instance, write_id, change),
             Effect::ToAgent { link, message } => self.send_to_agent(instance, link, message),
             Effect::CloseLink { link } => self.close_connection(link.0),
-            Effect::ToFramework { stream, event } => self.send_to_scheduler(instance, stream, event),
+            Effect::ToFramework { stream, event } => {
+                self.launches.on_scheduler_event(self.now, &event);
+                self.send_to_scheduler(instance, stream, event);
+            }
             Effect::CloseStream { stream } => self.close_connection(stream.0),
             Effect::ToOperator { event, .. } => self.check_operator_event(instance, event),
             Effect::ToOperators(event) => self.check_operator_event(instance, event),

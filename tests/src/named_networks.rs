@@ -230,6 +230,10 @@ impl World {
     /// Checks that no container on another host has an address that a container gets now.
     fn check_address(&mut self, index: usize, new: &ContainerAddress) {
         let registry = self.registry_contents();
+        // Marking an agent as gone frees its addresses at once, even if it is still starting a container.
+        if registry.gone.contains_key(&new.agent) {
+            return;
+        }
         let is_member = |agent: &AgentId| {
             registry.admitted.contains_key(agent) || registry.unreachable.contains_key(agent)
         };

@@ -34,7 +34,7 @@ seeds() {
         -p simulation -E 'test(/^election::/)'
     step "the simulation: ${SIM_MARATHONS:=$SIM_SEEDS} seeds of the Marathon scheduler"
     SIM_MARATHONS="$SIM_MARATHONS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
-        -p simulation -E 'test(/^marathon::seeds::(apps_converge|old_instances_stay)/)'
+        -p simulation -E 'test(/^marathon::seeds::/)'
     step "the simulation: ${SIM_CHRONOS_COUNT:=$SIM_SEEDS} seeds of the Chronos scheduler"
     SIM_CHRONOS_COUNT="$SIM_CHRONOS_COUNT" cargo nextest run --profile soak --cargo-profile soak --no-capture \
         -p simulation -E 'test(=chronos::seeds::each_due_run_starts_once_or_is_reported_under_random_faults)'

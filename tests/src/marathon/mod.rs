@@ -38,6 +38,8 @@ const AUDIT_EVERY: u64 = 100;
 /// Time limit for the cluster to converge after the last fault, and the time for which it must then stay so.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(1800);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Time that Marathon allows for an image pull, before it counts the launch timeout of a container that hangs.
+const MAX_PULL_TIME: Duration = Duration::from_secs(3600);
 
 /// An event of the simulation that concerns Marathon. Its processes are identified by their epochs.
 #[derive(Clone, Debug)]
@@ -208,7 +210,8 @@ impl framework::simulation::Simulation for Simulation {
         let chaos = Duration::from_millis(60_000 + self.below(900_000));
         self.run_for(chaos)?;
         self.end_faults();
-        let end = self.world.now + CONVERGENCE_TIMEOUT;
+        let pull_time = if self.has_images { MAX_PULL_TIME } else { Duration::ZERO };
+        let end = self.world.now + pull_time + CONVERGENCE_TIMEOUT;
         let mut has_converged = false;
         loop {
             self.run_for(CHECK_INTERVAL)?;

@@ -41,7 +41,7 @@ fn held(resources: &Resources, role: &Role, name: &str) -> f64 {
 }
 
 impl Host {
-    fn used(&self) -> Resources {
+    pub(super) fn used(&self) -> Resources {
         let messages: Vec<_> = self.tasks.iter().flat_map(|task| task.resources.clone()).collect();
         Resources::from_wire(&messages).unwrap()
     }
@@ -83,12 +83,20 @@ impl Cluster {
     /// away for the ping timeouts count as unreachable.
     fn members(&self) -> impl Iterator<Item = &Host> {
         let is_overdue = self.now.since(self.master.elected).as_secs() >= 75;
-        self.hosts.iter().filter(move |host| {
-            host.id.as_ref().is_some_and(|id| {
+        let members = self.hosts.iter().enumerate().filter(move |&(index, host)| {
+            host.id.as_ref().or_else(|| self.undelivered_id(index)).is_some_and(|id| {
                 self.registry.admitted.contains_key(id)
                     && !(is_overdue && self.master.agents.recovered().contains(id))
             })
-        })
+        });
+        members.map(|(_, host)| host)
+    }
+
+    /// The id under which the master registered a host whose link broke before the answer.
+    fn undelivered_id(&self, index: usize) -> Option<&model::AgentId> {
+        let hostname = format!("host{index}");
+        let own = self.registry.admitted.iter().filter(|(_, info)| info.hostname == hostname);
+        own.map(|(id, _)| id).find(|id| self.master.agents.contains(*id))
     }
 
     fn consumed(&self, role: &Role, name: &str) -> f64 {

@@ -370,6 +370,12 @@ fn quota_holds_under_registry_and_master_faults() {
     for seed in seeds.clone() {
         let mut cluster = Cluster { counts, ..Cluster::new(seed) };
         if let Err(why) = cluster.run() {
+            for host in &cluster.hosts {
+                println!("agent {:?}, {:?}: {} of {}", host.id, host.link, host.used(), host.total);
+            }
+            for offer in cluster.schedulers.iter().flat_map(|scheduler| scheduler.offers.values()) {
+                println!("offer {} on {}: {}", offer.id, offer.agent, offer.resources);
+            }
             panic!("SIM_SEED={seed}: {why}\nquota and weights: {:#?}", cluster.confirmed);
         }
         counts = cluster.counts;
