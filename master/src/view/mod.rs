@@ -186,6 +186,9 @@ impl View {
             || self.virtual_ports.reclaim_chunk()
             || self.recovered.reclaim_chunk()
             || self.unreachable.reclaim_chunk()
+            || self.volumes.awaited.reclaim_chunk()
+            || self.volumes.unlisted.reclaim_chunk()
+            || self.volumes.inventories.reclaim_chunk()
             || self.frameworks.reclaim_chunk()
     }
 }
