@@ -1,7 +1,7 @@
 //! Compatibility with earlier releases: the flags of their commands and the JSON keys of their pages still exist.
 //! `integration/released` has one text file for each release, which lists them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
@@ -184,22 +184,38 @@ fn collect_keys(value: &Value, path: &str, keys: &mut BTreeSet<String>) {
     }
 }
 
+/// The flags that a command refuses. Each call takes a process, so they are tried together, and then in halves.
+fn refused_flags(command: &str, flags: &[String]) -> Vec<String> {
+    let accepts = |value: &str| {
+        let arguments: Vec<String> = flags.iter().map(|flag| format!("--{flag}{value}")).collect();
+        help(command, &arguments).is_some()
+    };
+    if accepts("=1") {
+        Vec::new()
+    } else if flags.len() > 1 {
+        let (first, second) = flags.split_at(flags.len() / 2);
+        [refused_flags(command, first), refused_flags(command, second)].concat()
+    } else if ["", "=json", "=always", "=running"].into_iter().any(accepts) {
+        // Some flags take no value, and `--format`, `--pull` and `--status` take only certain ones.
+        Vec::new()
+    } else {
+        flags.to_vec()
+    }
+}
+
 #[test]
 fn flags_of_earlier_releases_are_accepted() {
-    let mut wrong = Vec::new();
+    let mut commands = BTreeMap::<String, BTreeSet<String>>::new();
     for (name, flags) in released() {
-        let Some(command) = name.strip_prefix("tepui ") else { continue };
-        let flags: Vec<String> = flags.iter().map(|flag| format!("--{flag}=1")).collect();
-        // All flags in one call, since each call takes a process.
-        if help(command, &flags).is_none() {
-            // Some flags take no value, and `--format` takes only certain ones.
-            let is_refused = |flag: &&String| {
-                ["=1", "", "=json"].iter().all(|value| help(command, &[flag.replace("=1", value)]).is_none())
-            };
-            let refused: Vec<&String> = flags.iter().filter(is_refused).collect();
-            if !refused.is_empty() {
-                wrong.push(format!("{name} refuses {refused:?}"));
-            }
+        if let Some(command) = name.strip_prefix("tepui ") {
+            commands.entry(command.to_owned()).or_default().extend(flags);
+        }
+    }
+    let mut wrong = Vec::new();
+    for (command, flags) in commands {
+        let refused = refused_flags(&command, &Vec::from_iter(flags));
+        if !refused.is_empty() {
+            wrong.push(format!("tepui {command} refuses {refused:?}"));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
