@@ -197,21 +197,22 @@ impl Simulation {
     }
 
     /// Checks some time after the last fault that the cluster matches the client's requests, and that nothing else is
-    /// left.
-    pub(super) fn final_state(&self) -> Result<(), String> {
+    /// left. The `excused` apps may still be converging.
+    pub(super) fn final_state(&self, excused: &BTreeSet<PathId>) -> Result<(), String> {
         let mut errors = Vec::new();
-        for app in super::apps::all() {
+        let is_due = |app: &PathId| !excused.contains(app);
+        for app in super::apps::all().into_iter().filter(is_due) {
             self.check_final_app(&app, &mut errors);
         }
-        let stored: BTreeSet<_> = self.store.instances.keys().collect();
-        let running = self.tasks.iter().filter(|(_, task)| self.runs(task));
+        let stored: BTreeSet<_> = self.store.instances.keys().filter(|id| is_due(&id.app)).collect();
+        let running = self.tasks.iter().filter(|(id, task)| is_due(&id.app) && self.runs(task));
         let running: BTreeSet<_> = running.map(|(id, _)| id).collect();
         if stored != running {
             errors.push(format!("records {stored:?} differ from running tasks {running:?}"));
         }
         self.check_final_reservations(&mut errors);
         let is_used = |(app, _): &(PathId, _)| self.store.apps.contains_key(app);
-        if let Some(spec) = self.store.specs.keys().find(|spec| !is_used(spec)) {
+        if let Some(spec) = self.store.specs.keys().find(|spec| is_due(&spec.0) && !is_used(spec)) {
             errors.push(format!("records hold the definition {spec:?} of an app that is gone"));
         }
         if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }

@@ -50,7 +50,18 @@ impl Simulation {
         for (app, _) in self.client.unanswered.take().into_iter().flatten() {
             self.client.expected.remove(&app);
         }
-        let Some(mut request) = request else { return };
+        if let Some(request) = request {
+            self.send_request(request);
+        }
+    }
+
+    /// Creates or changes one app.
+    pub(super) fn request_app(&mut self, app: PathId, spec: Spec, count: u32) {
+        let change = self.change([(app, Some((spec, count)))].into());
+        self.send_request(Request::Change(change));
+    }
+
+    fn send_request(&mut self, mut request: Request) {
         if let Request::Change(change) = &mut request {
             self.resolve_tags(change);
             let desired =

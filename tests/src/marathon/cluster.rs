@@ -126,7 +126,8 @@ impl Simulation {
         }
         self.pulled.extend(images::image_of(&spec));
         // Some containers stay in preparation until they are killed.
-        let hangs = self.is_chaotic() && self.hosts_fail() && self.percent(1);
+        let hangs = std::mem::take(&mut self.next_container_hangs)
+            || self.is_chaotic() && self.hosts_fail() && self.percent(1);
         if !hangs {
             self.world.after(pause, happens(ContainerEvent::Started));
         }

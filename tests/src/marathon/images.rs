@@ -62,6 +62,9 @@ impl Simulation {
         let Some(process) = self.processes.get(&leader) else { return };
         let view = process.state.view();
         self.report_digests(&view);
+        if self.withholds_pull_orders() {
+            return;
+        }
         for order in view.pull_orders(self.world.now) {
             // A response may be lost, with the results that the master reports only once.
             let is_lost = self.is_chaotic() && self.percent(5);

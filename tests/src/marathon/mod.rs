@@ -8,12 +8,14 @@
 //! has the invariants, which are checked against the disk and the containers, never against the scheduler's memory.
 //! `mutations` removes one protection at a time; then some seed must break an invariant. `resident` adds
 //! persistent volumes and drained agents to some simulations, `images` pulls, and `digests` moving tags.
+//! `convergence` has the deadlines after the last fault.
 //! `logic` has all code that depends on the types of the scheduler's events and effects.
 
 mod apps;
 mod check;
 mod client;
 mod cluster;
+mod convergence;
 mod digests;
 mod images;
 mod logic;
@@ -35,11 +37,6 @@ use process::Call;
 
 /// Number of events between two audits of the master. Other simulations audit after each event.
 const AUDIT_EVERY: u64 = 100;
-/// Time limit for the cluster to converge after the last fault, and the time for which it must then stay so.
-const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(1800);
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Time that Marathon allows for an image pull, before it counts the launch timeout of a container that hangs.
-const MAX_PULL_TIME: Duration = Duration::from_secs(3600);
 
 /// An event of the simulation that concerns Marathon. Its processes are identified by their epochs.
 #[derive(Clone, Debug)]
@@ -95,6 +92,8 @@ struct Simulation {
     tasks: BTreeMap<InstanceId, cluster::Task>,
     /// All health checks fail until this time.
     checker_broken_until: Timestamp,
+    /// The next container of a task stays in preparation until it is killed.
+    next_container_hangs: bool,
     client: client::Client,
     checks: check::Checks,
     /// Whether some apps have persistent volumes, and agents are drained.
@@ -121,6 +120,7 @@ impl Simulation {
             hosts: Vec::new(),
             tasks: BTreeMap::new(),
             checker_broken_until: Timestamp::ZERO,
+            next_container_hangs: false,
             client: client::Client::default(),
             checks: check::Checks::default(),
             has_volumes: false,
@@ -210,22 +210,7 @@ impl framework::simulation::Simulation for Simulation {
         let chaos = Duration::from_millis(60_000 + self.below(900_000));
         self.run_for(chaos)?;
         self.end_faults();
-        let pull_time = if self.has_images { MAX_PULL_TIME } else { Duration::ZERO };
-        let end = self.world.now + pull_time + CONVERGENCE_TIMEOUT;
-        let mut has_converged = false;
-        loop {
-            self.run_for(CHECK_INTERVAL)?;
-            self.world.compare_hosts();
-            // An operator marks agents as gone whose hosts came back as other agents.
-            if self.world.agents.iter().all(|node| node.state.is_some()) {
-                self.world.mark_lost_agents_gone();
-            }
-            match self.final_state() {
-                Ok(()) if has_converged => return Ok(()),
-                Err(why) if self.world.now >= end => return Err(why),
-                state => has_converged = state.is_ok(),
-            }
-        }
+        self.converge()
     }
 
     fn world(&mut self) -> &mut World {

@@ -3,10 +3,13 @@
 //! Protections are removed from outside, by dropping or reordering effects of the logic. Those inside of the logic have
 //! cases in `logic/plan.rs` and in the tests of its crate.
 
+use std::time::Duration;
+
 use ::marathon::logic::{CheckEvent, Effect, Event, InstanceId, RecordChange};
 use model::TaskState;
 
 use super::Simulation;
+use super::convergence::CONVERGENCE_TIMEOUT;
 use super::logic::is_stopping;
 use crate::framework::seeds::assert_breaks;
 
@@ -35,6 +38,10 @@ pub(super) enum Mutation {
     ForgottenReservations,
     /// The record doesn't contain that a reservation is released.
     KeptReservations,
+    /// No KILL is sent.
+    LostKills,
+    /// Orders to pull images are sent only some minutes after the cluster should have converged.
+    LatePullOrders,
 }
 
 impl Simulation {
@@ -61,6 +68,7 @@ impl Simulation {
             (Mutation::KeptReservations, Effect::Store(RecordChange::Reservation(_, Some(reservation)))) => {
                 reservation.released.is_none()
             }
+            (Mutation::LostKills, Effect::Kill { .. }) => false,
             (Mutation::SingleKills, Effect::Kill { task: killed, .. }) => {
                 task(killed).is_none_or(|killed| process.killed.insert(killed))
             }
@@ -72,6 +80,13 @@ impl Simulation {
             }
             _ => true,
         }
+    }
+
+    /// Whether the leader's orders to pull images are dropped now.
+    pub(super) fn withholds_pull_orders(&self) -> bool {
+        let delay = CONVERGENCE_TIMEOUT + Duration::from_secs(300);
+        self.mutation == Some(Mutation::LatePullOrders)
+            && self.calm_since.is_some_and(|since| self.world.now < since + delay)
     }
 
     /// Results of health checks that never took place.
