@@ -2,7 +2,8 @@
 //! act and report accordingly.
 //!
 //! Each launch starts at most once, and gets exactly one final status, which is true. An agent kills no container
-//! without a reason: a request, the end of its executor, or a task of its group that didn't succeed.
+//! without a reason: a request, the end of its executor, a task of its group that didn't succeed, or the removal of
+//! the agent while its machine was down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use agent::logic::Program;
 use bytes::Bytes;
 use master::logic::{ExecutorKey, SchedulerAction, SchedulerEvent, State as MasterState, TaskKey};
-use model::{ContainerId, FrameworkId, TaskId, TaskState, Timestamp};
+use model::{AgentId, ContainerId, FrameworkId, TaskId, TaskState, Timestamp};
 use wire::link::{from_agent, from_master};
 use wire::{link, v1};
 
@@ -23,6 +24,7 @@ use crate::world::World;
 pub struct Launched {
     framework: FrameworkId,
     task: TaskId,
+    agent: AgentId,
     /// Whether it survives a restart of its agent.
     pub is_checkpointed: bool,
     /// The launches of its group, its own included; none without a group.
@@ -32,6 +34,8 @@ pub struct Launched {
     pub sent: Timestamp,
     /// Time at which a master last accepted a request to kill it.
     pub kill_requested: Option<Timestamp>,
+    /// Whether a master has removed its agent since the launch, because the machine was down.
+    was_machine_down: bool,
     /// Whether its agent has killed its container, or reported that it does.
     is_killed: bool,
     has_started: bool,
@@ -129,11 +133,13 @@ impl Launches {
         let launched = Launched {
             framework: id.into(),
             task: (&task.task_id).into(),
+            agent: (&task.agent_id).into(),
             is_checkpointed: framework.checkpoint(),
             group,
             number: self.last_number,
             sent: now,
             kill_requested: None,
+            was_machine_down: false,
             is_killed: false,
             has_started: false,
             end: None,
@@ -170,13 +176,10 @@ impl Launches {
         }
     }
 
-    /// Records an event that a master sends. A task that was lost with a machine's maintenance is killed if it returns.
-    pub fn on_scheduler_event(&mut self, now: Timestamp, event: &SchedulerEvent) {
-        let SchedulerEvent::Update(status, _) = event else { return };
-        if status.state() == v1::TaskState::TaskLost && status.message().ends_with("'Machine DOWN'") {
-            let lost =
-                self.rows.values_mut().filter(|launched| launched.task.as_str() == status.task_id.value);
-            lost.for_each(|launched| launched.kill_requested = Some(now));
+    /// A master removes an agent whose machine is down. Its tasks are lost, and are killed if it returns with them.
+    pub fn on_machine_down(&mut self, agent: &AgentId) {
+        for launched in self.rows.values_mut().filter(|launched| launched.agent == *agent) {
+            launched.was_machine_down = true;
         }
     }
 
@@ -331,7 +334,8 @@ impl World {
         let is_shut_down = self.launches.shut_down.contains_key(&executor);
         let launched = self.launches.get(id);
         let is_kill_requested = self.unwanted.contains(&run.task)
-            || launched.is_some_and(|launched| launched.kill_requested.is_some());
+            || launched
+                .is_some_and(|launched| launched.kill_requested.is_some() || launched.was_machine_down);
         match &container.program {
             Program::Task(_) => !is_kill_requested,
             Program::GroupTask { parent, .. } => {

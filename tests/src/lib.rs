@@ -87,6 +87,8 @@ mod launches;
 #[cfg(test)]
 mod ledger;
 #[cfg(test)]
+mod machine_down;
+#[cfg(test)]
 mod maintenance;
 #[cfg(test)]
 mod marathon;

@@ -36,7 +36,7 @@ pub fn machine(hostname: &str, address: &str) -> v1::MachineId {
 }
 
 /// Replaces the schedule by one window with these machines, if there are any.
-fn schedule(machine_ids: Vec<v1::MachineId>, seconds: i64) -> MaintenanceAction {
+pub fn schedule(machine_ids: Vec<v1::MachineId>, seconds: i64) -> MaintenanceAction {
     let start = v1::TimeInfo { nanoseconds: seconds * 1_000_000_000 };
     let window =
         v1::maintenance::Window { machine_ids, unavailability: v1::Unavailability { start, duration: None } };
@@ -73,7 +73,7 @@ pub fn is_draining(registry: &RegistryState, agent: &AgentId) -> bool {
 }
 
 impl World {
-    fn call_about_maintenance(&mut self, action: MaintenanceAction) {
+    pub(crate) fn call_about_maintenance(&mut self, action: MaintenanceAction) {
         self.note(|| format!("operator: {action:?}"));
         self.last_call += 1;
         let (call, caller) = (CallId(self.last_call), Default::default());
@@ -138,6 +138,20 @@ impl World {
             master.state.tasks.get(&TaskKey::new(&kill.framework_id.as_str().into(), kill.task_id.as_str()));
         if row.is_some_and(|row| is_draining(&master.registry_checker.contents, &row.agent)) {
             self.launches.request_kill(self.now, &ContainerId::new(kill.launch_id.as_str()));
+        }
+    }
+
+    /// Records the removal of an agent whose machine the registry has as down, so that its tasks may be killed.
+    pub(crate) fn record_machine_down(&mut self, instance: u64, change: &RegistryOperation) {
+        let (RegistryOperation::Remove(agent), Some(master)) = (change, self.masters.get(&instance)) else {
+            return;
+        };
+        let registry = &master.registry_checker.contents;
+        let admitted = registry.admitted.get(agent).map(|info| &info.hostname);
+        let hostname = admitted.or_else(|| registry.unreachable.get(agent).map(|lost| &lost.hostname));
+        let down = registry.maintenance.schedule.down_machines();
+        if hostname.is_some_and(|hostname| down.iter().any(|machine| machine.hostname() == hostname)) {
+            self.launches.on_machine_down(agent);
         }
     }
 

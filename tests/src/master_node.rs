@@ -322,7 +322,7 @@ impl World {
         self.step_master(instance, event);
     }
 
-    fn apply_master_effect(&mut self, instance: u64, effect: Effect) {
+    pub(crate) fn apply_master_effect(&mut self, instance: u64, effect: Effect) {
         let master = self.masters.get_mut(&instance).expect("only a master does something");
         if let Effect::StepDown { why } = &effect {
             if !master.has_registry_failed || std::mem::replace(&mut master.stepped_down, true) {
@@ -336,6 +336,7 @@ impl World {
         }
         if let Effect::Persist { change, .. } = &effect {
             self.check_maintenance_write(instance, change);
+            self.record_machine_down(instance, change);
         }
         let master = self.masters.get_mut(&instance).expect("only a master does something");
         match effect {
@@ -345,10 +346,7 @@ impl World {
             Effect::Persist { write_id, change } => self.write_registry(instance, write_id, change),
             Effect::ToAgent { link, message } => self.send_to_agent(instance, link, message),
             Effect::CloseLink { link } => self.close_connection(link.0),
-            Effect::ToFramework { stream, event } => {
-                self.launches.on_scheduler_event(self.now, &event);
-                self.send_to_scheduler(instance, stream, event);
-            }
+            Effect::ToFramework { stream, event } => self.send_to_scheduler(instance, stream, event),
             Effect::CloseStream { stream } => self.close_connection(stream.0),
             Effect::ToOperator { event, .. } => self.check_operator_event(instance, event),
             Effect::ToOperators(event) => self.check_operator_event(instance, event),
