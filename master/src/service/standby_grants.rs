@@ -52,7 +52,7 @@ impl StandbyGrants {
 }
 
 async fn read(url: &ZooKeeperUrl) -> Option<AccessRecord> {
-    let session = Session::open(url, SESSION_TIMEOUT).await.ok()?;
+    let session = Session::try_open(url, SESSION_TIMEOUT).await.ok()?;
     let read = registry_grants::read(session).await;
     read.inspect_err(|error| tracing::warn!("can't read the grants: {}", model::error_chain(error))).ok()
 }

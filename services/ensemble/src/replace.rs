@@ -86,7 +86,8 @@ pub async fn replace(flags: &ReplaceFlags, old: &str, new: &str) -> Result<Repla
 async fn connect_as_administrator(address: String, data_dir: &Path) -> Result<Client, ReplaceError> {
     let credentials =
         administrator::read(data_dir).map_err(|_| ReplaceError::NoMember(data_dir.to_owned()))?;
-    let connector = Client::connector().with_session_timeout(SESSION_TIMEOUT).with_fail_eagerly();
+    // The client retries until this timeout; a server closes connections during an election.
+    let connector = Client::connector().with_session_timeout(SESSION_TIMEOUT);
     let connected = Box::pin(connector.with_auth("digest", credentials.as_bytes()).connect(&address)).await;
     connected.map_err(|source| ReplaceError::Connect { address, source })
 }

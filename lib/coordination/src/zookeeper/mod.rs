@@ -85,10 +85,20 @@ impl Session {
         *self.reads_together.get_or_init(attempt).await
     }
 
-    /// Opens a session without taking part in the election, for commands that read or move records.
+    /// Opens a session without taking part in the election, for commands that read or move records. Retries until
+    /// `timeout`, because a server closes connections while it starts or elects a leader.
     pub async fn open(url: &ZooKeeperUrl, timeout: Duration) -> Result<Session, NoSession> {
-        let client = connect(url, timeout).await.map_err(|source| NoSession { url: url.clone(), source })?;
-        Ok(Session::new(client, url))
+        Session::connect(connector(url, timeout), url).await
+    }
+
+    /// Like [`Session::open`], but tries each server once: for probes, and for callers that have an older copy.
+    pub async fn try_open(url: &ZooKeeperUrl, timeout: Duration) -> Result<Session, NoSession> {
+        Session::connect(connector(url, timeout).with_fail_eagerly(), url).await
+    }
+
+    async fn connect(connector: Connector, url: &ZooKeeperUrl) -> Result<Session, NoSession> {
+        let client = connect(connector, url.servers()).await;
+        Ok(Session::new(client.map_err(|source| NoSession { url: url.clone(), source })?, url))
     }
 
     /// Path of the node that contains the masters' nodes.
@@ -141,15 +151,22 @@ pub struct NoSession {
     source: Error,
 }
 
-async fn connect(url: &ZooKeeperUrl, timeout: Duration) -> Result<Client, Error> {
-    // Fail at once if no server responds; the caller retries.
-    let connector = Client::connector().with_session_timeout(timeout).with_fail_eagerly();
+/// The settings of a session. With them, the client retries its servers until `timeout`.
+fn connector(url: &ZooKeeperUrl, timeout: Duration) -> Connector {
+    let connector = Client::connector().with_session_timeout(timeout);
     let connector = connector.with_connection_timeout(connection_timeout(timeout));
     let connector = connector.with_server_version(OLDEST_SERVER.0, OLDEST_SERVER.1, OLDEST_SERVER.2);
     let with_credentials =
         |connector: Connector, login: &String| connector.with_auth("digest", login.as_bytes());
-    let connector = url.logins().iter().fold(connector, with_credentials);
-    connector.connect(&url.servers()).await
+    url.logins().iter().fold(connector, with_credentials)
+}
+
+/// Boxed, so that the client's session loop is compiled only in this crate.
+fn connect(
+    connector: Connector,
+    servers: String,
+) -> Pin<Box<dyn Future<Output = Result<Client, Error>> + Send>> {
+    Box::pin(async move { connector.connect(&servers).await })
 }
 
 /// How long a server may be silent before another one is tried. A leader must reach one within two thirds of its
@@ -260,7 +277,8 @@ async fn run_sessions(
     let (mut last_contact, mut last_error, mut former_node) = (BootInstant::now(), None, None);
     let status = SessionStatus::new();
     loop {
-        match connect(&url, timeout).await {
+        // This loop retries, and meanwhile publishes that no leader is known.
+        match connect(connector(&url, timeout).with_fail_eagerly(), url.servers()).await {
             Ok(client) => {
                 last_error = None;
                 tracing::info!(ensemble = %url, session = %client.session_id(), "opened a ZooKeeper session");

@@ -5,5 +5,6 @@ mod election;
 mod kit;
 mod older;
 mod quorum;
+mod sessions;
 mod stores;
 mod zookeeper_store;

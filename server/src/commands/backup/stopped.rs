@@ -144,7 +144,18 @@ async fn read_member(data_dir: &Path, keys: &Keys, flags: &ZooKeeperFlags) -> an
     let start = DataCopy::start(data_dir, scratch.path(), keys.get(KeyFile::CaKey), &installation);
     let copy = tokio::time::timeout(LOAD_TIMEOUT, Box::pin(start)).await;
     let copy = copy.context("ZooKeeper did not load its data in time")??;
-    read_zookeeper(&format!("{}{ROOT}", copy.address()), keys).await
+    let stores = read_zookeeper(&format!("{}{ROOT}", copy.address()), keys).await;
+    stores.map_err(|error| {
+        // The usual advice about the quorum doesn't apply to a temporary ZooKeeper with one member.
+        if error.is::<coordination::NoSession>() {
+            anyhow::anyhow!(
+                "the temporary ZooKeeper with a copy of this server's data did not answer ({}); try again",
+                error.root_cause()
+            )
+        } else {
+            error
+        }
+    })
 }
 
 /// `location` is `HOSTS/PATH`.

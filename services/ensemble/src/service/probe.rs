@@ -120,7 +120,7 @@ impl Probe {
         // The path is not used.
         let url: ZooKeeperUrl = format!("zk://{}/test", route.address).parse().ok()?;
         let start = Instant::now();
-        match timeout(WRITE_TEST_SESSION, Box::pin(Session::open(&url, WRITE_TEST_SESSION))).await {
+        match timeout(WRITE_TEST_SESSION, Box::pin(Session::try_open(&url, WRITE_TEST_SESSION))).await {
             Ok(Ok(_session)) => Some(true),
             _ if start.elapsed() < MIN_HANG => None,
             _ => Some(false),
