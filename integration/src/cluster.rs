@@ -215,14 +215,16 @@ impl Cluster {
         self.wait_until_healthy(self.master(), true);
     }
 
-    /// Starts the master without waiting.
+    /// Starts the master, and waits only until it listens or has exited.
     #[track_caller]
     pub fn launch_master(&mut self) {
         let mut command = self.program(self.master_disk.as_ref());
         command.args(["master", "--allocation_interval=50ms"]).envs(self.options.master_env.clone());
         command.args(flags_of(self.master()));
         command.arg(format!("--work_dir={}", self.path("master").display())).args(&self.options.master);
-        self.master = Some(Daemon::start("tepui master", &mut command, &self.log("master.log")));
+        let mut daemon = Daemon::start("tepui master", &mut command, &self.log("master.log"));
+        daemon.wait_until_listening(self.master());
+        self.master = Some(daemon);
     }
 
     fn log(&self, name: &str) -> PathBuf {

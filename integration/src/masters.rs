@@ -82,7 +82,7 @@ impl Masters {
         self.env.dir().join(format!("master{master}.log"))
     }
 
-    /// Starts a master that isn't running.
+    /// Starts a master that isn't running, and waits until it listens.
     #[track_caller]
     pub fn resume(&mut self, master: u16) {
         let host = self.hosts.get(usize::from(master));
@@ -94,7 +94,11 @@ impl Masters {
         }
         command.arg(format!("--ip={}", address.ip())).arg(format!("--port={}", address.port()));
         command.arg(format!("--zk={}", self.url())).args(&self.flags);
-        let daemon = Daemon::start("tepui master", &mut command, &self.log(master));
+        let mut daemon = Daemon::start("tepui master", &mut command, &self.log(master));
+        match host {
+            Some(host) => host.run(|| daemon.wait_until_listening(address)),
+            None => daemon.wait_until_listening(address),
+        }
         self.masters[usize::from(master)] = Some(daemon);
     }
 

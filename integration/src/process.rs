@@ -1,6 +1,7 @@
 //! Starts processes for tests: servers, which run until the test ends them, and commands, which end by themselves.
 
 use std::fs::{self, File, OpenOptions};
+use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -79,6 +80,14 @@ impl Daemon {
     #[track_caller]
     pub fn wait(&mut self) -> ExitStatus {
         eventually(format!("{} ends", self.name), || self.child.try_wait().or_fail("waiting for a child"))
+    }
+
+    /// Waits until it accepts connections at an address of the calling thread's host, or has exited.
+    #[track_caller]
+    pub fn wait_until_listening(&mut self, address: SocketAddr) {
+        eventually(format!("{} listens on {address}", self.name), || {
+            (TcpStream::connect(address).is_ok() || !self.runs()).then_some(())
+        });
     }
 
     /// Sends SIGKILL and waits for the exit.
