@@ -37,10 +37,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use background::JoinHandle;
 use coordination::LeaderDetector;
 use model::{AgentId, Resources};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
 use wire::v1;
 
 pub use config::{

@@ -101,7 +101,7 @@ async fn forward(
         Arc::new(Destination { masters, wanted: wanted.to_owned(), task: Mutex::new(Arc::new(task)) });
     for (listener, pair) in listeners.into_iter().zip(pairs) {
         print::line(&format!("forwarding {} to port {} of {name}", listener.local_addr()?, pair.remote))?;
-        tokio::spawn(serve(listener, pair.remote, destination.clone()));
+        background::spawn(serve(listener, pair.remote, destination.clone()));
     }
     Ok(ExitCode::from(signals.next().await))
 }
@@ -109,7 +109,7 @@ async fn forward(
 async fn serve(listener: TcpListener, port: u16, destination: Arc<Destination>) {
     loop {
         match listener.accept().await {
-            Ok((client, _)) => drop(tokio::spawn(relay(client, port, destination.clone()))),
+            Ok((client, _)) => drop(background::spawn(relay(client, port, destination.clone()))),
             Err(error) => {
                 print::note(format_args!("tepui: failed to accept a connection: {error}"));
                 tokio::time::sleep(ACCEPT_PAUSE).await;

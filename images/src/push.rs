@@ -20,7 +20,7 @@ use crate::progress::{LayerEvent, NoProgress, Progress};
 use crate::pull::blocking;
 use crate::reference::{ImageName, RegistryRef};
 use crate::registry::{Access, RegistryError, Repository};
-use crate::source::{BlobBody as _, BlobSource, RawDocument, SourceError};
+use crate::source::{BlobSource, RawDocument, SourceError};
 use crate::store::StoreConfig;
 
 /// An index may refer to an index, and that to a manifest.
@@ -108,7 +108,7 @@ struct Plan {
 }
 
 impl Push<'_> {
-    async fn run(&self, source: &impl BlobSource) -> Result<Pushed, PushError> {
+    async fn run(&self, source: &dyn BlobSource) -> Result<Pushed, PushError> {
         let Plan { mut documents, blobs } = self.plan(source).await?;
         let root = documents.remove(0);
         if self.destination.digest.as_ref().is_some_and(|wanted| *wanted != root.digest) {
@@ -128,7 +128,7 @@ impl Push<'_> {
     }
 
     /// Reads and verifies all manifests, level by level.
-    async fn plan(&self, source: &impl BlobSource) -> Result<Plan, PushError> {
+    async fn plan(&self, source: &dyn BlobSource) -> Result<Plan, PushError> {
         let mut plan = Plan::default();
         let mut level = vec![match index_of_platforms(source.root_entries()) {
             Some(index) => (index, None),
@@ -169,7 +169,7 @@ impl Push<'_> {
     }
 
     /// Uploads a blob unless the registry has it; returns whether it was uploaded.
-    async fn push_blob(&self, source: &impl BlobSource, blob: &Descriptor) -> Result<bool, PushError> {
+    async fn push_blob(&self, source: &dyn BlobSource, blob: &Descriptor) -> Result<bool, PushError> {
         let progress: &dyn Progress = if is_config(&blob.media_type) { &NoProgress } else { &*self.progress };
         progress.layer(&blob.digest, LayerEvent::Planned { total: blob.size });
         let mut attempts = self.repository.attempts();
@@ -185,7 +185,7 @@ impl Push<'_> {
 
     async fn push_blob_once(
         &self,
-        source: &impl BlobSource,
+        source: &dyn BlobSource,
         blob: &Descriptor,
         progress: &dyn Progress,
     ) -> Result<bool, PushError> {
@@ -216,7 +216,7 @@ impl Push<'_> {
     /// without verification stores a damaged blob.
     async fn read_blob(
         &self,
-        source: &impl BlobSource,
+        source: &dyn BlobSource,
         blob: &Descriptor,
         progress: &dyn Progress,
         sender: mpsc::Sender<Bytes>,

@@ -1,6 +1,5 @@
 //! Interface between pulls and the sources of manifests and blobs: registries, other agents, directories and archives.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,10 +82,10 @@ impl Origin {
 
 /// Provides documents and blobs of one repository. The caller verifies digests.
 pub(crate) trait BlobSource: Send + Sync + 'static {
-    type Body: BlobBody;
-
     /// Whether a partly received blob is saved for a later pull.
-    const RESUMES: bool = false;
+    fn is_resumable(&self) -> bool {
+        false
+    }
 
     fn repository(&self) -> Origin;
 
@@ -96,16 +95,16 @@ pub(crate) trait BlobSource: Send + Sync + 'static {
     }
 
     /// Whether the registry confirms that the repository has a blob.
-    fn has_blob(&self, _: &Descriptor) -> impl Future<Output = bool> + Send {
-        std::future::ready(false)
+    fn has_blob<'a>(&'a self, _: &'a Descriptor) -> BoxFuture<'a, bool> {
+        Box::pin(std::future::ready(false))
     }
 
     /// The document that the image's name refers to.
-    fn root_document(&self) -> impl Future<Output = Result<RawDocument, SourceError>> + Send;
+    fn root_document(&self) -> BoxFuture<'_, Result<RawDocument, SourceError>>;
 
     /// The digest of that document, if the source can provide it more cheaply than the document itself.
-    fn root_digest(&self) -> impl Future<Output = Option<Digest>> + Send {
-        std::future::ready(None)
+    fn root_digest(&self) -> BoxFuture<'_, Option<Digest>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// All entries of a layout's `index.json` that have the image's name; the root document is the one for this host.
@@ -114,22 +113,15 @@ pub(crate) trait BlobSource: Send + Sync + 'static {
     }
 
     /// A manifest from an index.
-    fn manifest(&self, of: &Descriptor) -> impl Future<Output = Result<RawDocument, SourceError>> + Send;
+    fn manifest<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>>;
 
     /// The configuration of an image.
-    fn config(&self, of: &Descriptor) -> impl Future<Output = Result<Bytes, SourceError>> + Send
-    where
-        Self: Sized,
-    {
-        read_whole(self, of)
+    fn config<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<Bytes, SourceError>> {
+        Box::pin(read_whole(self.blob(of, self.start())))
     }
 
     /// A configuration or layer.
-    fn blob(
-        &self,
-        of: &Descriptor,
-        start: FetchOptions,
-    ) -> impl Future<Output = Result<Self::Body, SourceError>> + Send;
+    fn blob<'a>(&'a self, of: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a>;
 
     /// The first signature that the verifier accepts.
     fn find_signature<'a>(
@@ -148,7 +140,7 @@ pub(crate) trait BlobSource: Send + Sync + 'static {
     }
 
     /// The same source without the mirrors or agents that may have sent wrong content for a blob, if there are any.
-    fn without_senders_of(&self, _blob: &Digest) -> Option<Arc<Self>> {
+    fn without_senders_of(&self, _blob: &Digest) -> Option<Arc<dyn BlobSource>> {
         None
     }
 
@@ -163,10 +155,12 @@ pub(crate) trait BlobSource: Send + Sync + 'static {
     }
 }
 
+pub(crate) type OpeningBlob<'a> = BoxFuture<'a, Result<Box<dyn BlobBody>, SourceError>>;
+
 /// A blob that arrives in pieces and is never longer than its descriptor says.
 pub(crate) trait BlobBody: Send + 'static {
     /// The next bytes, `None` after the last.
-    fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, SourceError>> + Send;
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, SourceError>>;
 
     /// Whether it was put together from several responses.
     fn is_resumed(&self) -> bool {
@@ -180,8 +174,8 @@ pub(crate) trait BlobBody: Send + 'static {
 }
 
 /// Reads a small blob as a whole. The source limits it to the descriptor's size, which the caller has checked.
-pub(crate) async fn read_whole<S: BlobSource>(source: &S, of: &Descriptor) -> Result<Bytes, SourceError> {
-    let mut body = source.blob(of, source.start()).await?;
+async fn read_whole(blob: OpeningBlob<'_>) -> Result<Bytes, SourceError> {
+    let mut body = blob.await?;
     let mut whole = Vec::new();
     while let Some(piece) = body.next().await? {
         whole.extend_from_slice(&piece);

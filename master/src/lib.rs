@@ -27,10 +27,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use background::JoinHandle;
 use coordination::{HostPort, LeaderContender, LeaderDetector, Standalone};
 use model::MasterId;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinHandle;
 
 #[doc(hidden)]
 pub use api::endpoint_stream;

@@ -302,7 +302,7 @@ impl NetworkManager {
         work: impl FnOnce(&Networks) -> T + Send + 'static,
     ) -> Result<T, Error> {
         let networks = self.0.clone();
-        tokio::task::spawn_blocking(move || work(&networks)).await.context("The agent is shutting down")
+        background::spawn_blocking(move || work(&networks)).await.context("The agent is shutting down")
     }
 }
 

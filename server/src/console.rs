@@ -21,7 +21,7 @@ pub fn client(tls: Option<&TlsSettings>) -> Option<HttpClient> {
     match tls.cloned().map(ClientTls::load).transpose() {
         Ok(tls) => {
             let client = HttpClient::secured(tls, None);
-            tokio::spawn(client.follow_files());
+            background::spawn(client.follow_files());
             Some(client)
         }
         Err(error) => {
@@ -94,7 +94,7 @@ pub fn with_console(config: marathon::Config, own: watch::Receiver<Option<Leader
 fn leading_master(masters: &MasterLocator, session_timeout: Duration) -> watch::Receiver<Option<Leader>> {
     let masters = masters.detector(session_timeout);
     let leader = masters.leader();
-    tokio::spawn(async move {
+    background::spawn(async move {
         // Dropping the detector would end the updates about leaders.
         let _masters = masters;
         std::future::pending::<()>().await;

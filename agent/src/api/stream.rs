@@ -24,7 +24,7 @@ pub(super) fn respond<M: V1Message + 'static>(
 ) -> Response<Body> {
     let (records, body) = mpsc::channel(1);
     let heartbeat = media::encode_record(format.media(), heartbeat);
-    tokio::spawn(async move {
+    background::spawn(async move {
         let mut ticks = interval_at(Instant::now() + interval, interval);
         loop {
             let record = tokio::select! {

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, mpsc};
 
+use background::spawn_blocking;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::task::spawn_blocking;
 
 use super::checkpoint::{CheckpointCommand, remove_run};
 use super::paths::Paths;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::mpsc as blocking;
 use std::time::Duration;
 
+use background::{JoinHandle, spawn_blocking};
 use model::{AgentId, ContainerId};
 use serving::clock::Clock;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::checkpoint::CheckpointCommand;
 use super::executors::{CallRefusal, ExecutorCall, ExecutorStreams};

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use background::spawn_blocking;
 use model::problems::{Problem, Subject};
 use model::{Milli, Role};
-use tokio::task::spawn_blocking;
 
 use crate::AgentError;
 use crate::cdi::{Edits, Registry};

@@ -131,7 +131,7 @@ impl AgentPolicy {
             while policy.changed().await.is_ok() {
                 let json = policy.borrow_and_update().grants.to_json();
                 let path = file.clone();
-                if let Ok(Err(error)) = tokio::task::spawn_blocking(move || write(&path, &json)).await {
+                if let Ok(Err(error)) = background::spawn_blocking(move || write(&path, &json)).await {
                     tracing::warn!(
                         "can't write {}: {error}; after a restart the earlier grants apply until the agent \
                          has registered",

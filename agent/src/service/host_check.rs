@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use atomic_file::{AtomicFile, Durability};
+use background::spawn_blocking;
 use model::error_chain;
 use model::problems::{Problem, Subject};
 use network::{NetworkCheck, NetworkManager};
 use runtime::{ContainerId, ContainerSpec, Controller, LaunchError, Runtime, Stdin};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 
 use super::port::Background;
 use super::{Paths, isolate};

@@ -38,11 +38,11 @@ impl HttpServer {
 }
 
 /// A task that is aborted when this is dropped.
-pub(crate) struct Background(tokio::task::JoinHandle<()>);
+pub(crate) struct Background(background::JoinHandle<()>);
 
 impl Background {
     pub(super) fn spawn(task: impl Future<Output = ()> + Send + 'static) -> Background {
-        Background(tokio::spawn(task))
+        Background(background::spawn(task))
     }
 }
 

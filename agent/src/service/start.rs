@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
+use background::spawn_blocking;
 use coordination::LeaderDetector;
 use images::{DockerConfig, ImagePolicy, ImageStore, StoreConfig};
 use model::random::{uuid_text, uuid_v4};
@@ -12,7 +13,6 @@ use serving::address;
 use serving::clock::Clock;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::spawn_blocking;
 use wire::v1;
 
 use super::checkpoint::{self, CheckpointStore, FileStore, Writer};
@@ -221,7 +221,7 @@ async fn begin(
     let (link, commands) = mpsc::unbounded_channel();
     let link_options = ConnectOptions { prepuller, volumes: Some(volumes), ..link_options };
     let link_task =
-        tokio::spawn(MasterLink::new(detector, link_options, commands, link_events, master).run());
+        background::spawn(MasterLink::new(detector, link_options, commands, link_events, master).run());
     let driver = EventLoop {
         state: State::new(settings, u64::from_le_bytes(random())).with_acls(config.acls),
         clock,
@@ -251,7 +251,7 @@ async fn begin(
     };
     tracing::info!(address = %bound, "the agent is listening");
     let held = Box::new((space_watch, host_check, image_sharing, trash, volume_watch, helpers, held));
-    let task = tokio::spawn(live(driver, recovered, event_sources, server, held));
+    let task = background::spawn(live(driver, recovered, event_sources, server, held));
     let stop = Some(stop);
     Ok(Running { address: bound, agent_id: agent_id_out, registered: registered_out, shut_down, stop, task })
 }
@@ -307,7 +307,7 @@ fn start_checkpoints(
 /// `--recover=cleanup`: destroys all earlier containers, removes the agent's id, and exits.
 fn cleanup(parts: Parts, recovered: Recovered, bound: SocketAddr, held: Box<dyn Send>) -> Running {
     let (shut_down, _) = mpsc::channel(1);
-    let task = tokio::spawn(async move {
+    let task = background::spawn(async move {
         let _held = held;
         for container in recovered.containers.keys() {
             parts.containers.destroy(container);

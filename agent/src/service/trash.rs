@@ -349,7 +349,7 @@ impl Trash {
             tokio::time::sleep(SWEEP_INTERVAL).await;
             let trash = self.clone();
             let sweep = move || trash.sweep(retention, |path| is_short_of_space(limit, path));
-            if tokio::task::spawn_blocking(sweep).await.is_err() {
+            if background::spawn_blocking(sweep).await.is_err() {
                 return;
             }
         }

@@ -96,7 +96,7 @@ impl Tunnels {
             }
         };
         let connection = connection.for_tunnel(request.may_share_connection);
-        tokio::spawn(async move {
+        background::spawn(async move {
             let _permit = permit;
             let opening = connection.get_or_try_init(|| connecting);
             match tokio::time::timeout(CONNECTION_TIMEOUT, opening).await {

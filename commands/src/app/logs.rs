@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use api::PathId;
+use background::JoinSet;
 use clap::{ArgMatches, Command};
 use client::{App, Instance, InstanceList, Marathon, Outage};
 use command_line::connection::{self, Connection, MarathonFlag};
@@ -13,7 +14,6 @@ use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, visible};
 use model::overview::{AppDetails, EndedInstance};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::{app_argument, app_or_service, pods};
 use crate::logs::{self, LogOptions, label, report};

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::ensure;
+use background::JoinSet;
 use clap::{ArgMatches, Command};
 use client::{Master, Outage, Task};
 use command_line::connection::{self, Connection, with_master};
@@ -13,7 +14,6 @@ use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
 use compose::Options;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::project::{Scope, replicas};
 use super::{earlier_logs, redundant, services_argument, switch};

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use background::spawn_blocking;
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use command_line::print::{self, visible};
@@ -14,7 +15,6 @@ use compose::stack::Stack;
 use compose::{Location, Project};
 use model::cluster_images::{self, Repository};
 use tempfile::TempDir;
-use tokio::task::spawn_blocking;
 
 use super::agents::AgentState;
 use super::builder::Builder;

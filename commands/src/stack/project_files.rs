@@ -102,7 +102,7 @@ async fn compare(
     let Some(large) = large.clone() else {
         return Ok((request(master, agent, "compare", volume, listing).await?, listing.clone()));
     };
-    let hashes = tokio::task::spawn_blocking(move || pack::hashes(&large)).await??;
+    let hashes = background::spawn_blocking(move || pack::hashes(&large)).await??;
     let mut conflicts = Listing { is_large: true, ..Listing::default() };
     for batch in hashes.chunks(BATCH) {
         let mut part =

@@ -45,7 +45,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 async fn attach_task(master: &Master, wanted: &str, is_typed: bool) -> anyhow::Result<ExitCode> {
     let task = find_running(master, wanted).await?;
     let client = task.containers();
-    let end = tokio::spawn(client.clone().wait(task.container.clone()));
+    let end = background::spawn(client.clone().wait(task.container.clone()));
     let output = client.attach_output(&task.container, None).await?;
     let (is_terminal, is_open) = accepted_input(&task.description);
     let input = match is_typed && (is_terminal || is_open) {

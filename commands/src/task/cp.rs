@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::bail;
+use background::spawn_blocking;
 use clap::{Arg, ArgMatches, Command};
 use client::Master;
 use command_line::connection::{self, with_master};
@@ -17,7 +18,6 @@ use command_line::print;
 use file_copy::CopyScope;
 use hyper::body::{Buf as _, Bytes};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::spawn_blocking;
 use wire::v1::{CommandInfo, ContainerId};
 
 use super::{RunningTask, find_running};

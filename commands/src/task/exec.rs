@@ -103,6 +103,6 @@ pub(crate) async fn exec(
     let usual = WindowSize { rows: 24, columns: 80 };
     let size = streams.is_terminal.then(|| terminal::size().unwrap_or(usual));
     let output = client.launch(&id, command, workdir, size).await?;
-    let end = tokio::spawn(client.clone().wait(id.clone()));
+    let end = background::spawn(client.clone().wait(id.clone()));
     exit_code(attach(&client, &id, output, streams).await?, end, &task.id).await
 }

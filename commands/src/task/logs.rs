@@ -4,13 +4,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::bail;
+use background::JoinSet;
 use clap::{ArgMatches, Command};
 use client::{Master, Outage, Sandbox, Task};
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::find::{find_all, is_known};
 use super::{expand_service, task_argument, task_of};

@@ -15,12 +15,12 @@ mod top;
 use std::process::ExitCode;
 
 use anyhow::{anyhow, bail};
+use background::JoinHandle;
 use clap::{Arg, ArgMatches, Command};
 use client::{AgentClient, FrameworkList, Master, Task};
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandResult, Invocation};
 use command_line::print;
-use tokio::task::JoinHandle;
 use wire::v1::ContainerId;
 
 use crate::compose::project::local_service;

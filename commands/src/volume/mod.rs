@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
+use background::JoinSet;
 use clap::{Arg, ArgMatches, Command};
 use client::{AgentClient, Framework, Marathon, Master, Trash, TrashEntry, Volumes, parse};
 use command_line::flags::Flags;
@@ -45,7 +46,6 @@ use model::overview::Reservation;
 use model::volumes::{ListedVolume, Presence, VolumeList, VolumeRecord};
 use sdk::http::HttpRequest;
 use security::access::Path;
-use tokio::task::JoinSet;
 use wire::media;
 
 use super::reservation;

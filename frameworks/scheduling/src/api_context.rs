@@ -44,7 +44,7 @@ impl<H: Clone> ApiContext<H> {
     ) -> Result<Response, E> {
         let permit = self.encoders.permit().await;
         let failed = |_| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "Failed to build the response");
-        let mut response = tokio::task::spawn_blocking(build).await.map_err(failed)??;
+        let mut response = background::spawn_blocking(build).await.map_err(failed)??;
         // Held until the response is sent: limits the number of large responses in memory.
         response.extensions_mut().insert(permit);
         Ok(response)

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use background::JoinSet;
 use coordination::{
     CandidateInfo, FencedStore, FencedStoreError, FileStore, LeaderContender, LeaderDetector, LeaderTerm,
     Leadership, ZooKeeperStore,
@@ -12,7 +13,6 @@ use coordination::{
 use sdk::grants::GrantsCopy;
 use sdk::http::HttpClient;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
 
 use crate::{LeadershipState, LoopHandle, SchedulerError, SchedulerLogic, Term};
 

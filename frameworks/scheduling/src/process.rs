@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::Router;
+use background::JoinSet;
 use coordination::{
     CandidateInfo, FileStore, HostPort, Leader, LeaderContender, LeaderDetector, Standalone, ZooKeeper,
 };
@@ -15,7 +16,6 @@ use serde_json::json;
 use serving::HttpServer;
 use serving::responses::Encoders;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
 
 use crate::change_log::log_change;
 use crate::leader::{LeaderContext, lead};
@@ -170,6 +170,6 @@ async fn open_store<S: Service>(config: &ServiceConfig) -> Result<Option<FileSto
     }
     let Some(directory) = config.work_dir.clone().filter(|_| config.zk.is_none()) else { return Ok(None) };
     let file = directory.join(format!("{}.redb", S::NAME));
-    let opened = tokio::task::spawn_blocking(move || FileStore::open(&file)).await;
+    let opened = background::spawn_blocking(move || FileStore::open(&file)).await;
     Ok(Some(opened.map_err(|_| SchedulerError::Stopped("opening of the records"))??))
 }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use background::JoinSet;
 use coordination::{FencedStore, Leader, LeaderDetector, Lease, StoreContents};
 use sdk::Client;
 use sdk::grants::GrantsCopy;
 use sdk::http::HttpClient;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use wire::media::ContentType;
 use wire::v1::FrameworkInfo;
 

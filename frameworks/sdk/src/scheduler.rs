@@ -5,11 +5,11 @@ use std::future::{Future, pending};
 use std::pin::Pin;
 use std::time::Instant;
 
+use background::{AbortHandle, JoinSet};
 use coordination::{HostPort, Leader, LeaderDetector};
 use model::Timestamp;
 pub use model::error_chain;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep_until;
 use wire::v1::TaskStatus;
 use wire::v1::scheduler::Call;
@@ -80,7 +80,7 @@ impl Scheduler {
             has_failed: false,
         };
         let inputs = Inputs { leader: detector.leader(), events, commands: commands_in };
-        let task = tokio::spawn(driver.run(inputs, scheduler_events_out)).abort_handle();
+        let task = background::spawn(driver.run(inputs, scheduler_events_out)).abort_handle();
         Scheduler { commands, scheduler_events, task }
     }
 

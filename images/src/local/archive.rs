@@ -12,6 +12,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
+
 use super::body::FileBody;
 use super::compressed::{self, FileIdentity};
 use super::docker::{self, Entry};
@@ -24,7 +26,7 @@ use crate::digest::{Algorithm, Digest, Hasher};
 use crate::limits::Limits;
 use crate::manifest::{ConfigFile, Descriptor, ManifestError, OCI_MANIFEST};
 use crate::reference::ArchiveRef;
-use crate::source::{BlobSource, FetchOptions, RawDocument, SourceError};
+use crate::source::{BlobSource, FetchOptions, OpeningBlob, RawDocument, SourceError};
 
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
@@ -264,27 +266,30 @@ fn hash(file: &File, path: &Path, span: Span) -> Result<Digest, LocalError> {
 }
 
 impl BlobSource for ArchiveSource {
-    type Body = FileBody;
-
     fn repository(&self) -> crate::source::Origin {
         crate::source::Origin::local(&self.path)
     }
 
-    async fn root_document(&self) -> Result<RawDocument, SourceError> {
-        Ok(self.top.clone())
+    fn root_document(&self) -> BoxFuture<'_, Result<RawDocument, SourceError>> {
+        Box::pin(async move { Ok(self.top.clone()) })
     }
 
-    async fn manifest(&self, of: &Descriptor) -> Result<RawDocument, SourceError> {
-        let (span, file, path) = (self.span(of)?, self.file.clone(), self.path.clone());
-        let bytes = crate::pull::blocking(move || read(&file, &path, span)).await?;
-        Ok(RawDocument { bytes: bytes.into(), content_type: Some(of.media_type.clone()) })
+    fn manifest<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
+        Box::pin(async move {
+            let (span, file, path) = (self.span(of)?, self.file.clone(), self.path.clone());
+            let bytes = crate::pull::blocking(move || read(&file, &path, span)).await?;
+            Ok(RawDocument { bytes: bytes.into(), content_type: Some(of.media_type.clone()) })
+        })
     }
 
-    async fn blob(&self, of: &Descriptor, start: FetchOptions) -> Result<FileBody, SourceError> {
-        let span = self.span(of)?;
-        let from = start.from.min(span.size);
-        let path = LocalPath::Archive(self.path.clone());
-        Ok(FileBody { path, file: self.file.clone(), at: span.at + from, left: span.size - from })
+    fn blob<'a>(&'a self, of: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+        Box::pin(async move {
+            let span = self.span(of)?;
+            let from = start.from.min(span.size);
+            let path = LocalPath::Archive(self.path.clone());
+            let body = FileBody { path, file: self.file.clone(), at: span.at + from, left: span.size - from };
+            Ok(Box::new(body) as _)
+        })
     }
 
     fn root_entries(&self) -> &[Descriptor] {

@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::body::FileBody;
@@ -14,7 +15,7 @@ use crate::digest::Digest;
 use crate::limits::Limits;
 use crate::manifest::Descriptor;
 use crate::reference::LayoutRef;
-use crate::source::{BlobSource, FetchOptions, RawDocument, SourceError};
+use crate::source::{BlobSource, FetchOptions, OpeningBlob, RawDocument, SourceError};
 
 /// One entry of an image layout.
 pub(crate) struct LayoutSource {
@@ -91,33 +92,33 @@ fn blob_path(digest: &Digest) -> String {
 }
 
 impl BlobSource for LayoutSource {
-    type Body = FileBody;
-
     fn repository(&self) -> crate::source::Origin {
         crate::source::Origin::local(&self.dir)
     }
 
-    async fn root_document(&self) -> Result<RawDocument, SourceError> {
-        Ok(self.document(&self.choice.entry).await?)
+    fn root_document(&self) -> BoxFuture<'_, Result<RawDocument, SourceError>> {
+        Box::pin(async move { Ok(self.document(&self.choice.entry).await?) })
     }
 
-    async fn manifest(&self, of: &Descriptor) -> Result<RawDocument, SourceError> {
-        Ok(self.document(of).await?)
+    fn manifest<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
+        Box::pin(async move { Ok(self.document(of).await?) })
     }
 
-    async fn blob(&self, of: &Descriptor, start: FetchOptions) -> Result<FileBody, SourceError> {
-        let (root, dir, name, expected) =
-            (self.root.clone(), self.dir.clone(), blob_path(&of.digest), of.size);
-        let open = move || {
-            let (file, size) = Layout { dir: &dir, root: &root }.file(&name)?;
-            let path = dir.join(&name);
-            if size != expected {
-                return Err(LocalError::WrongLength { path, size, expected });
-            }
-            let (at, left) = (start.from, size.saturating_sub(start.from));
-            Ok(FileBody { path: LocalPath::Layout(path), file: Arc::new(file), at, left })
-        };
-        Ok(crate::pull::blocking(open).await?)
+    fn blob<'a>(&'a self, of: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+        Box::pin(async move {
+            let (root, dir, name, expected) =
+                (self.root.clone(), self.dir.clone(), blob_path(&of.digest), of.size);
+            let open = move || {
+                let (file, size) = Layout { dir: &dir, root: &root }.file(&name)?;
+                let path = dir.join(&name);
+                if size != expected {
+                    return Err(LocalError::WrongLength { path, size, expected });
+                }
+                let (at, left) = (start.from, size.saturating_sub(start.from));
+                Ok(FileBody { path: LocalPath::Layout(path), file: Arc::new(file), at, left })
+            };
+            Ok(Box::new(crate::pull::blocking(open).await?) as _)
+        })
     }
 
     fn root_entries(&self) -> &[Descriptor] {

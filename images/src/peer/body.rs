@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use reqwest::Response;
 
 use super::connection::{Connection, ParentError, next_piece};
 use super::transfer::Transfer;
 use crate::manifest::Descriptor;
-use crate::registry::{RegistryBody, RegistrySource};
+use crate::registry::RegistrySource;
 use crate::source::{BlobBody, BlobSource as _, FetchOptions, RetryListener, SourceError};
 
 /// The body of one layer.
@@ -24,7 +25,7 @@ pub(crate) struct PeerBody {
     parent: Option<Arc<Connection>>,
     response: Option<Response>,
     /// Set once no parent is left.
-    from_registry: Option<Box<RegistryBody>>,
+    from_registry: Option<Box<dyn BlobBody>>,
 }
 
 impl PeerBody {
@@ -85,19 +86,21 @@ impl PeerBody {
 }
 
 impl BlobBody for PeerBody {
-    async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
-        if let Some(body) = &mut self.from_registry {
-            return body.next().await;
-        }
-        if self.got == self.blob.size {
-            return Ok(None);
-        }
-        if let Some(piece) = self.next_from_parents().await {
-            return Ok(Some(piece));
-        }
-        let start = FetchOptions { from: self.got, waiting: self.waiting.clone() };
-        let body = Box::pin(self.registry.blob(&self.blob, start)).await?;
-        self.from_registry.insert(Box::new(body)).next().await
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, SourceError>> {
+        Box::pin(async move {
+            if let Some(body) = &mut self.from_registry {
+                return body.next().await;
+            }
+            if self.got == self.blob.size {
+                return Ok(None);
+            }
+            if let Some(piece) = self.next_from_parents().await {
+                return Ok(Some(piece));
+            }
+            let start = FetchOptions { from: self.got, waiting: self.waiting.clone() };
+            let body = self.registry.blob(&self.blob, start).await?;
+            self.from_registry.insert(body).next().await
+        })
     }
 
     fn is_resumed(&self) -> bool {

@@ -121,7 +121,7 @@ impl Connection {
 
     /// Asks the parent to verify its copy of a blob, so that it doesn't send a damaged one to further agents.
     pub(super) fn request_recheck(&self, blob: &Digest) {
-        tokio::spawn(self.request(Method::POST, blob).timeout(MAX_POSTPONEMENT).send());
+        background::spawn(self.request(Method::POST, blob).timeout(MAX_POSTPONEMENT).send());
     }
 }
 

@@ -15,7 +15,7 @@ use crate::limits::Limits;
 use crate::manifest::{Descriptor, Document, OCI_INDEX, OCI_MANIFEST};
 use crate::registry::{RegistryError, RegistrySource};
 use crate::signature::{Signature, SignatureVerifier};
-use crate::source::{BlobSource, FetchOptions, Origin, RawDocument, SourceError, read_whole};
+use crate::source::{BlobSource, FetchOptions, OpeningBlob, Origin, RawDocument, SourceError};
 use crate::store::{ImageRecord, StoreState};
 
 /// How often the tracker is asked while the registry is down.
@@ -164,9 +164,9 @@ fn implied_type(bytes: &[u8], limits: &Limits) -> Option<String> {
 }
 
 impl BlobSource for PeerSource {
-    type Body = PeerBody;
-
-    const RESUMES: bool = true;
+    fn is_resumable(&self) -> bool {
+        true
+    }
 
     fn repository(&self) -> Origin {
         self.registry.repository()
@@ -176,42 +176,51 @@ impl BlobSource for PeerSource {
         self.registry.is_private()
     }
 
-    async fn has_blob(&self, of: &Descriptor) -> bool {
-        !self.is_registry_down && self.registry.has_blob(of).await
+    fn has_blob<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, bool> {
+        Box::pin(async move { !self.is_registry_down && self.registry.has_blob(of).await })
     }
 
-    async fn root_document(&self) -> Result<RawDocument, SourceError> {
-        if let Some(root) = &self.root {
-            return Ok(root.clone());
-        }
-        let digest = &self.transfer.image.digest;
-        if let Some(bytes) = self.transfer.document(digest).await {
-            return Ok(RawDocument { content_type: implied_type(&bytes, &self.limits), bytes });
-        }
-        // By digest, since the tag may have moved meanwhile.
-        Ok(self.registry.document(&digest.to_string(), self.limits.manifest_bytes, Some(digest)).await?)
+    fn root_document(&self) -> BoxFuture<'_, Result<RawDocument, SourceError>> {
+        Box::pin(async move {
+            if let Some(root) = &self.root {
+                return Ok(root.clone());
+            }
+            let digest = &self.transfer.image.digest;
+            if let Some(bytes) = self.transfer.document(digest).await {
+                return Ok(RawDocument { content_type: implied_type(&bytes, &self.limits), bytes });
+            }
+            // By digest, since the tag may have moved meanwhile.
+            Ok(self.registry.document(&digest.to_string(), self.limits.manifest_bytes, Some(digest)).await?)
+        })
     }
 
-    async fn root_digest(&self) -> Option<Digest> {
-        self.expected_digest().cloned()
+    fn root_digest(&self) -> BoxFuture<'_, Option<Digest>> {
+        Box::pin(async move { self.expected_digest().cloned() })
     }
 
-    async fn manifest(&self, of: &Descriptor) -> Result<RawDocument, SourceError> {
-        match self.transfer.document(&of.digest).await {
-            Some(bytes) => Ok(RawDocument { bytes, content_type: None }),
-            None => self.registry.manifest(of).await,
-        }
+    fn manifest<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
+        Box::pin(async move {
+            match self.transfer.document(&of.digest).await {
+                Some(bytes) => Ok(RawDocument { bytes, content_type: None }),
+                None => self.registry.manifest(of).await,
+            }
+        })
     }
 
-    async fn config(&self, of: &Descriptor) -> Result<Bytes, SourceError> {
-        match self.transfer.document(&of.digest).await {
-            Some(bytes) => Ok(bytes),
-            None => read_whole(&self.registry, of).await,
-        }
+    fn config<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<Bytes, SourceError>> {
+        Box::pin(async move {
+            match self.transfer.document(&of.digest).await {
+                Some(bytes) => Ok(bytes),
+                None => self.registry.config(of).await,
+            }
+        })
     }
 
-    async fn blob(&self, of: &Descriptor, start: FetchOptions) -> Result<PeerBody, SourceError> {
-        Ok(PeerBody::new(self.transfer.clone(), self.registry.clone(), of.clone(), start))
+    fn blob<'a>(&'a self, of: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+        Box::pin(async move {
+            let body = PeerBody::new(self.transfer.clone(), self.registry.clone(), of.clone(), start);
+            Ok(Box::new(body) as _)
+        })
     }
 
     fn find_signature<'a>(
@@ -234,11 +243,11 @@ impl BlobSource for PeerSource {
         self.registry.start()
     }
 
-    fn without_senders_of(&self, blob: &Digest) -> Option<Arc<Self>> {
+    fn without_senders_of(&self, blob: &Digest) -> Option<Arc<dyn BlobSource>> {
         if self.transfer.blame_senders(blob) {
             return Some(Arc::new(self.clone()));
         }
-        let registry = Arc::unwrap_or_clone(self.registry.without_senders_of(blob)?);
+        let registry = self.registry.without_mirrors()?;
         Some(Arc::new(Self { registry, ..self.clone() }))
     }
 

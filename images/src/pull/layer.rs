@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
 
+use background::{JoinHandle, spawn_blocking};
 use bytes::Bytes;
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::blocking;
 use super::error::LayerError;
@@ -56,9 +56,9 @@ impl LayerPull {
 }
 
 /// Leases the layer, downloading it if it is not in the store, or if its repository must show that it has it.
-pub(super) async fn pull_layer<S: BlobSource>(
+pub(super) async fn pull_layer(
     job: LayerPull,
-    source: Arc<S>,
+    source: Arc<dyn BlobSource>,
 ) -> Result<Arc<LayerLease>, Arc<LayerError>> {
     let job = Arc::new(job);
     let (lease, event) = match lease_stored(&job, &*source).await.map_err(Arc::new)? {
@@ -78,7 +78,7 @@ pub(super) async fn pull_layer<S: BlobSource>(
 /// Leases the layer if it is in the store and the source may have it.
 async fn lease_stored(
     job: &Arc<LayerPull>,
-    source: &impl BlobSource,
+    source: &dyn BlobSource,
 ) -> Result<Option<Arc<LayerLease>>, LayerError> {
     let own = job.clone();
     let Some(lease) = blocking(move || own.store.lease(&own.layer.diff_id)).await? else { return Ok(None) };
@@ -97,10 +97,7 @@ async fn lease_stored(
 
 /// Downloads the layer. Wrong content may come from the saved part, a mirror or another agent, so the download is repeated
 /// without them.
-async fn fetch<S: BlobSource>(
-    job: &Arc<LayerPull>,
-    mut source: Arc<S>,
-) -> Result<Arc<LayerLease>, LayerError> {
+async fn fetch(job: &Arc<LayerPull>, mut source: Arc<dyn BlobSource>) -> Result<Arc<LayerLease>, LayerError> {
     let digest = &job.layer.blob.digest;
     // A saved part may be the whole blob, so only its own repository continues a private one.
     let saved_as = match source.is_private() {
@@ -108,7 +105,7 @@ async fn fetch<S: BlobSource>(
         false => digest.clone(),
     };
     let size = job.layer.blob.size;
-    let is_saved = S::RESUMES && (size >= job.store.limits.resume_from || job.offer.is_some());
+    let is_saved = source.is_resumable() && (size >= job.store.limits.resume_from || job.offer.is_some());
     let mut is_first = true;
     loop {
         let name = saved_as.clone();
@@ -159,9 +156,9 @@ impl Attempt {
         }
     }
 
-    async fn run<S: BlobSource>(
+    async fn run(
         &self,
-        source: &S,
+        source: &dyn BlobSource,
         partial: Option<Partial>,
     ) -> Result<Arc<LayerLease>, LayerError> {
         let job = &self.job;
@@ -174,7 +171,9 @@ impl Attempt {
         }
         // A later pull can continue only after a network failure. Small blobs are saved only for other agents.
         let is_small = job.layer.blob.size < job.store.limits.resume_from;
-        if S::RESUMES && (is_small || outcome.as_ref().err().is_none_or(LayerError::invalidates_partial)) {
+        if source.is_resumable()
+            && (is_small || outcome.as_ref().err().is_none_or(LayerError::invalidates_partial))
+        {
             let job = job.clone();
             let saved_as = self.saved_as.clone();
             let verified = file.filter(|_| outcome.is_ok());
@@ -189,9 +188,9 @@ impl Attempt {
         outcome
     }
 
-    async fn unpack<S: BlobSource>(
+    async fn unpack(
         &self,
-        source: &S,
+        source: &dyn BlobSource,
         partial: Option<Partial>,
     ) -> Result<Arc<LayerLease>, LayerError> {
         let job = &self.job;
@@ -268,9 +267,9 @@ impl Attempt {
     }
 
     /// Sends the body to the decompression. There is no body if the whole blob was saved before.
-    async fn send<B: BlobBody>(
+    async fn send(
         &self,
-        body: Option<B>,
+        body: Option<Box<dyn BlobBody>>,
         from: u64,
         to: mpsc::Sender<Flow<Bytes>>,
     ) -> Result<(), LayerError> {
@@ -305,7 +304,7 @@ impl Attempt {
 }
 
 /// Turns a panic into an error: hostile input that causes one fails only its own layer.
-async fn join<T>(stage: JoinHandle<T>) -> Result<T, LayerError> {
+async fn join<T: 'static>(stage: JoinHandle<T>) -> Result<T, LayerError> {
     stage.await.map_err(|_| LayerError::Panicked)
 }
 

@@ -76,7 +76,7 @@ impl PullOptions {
 
 /// Runs blocking or CPU-intensive work on a thread that may block.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
+    match background::spawn_blocking(work).await {
         Ok(outcome) => outcome,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
@@ -173,7 +173,7 @@ async fn run(pull: &Pull) -> Result<Image, PullFailure> {
             let layout = layout.clone();
             let dirs = pull.allowed_dirs();
             let source = store.blocking(move |store| LayoutSource::open(&layout, &store.limits, &dirs)).await;
-            fetch(pull, source.map_err(SourceError::from)?).await
+            fetch(pull, Arc::new(source.map_err(SourceError::from)?)).await
         }
         ImageName::Archive(archive) => {
             let known = lock(&store.known_archives).get(&name.to_string()).copied();
@@ -204,10 +204,11 @@ async fn fetch_remote(pull: &Pull, mut source: RegistrySource) -> Result<Image, 
     Box::pin(source.confirm_tag()).await;
     let pinned =
         Some(source.name().clone()).filter(|name| name.digest.is_some() && source.resolved_tag().is_some());
-    let image = match PeerSource::resolver(&pull.store) {
-        Some(resolver) => Box::pin(fetch(pull, resolver.resolve(source, pull.options.force).await?)).await,
-        None => fetch(pull, source).await,
-    }?;
+    let source: Arc<dyn BlobSource> = match PeerSource::resolver(&pull.store) {
+        Some(resolver) => Arc::new(resolver.resolve(source, pull.options.force).await?),
+        None => Arc::new(source),
+    };
+    let image = fetch(pull, source).await?;
     if let Some(pinned) = pinned {
         pull.store.blocking(move |store| store.add_tag(pinned)).await?;
     }
@@ -231,7 +232,7 @@ async fn open_archive(
 /// Stores the image and remembers the compressed archive, which would otherwise be decompressed for each container.
 async fn fetch_archive(pull: &Pull, source: ArchiveSource) -> Result<Image, PullFailure> {
     let compressed = source.compressed;
-    let image = fetch(pull, source).await?;
+    let image = fetch(pull, Arc::new(source)).await?;
     if let Some(identity) = compressed {
         let mut known = lock(&pull.store.known_archives);
         if known.len() >= MAX_KNOWN_ARCHIVES {
@@ -253,16 +254,15 @@ async fn cached(pull: &Pull) -> Result<Option<Image>, PullFailure> {
     Ok(found)
 }
 
-async fn fetch<S: BlobSource>(pull: &Pull, source: S) -> Result<Image, PullFailure> {
+async fn fetch(pull: &Pull, source: Arc<dyn BlobSource>) -> Result<Image, PullFailure> {
     let Pull { store, name, fanout, .. } = pull;
-    let plan = plan::resolve(&source, &name.to_string(), store, pull.trusted.as_ref()).await?;
+    let plan = plan::resolve(&*source, &name.to_string(), store, pull.trusted.as_ref()).await?;
     for layer in &plan.layers {
         fanout.layer(&layer.blob.digest, LayerEvent::Planned { total: layer.blob.size });
     }
     if let Some(offer) = source.offer() {
         plan.publish(&offer);
     }
-    let source = Arc::new(source);
     let leases = fetch_layers(store, source.clone(), &plan.layers, fanout).await?;
     let image = plan.image(name, leases);
     let (store, canonical) = (store.clone(), name.to_string());
@@ -295,9 +295,9 @@ async fn fetch<S: BlobSource>(pull: &Pull, source: S) -> Result<Image, PullFailu
 
 /// Pulls all layers, several at a time. After a failure the others are stopped, and their files are removed before the
 /// error is reported.
-async fn fetch_layers<S: BlobSource>(
+async fn fetch_layers(
     store: &Arc<StoreState>,
-    source: Arc<S>,
+    source: Arc<dyn BlobSource>,
     layers: &[PlannedLayer],
     fanout: &Arc<Fanout>,
 ) -> Result<Vec<Arc<LayerLease>>, PullFailure> {

@@ -52,7 +52,7 @@ struct ResolvedManifest {
 }
 
 pub(super) async fn resolve(
-    source: &impl BlobSource,
+    source: &dyn BlobSource,
     name: &str,
     store: &Arc<StoreState>,
     trusted: Option<&TrustedKeys>,
@@ -97,7 +97,7 @@ pub(super) async fn resolve(
 
 /// The stored signature if it is accepted, which saves requests; otherwise one from the source.
 async fn require_signature(
-    source: &impl BlobSource,
+    source: &dyn BlobSource,
     name: &str,
     store: &Arc<StoreState>,
     mut verifier: SignatureVerifier,
@@ -112,7 +112,7 @@ async fn require_signature(
 }
 
 async fn find_manifest(
-    source: &impl BlobSource,
+    source: &dyn BlobSource,
     name: &str,
     store: &Arc<StoreState>,
     host: &Platform,
@@ -151,7 +151,7 @@ async fn find_manifest(
 /// The stored manifest, if the source confirms that the name still refers to it. Registries count how often manifests
 /// are fetched, but not how often their digests are requested.
 async fn unchanged_manifest(
-    source: &impl BlobSource,
+    source: &dyn BlobSource,
     name: &str,
     store: &Arc<StoreState>,
 ) -> Option<ResolvedManifest> {
@@ -171,7 +171,7 @@ async fn unchanged_manifest(
 /// A document that is already in the store, and that this source may use. It needs no request.
 async fn stored_document(
     store: &Arc<StoreState>,
-    source: &impl BlobSource,
+    source: &dyn BlobSource,
     kind: &'static str,
     digest: &Digest,
 ) -> Option<Bytes> {
@@ -193,7 +193,7 @@ fn check_media_type(entry: &Descriptor, raw: &mut RawDocument) -> Result<(), Pul
 }
 
 async fn fetch_config(
-    source: &impl BlobSource,
+    source: &dyn BlobSource,
     limits: &Limits,
     config: &Descriptor,
 ) -> Result<Bytes, PullFailure> {

@@ -102,7 +102,7 @@ pub(crate) async fn resolve(
     }
 }
 
-async fn describe(pull: &Pull, source: &impl BlobSource) -> Result<Resolved, PullFailure> {
+async fn describe(pull: &Pull, source: &dyn BlobSource) -> Result<Resolved, PullFailure> {
     let plan = plan::resolve(source, &pull.name.to_string(), &pull.store, pull.trusted.as_ref()).await?;
     Ok(Resolved { digest: plan.top, config: plan.image_config, failure: None })
 }

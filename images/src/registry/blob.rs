@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
 use reqwest::header::CONTENT_RANGE;
 use reqwest::{Method, Response, StatusCode};
 
@@ -253,8 +254,8 @@ pub(crate) fn is_rest(range: &str, from: u64, size: u64) -> bool {
 }
 
 impl BlobBody for RegistryBody {
-    async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
-        Ok(self.advance().await?)
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, SourceError>> {
+        Box::pin(async move { Ok(self.advance().await?) })
     }
 
     fn is_resumed(&self) -> bool {

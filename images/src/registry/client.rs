@@ -21,7 +21,7 @@ use crate::fence::Fence;
 use crate::manifest::Descriptor;
 use crate::reference::{RegistryRef, canonical_registry};
 use crate::signature::{Signature, SignatureVerifier};
-use crate::source::{BlobSource, FetchOptions, Origin, RawDocument, RetryListener, SourceError};
+use crate::source::{BlobSource, FetchOptions, OpeningBlob, Origin, RawDocument, RetryListener, SourceError};
 use crate::store::StoreConfig;
 
 /// State shared by all registries of one store.
@@ -250,6 +250,12 @@ impl RegistrySource {
         let document = origin.document(target, limit, &self.waiting).await;
         document.map_err(|error| with_mirrors(origin, &failed, error))
     }
+
+    /// The same source with only the registry itself, if it has mirrors.
+    pub(crate) fn without_mirrors(&self) -> Option<Self> {
+        (self.endpoints.len() > 1)
+            .then(|| Self { endpoints: Arc::new([self.origin().clone()]), ..self.clone() })
+    }
 }
 
 /// The registry's own error, preceded by those of its mirrors.
@@ -262,9 +268,9 @@ pub(super) fn with_mirrors(origin: &Endpoint, failed: &[String], error: Registry
 }
 
 impl BlobSource for RegistrySource {
-    type Body = RegistryBody;
-
-    const RESUMES: bool = true;
+    fn is_resumable(&self) -> bool {
+        true
+    }
 
     fn repository(&self) -> Origin {
         let RegistryRef { registry, repository, .. } = self.origin().reference.clone();
@@ -276,35 +282,41 @@ impl BlobSource for RegistrySource {
         self.is_of_cluster() || self.origin().tokens.is_secret_used()
     }
 
-    async fn has_blob(&self, of: &Descriptor) -> bool {
-        let server = self.endpoints.iter().find(|endpoint| self.is_of_cluster() && endpoint.is_up());
-        let origin = server.unwrap_or(self.origin());
-        // The blob is requested next, with retries.
-        let mut retries = origin.retries().at_most(0);
-        let path = format!("blobs/{}", of.digest);
-        let response = origin
-            .request(Method::HEAD, &path, format!("the blob {}", of.digest), &self.start(), &mut retries)
-            .await;
-        response.is_ok_and(|response| response.status() == StatusCode::OK)
+    fn has_blob<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let server = self.endpoints.iter().find(|endpoint| self.is_of_cluster() && endpoint.is_up());
+            let origin = server.unwrap_or(self.origin());
+            // The blob is requested next, with retries.
+            let mut retries = origin.retries().at_most(0);
+            let path = format!("blobs/{}", of.digest);
+            let response = origin
+                .request(Method::HEAD, &path, format!("the blob {}", of.digest), &self.start(), &mut retries)
+                .await;
+            response.is_ok_and(|response| response.status() == StatusCode::OK)
+        })
     }
 
-    async fn root_document(&self) -> Result<RawDocument, SourceError> {
-        let origin = self.origin();
-        let limit = origin.http.limits.manifest_bytes;
-        Ok(self.document(&origin.reference.target(), limit, self.digest.as_ref()).await?)
+    fn root_document(&self) -> BoxFuture<'_, Result<RawDocument, SourceError>> {
+        Box::pin(async move {
+            let origin = self.origin();
+            let limit = origin.http.limits.manifest_bytes;
+            Ok(self.document(&origin.reference.target(), limit, self.digest.as_ref()).await?)
+        })
     }
 
-    async fn root_digest(&self) -> Option<Digest> {
-        let first = self.endpoints.iter().find(|endpoint| endpoint.is_up())?;
-        first.digest_of(&self.origin().reference.target(), &self.waiting).await.ok()?
+    fn root_digest(&self) -> BoxFuture<'_, Option<Digest>> {
+        Box::pin(async move {
+            let first = self.endpoints.iter().find(|endpoint| endpoint.is_up())?;
+            first.digest_of(&self.origin().reference.target(), &self.waiting).await.ok()?
+        })
     }
 
-    async fn manifest(&self, of: &Descriptor) -> Result<RawDocument, SourceError> {
-        Ok(self.document(&of.digest.to_string(), of.size, Some(&of.digest)).await?)
+    fn manifest<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
+        Box::pin(async move { Ok(self.document(&of.digest.to_string(), of.size, Some(&of.digest)).await?) })
     }
 
-    async fn blob(&self, of: &Descriptor, start: FetchOptions) -> Result<RegistryBody, SourceError> {
-        Ok(RegistryBody::open(self.clone(), of, start).await?)
+    fn blob<'a>(&'a self, of: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+        Box::pin(async move { Ok(Box::new(RegistryBody::open(self.clone(), of, start).await?) as _) })
     }
 
     fn find_signature<'a>(
@@ -322,10 +334,7 @@ impl BlobSource for RegistrySource {
         FetchOptions { from: 0, waiting: self.waiting.clone() }
     }
 
-    fn without_senders_of(&self, _: &Digest) -> Option<Arc<Self>> {
-        (self.endpoints.len() > 1).then(|| {
-            let endpoints: Arc<[Arc<Endpoint>]> = Arc::new([self.origin().clone()]);
-            Arc::new(Self { endpoints, ..self.clone() })
-        })
+    fn without_senders_of(&self, _: &Digest) -> Option<Arc<dyn BlobSource>> {
+        Some(Arc::new(self.without_mirrors()?))
     }
 }

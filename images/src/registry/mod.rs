@@ -34,7 +34,7 @@ pub use mirrors::{Mirrors, MirrorsError};
 pub use tags::list_tags;
 
 pub(crate) use auth::challenges;
-pub(crate) use blob::{RegistryBody, is_rest};
+pub(crate) use blob::is_rest;
 pub(crate) use certificates::CERTS_DIR;
 pub(crate) use client::{Registries, RegistrySource};
 pub(crate) use clients::client_builder;

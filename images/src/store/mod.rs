@@ -176,13 +176,13 @@ impl ImageStore {
     ///
     /// # Errors
     /// See [`PullError`]; a failed pull leaves nothing unfinished behind.
-    pub async fn pull(
+    pub fn pull(
         &self,
         name: &ImageName,
         options: PullOptions,
         progress: Arc<dyn Progress>,
-    ) -> Result<Image, PullError> {
-        crate::pull::pull(self.state.clone(), name.clone(), options, progress).await
+    ) -> BoxFuture<'static, Result<Image, PullError>> {
+        Box::pin(crate::pull::pull(self.state.clone(), name.clone(), options, progress))
     }
 
     /// Asks the registry which image a name refers to. During an outage the copy of this store or of another agent is

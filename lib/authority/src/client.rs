@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use background::JoinSet;
 use coordination::HostPort;
 use http::StatusCode;
 use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
@@ -10,7 +11,6 @@ use security::tls::CA_FILE;
 use security::{ClientTls, TlsSettings};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::task::JoinSet;
 
 use crate::messages::{Admission, CA_PATH, STANDALONE_CA_PATH, TIME_HEADER, USER_VIEW_PATH};
 use crate::{ClusterError, ClusterView, Membership, RENEW_PATH, Reason, Refusal, RenewRequest, now};

@@ -4,6 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::task::{self, Poll};
 
 use anyhow::Context as _;
 use clap::ArgMatches;
@@ -231,6 +232,14 @@ fn legacy_places(legacy: Option<Legacy>) -> (Vec<PathBuf>, Vec<(PathBuf, &'stati
 
 /// Runs a future on a new tokio runtime.
 pub fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
+    let mut work = Box::pin(work);
+    let mut outcome = None;
+    poll_on_new_runtime(&mut |context| work.as_mut().poll(context).map(|done| outcome = Some(done)))?;
+    outcome.expect("the future has completed")
+}
+
+/// Not generic, so that tokio's `block_on` isn't compiled for each command.
+fn poll_on_new_runtime(poll: &mut dyn FnMut(&mut task::Context<'_>) -> Poll<()>) -> Result<(), CommandError> {
     let nice = rustix::process::getpriority_process(None).unwrap_or(0);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -241,10 +250,10 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Resul
         })
         .build();
     let runtime = runtime.context("cannot start worker threads").map_err(failed)?;
-    let outcome = runtime.block_on(work);
+    runtime.block_on(std::future::poll_fn(poll));
     // A thread that hangs on an unreachable file system must not keep the process alive.
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
-    outcome
+    Ok(())
 }
 
 /// Runs the work of a command on a new tokio runtime. Its errors aren't about the arguments.

@@ -183,7 +183,7 @@ pub async fn output(data: Vec<u8>, is_error: bool) -> io::Result<()> {
         }
         Stdout.write_all(&data).and_then(|()| Stdout.flush())
     };
-    tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+    background::spawn_blocking(write).await.unwrap_or_else(|error| Err(io::Error::other(error)))
 }
 
 /// Whether an error means that standard output was closed, as in `tepui task list | head -1`.

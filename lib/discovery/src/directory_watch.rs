@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use background::{JoinError, JoinSet};
 use http_client::HttpClient;
 use model::Timestamp;
 use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 use crate::logic::{Directory, Event, State};
@@ -104,7 +104,7 @@ async fn apply(mut state: State, now: Timestamp, events: Vec<Event>) -> Result<S
         state
     };
     // For a large cluster this takes a while, so it runs on a thread of its own.
-    if has_whole_state { tokio::task::spawn_blocking(work).await } else { Ok(work()) }
+    if has_whole_state { background::spawn_blocking(work).await } else { Ok(work()) }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use background::JoinSet;
 use backoff::Backoff;
 use coordination::{HostPort, Leader, LeaderDetector, MasterLocator};
 use http_client::HttpClient;
@@ -12,7 +13,6 @@ use http_client::client::ClientError;
 use http_client::{OperatorClient, OperatorEvents};
 use model::error_chain;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at, sleep, sleep_until, timeout};
 use wire::v1;
 use wire::v1::master::call::Type;
@@ -175,7 +175,7 @@ impl MasterLink {
             let names: BTreeSet<String> = tasks.flat_map(|task| frameworks.virtual_names(task)).collect();
             (Box::new(snapshot), frameworks, names)
         };
-        let read = tokio::task::spawn_blocking(read).await;
+        let read = background::spawn_blocking(read).await;
         let (state, frameworks, names) = read.map_err(|error| error.to_string())?;
         let between = first.heartbeat_interval_seconds.unwrap_or(DEFAULT_HEARTBEAT).max(1.0);
         let event_timeout =

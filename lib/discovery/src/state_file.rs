@@ -58,7 +58,7 @@ pub async fn keep_saved<T: Send + Sync>(
         let directory = tables(&source.borrow_and_update()).clone();
         let started = Instant::now();
         let target = path.clone();
-        let Ok(result) = tokio::task::spawn_blocking(move || save(&target, &directory)).await else { return };
+        let Ok(result) = background::spawn_blocking(move || save(&target, &directory)).await else { return };
         if let Err(error) = &result {
             if !has_failed {
                 tracing::warn!(path = %path.display(), %error, "failed to write --state_file; retrying");

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use background::Executor;
 use bytes::{Bytes, BytesMut};
 use coordination::HostPort;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
@@ -12,7 +13,6 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Status
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::{Client as Pool, Error as PoolError, ResponseFuture};
-use hyper_util::rt::TokioExecutor;
 use security::{AuthHeader, ClientTls, await_optional};
 
 use crate::connect::Connector;
@@ -211,7 +211,7 @@ impl HttpClient {
     }
 
     fn with_connector(connector: Connector, login: Option<AuthHeader>) -> HttpClient {
-        let mut pool = Pool::builder(TokioExecutor::new());
+        let mut pool = Pool::builder(Executor);
         let pool = pool.pool_idle_timeout(Duration::from_secs(20)).build(connector.clone());
         HttpClient { connector, login, pool, prefix: "" }
     }

@@ -117,7 +117,7 @@ async fn connect_and_send(
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(to, path, error))?;
     // The task ends when the body is dropped. Errors of the connection also appear in the body.
-    tokio::spawn(connection);
+    background::spawn(connection);
     *request.uri_mut() = http.full_path(to, path).parse().map_err(|error| HttpError::Invalid {
         to: to.to_string(),
         path: path.to_owned(),

@@ -116,7 +116,7 @@ impl<T: Clone + Send + Sync + 'static> HotReload<T> {
             };
             let same = self.clone();
             // If it panics, the old value stays.
-            let _ = tokio::task::spawn_blocking(move || same.reload(force)).await;
+            let _ = background::spawn_blocking(move || same.reload(force)).await;
         }
     }
 }

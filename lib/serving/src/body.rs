@@ -154,7 +154,7 @@ impl BodyReader {
     /// Decompresses on a blocking thread, since a small body may expand to a large one.
     async fn unpack(&self, compressed: Bytes) -> Result<Bytes, ErrorResponse> {
         let most = self.most;
-        match tokio::task::spawn_blocking(move || gzip::decompress(&compressed, most)).await {
+        match background::spawn_blocking(move || gzip::decompress(&compressed, most)).await {
             Ok(Ok(bytes)) => bytes.map(Bytes::from).ok_or_else(|| self.too_large()),
             _ => Err(bad_request("The body is not compressed by gzip, or damaged")),
         }

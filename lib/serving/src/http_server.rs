@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
+use background::JoinSet;
 use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
@@ -23,7 +24,6 @@ use security::{
 };
 use serde_json::json;
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 use tokio::time::Sleep;
 use tower::Service as _;
 

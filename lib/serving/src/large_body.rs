@@ -95,7 +95,7 @@ impl ResponseBudget {
     /// Sends a response. `cut` must close its connection in any state.
     pub fn send(&self, permit: BudgetPermit, bytes: Bytes, cut: impl FnOnce() + Send + 'static) -> LargeBody {
         let taken = Arc::new(AtomicU64::new(0));
-        tokio::spawn(watch_progress(Arc::downgrade(&taken), self.clone(), cut));
+        background::spawn(watch_progress(Arc::downgrade(&taken), self.clone(), cut));
         LargeBody { rest: bytes, taken, _permit: permit }
     }
 }

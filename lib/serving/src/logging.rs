@@ -64,7 +64,7 @@ pub fn level() -> u32 {
 pub fn set(level: u32, duration: Duration) -> Result<(), LevelError> {
     let change = change_to(level)?;
     tracing::info!(level, ?duration, "log level changed");
-    tokio::spawn(async move {
+    background::spawn(async move {
         tokio::time::sleep(duration).await;
         let still = log().changes == change;
         if still && change_to(START).is_ok() {
@@ -158,7 +158,7 @@ mod tests {
         set_by_call(1, 1_000_000).unwrap();
         assert_eq!(levels.recv().unwrap(), 1);
         assert!(set_by_call(1, -1).is_err());
-        let back = tokio::task::spawn_blocking(move || levels.recv_timeout(testkit::timeout_secs(60)));
+        let back = background::spawn_blocking(move || levels.recv_timeout(testkit::timeout_secs(60)));
         assert_eq!((back.await.unwrap(), level()), (Ok(START), START));
     }
 }

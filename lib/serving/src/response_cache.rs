@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Instant;
 
+use background::JoinSet;
 use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use crate::body::Body;
 use crate::large_body::{BudgetPermit, ResponseBudget, SMALL_RESPONSE};

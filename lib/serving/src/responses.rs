@@ -129,7 +129,7 @@ pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ErrorResponse> {
     let failed = |_| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "Failed to build the response");
-    tokio::task::spawn_blocking(work).await.map_err(failed)
+    background::spawn_blocking(work).await.map_err(failed)
 }
 
 /// A response without a body.
@@ -259,7 +259,7 @@ pub(crate) async fn compressed(response: Response<Body>) -> Response<Body> {
         Some(gzip::compress(&bytes))
     } else {
         let bytes = bytes.clone();
-        tokio::task::spawn_blocking(move || gzip::compress(&bytes)).await.ok()
+        background::spawn_blocking(move || gzip::compress(&bytes)).await.ok()
     };
     let Some(compressed) = compressed else { return Response::from_parts(head, bytes.into()) };
     head.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use background::JoinHandle;
 use bytes::Bytes;
 use futures_util::Stream;
 use security::Caller;
@@ -15,7 +16,6 @@ use serving::large_body::{BudgetPermit, LargeBody, ResponseBudget};
 use serving::responses::Encoders;
 use serving::server::ConnectionHandle;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use wire::media::{self, ContentType};
 use wire::v1::master::Event;
 use wire::v1::master::event::{
@@ -143,7 +143,7 @@ impl OperatorEventStream {
             true => state_writer::subscribed_to_endpoints,
             false => state_writer::subscribed,
         };
-        tokio::spawn(async move {
+        background::spawn(async move {
             let room = states.reserve(estimate_size(&view)).await;
             let _permit = encoders.permit().await;
             let encode = move || {
@@ -157,7 +157,7 @@ impl OperatorEventStream {
                     (recordio::encode(&event), filter)
                 })
             };
-            let (record, filter) = tokio::task::spawn_blocking(encode).await.ok()?;
+            let (record, filter) = background::spawn_blocking(encode).await.ok()?;
             Some((record, room, filter))
         })
     }

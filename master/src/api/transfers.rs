@@ -69,7 +69,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     let mut progress = Box::pin(service.advance(transfer.clone(), members.clone())).await.map_err(refusal)?;
     if transfer.step == Step::Backup && progress.is_new && progress.outcome.is_none() {
         // The client may not wait for the result.
-        tokio::spawn(service.follow(transfer, members));
+        background::spawn(service.follow(transfer, members));
     }
     audit::set_is_change(progress.is_new && !is_list);
     if !rights.may(Action::EditApp, &Object::cluster()) {

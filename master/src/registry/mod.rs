@@ -164,7 +164,7 @@ async fn open_without_masters(at: &RegistryLocation) -> Result<RegistryStore, Re
 
 async fn open(directory: &Path) -> Result<RegistryStore, RegistryTransferError> {
     let directory = directory.to_owned();
-    let opened = tokio::task::spawn_blocking(move || RegistryStore::file(&directory)).await;
+    let opened = background::spawn_blocking(move || RegistryStore::file(&directory)).await;
     Ok(opened.map_err(|_| RegistryTransferError::Ended)??)
 }
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use background::JoinSet;
 use model::volumes::backups::Target;
 use model::volumes::transfers::{Member, SCHEDULED_JOB, Step, Transfer};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::transfers::{Transfers, agents_up, open_target};

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use background::JoinSet;
 use coordination::{HostPort, Session};
 use security::access::Rule;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::handle::Handle;
@@ -46,8 +46,8 @@ impl Drop for Announcement {
         let gateways = self.gateways.clone();
         let ingress = self.ingress.clone();
         // Without a runtime the master has stopped.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move {
+        if tokio::runtime::Handle::try_current().is_ok() {
+            background::spawn(async move {
                 sleep(RENEWAL_TIME).await;
                 gateways.0.send_modify(|all| all.retain(|other| !Arc::ptr_eq(other, &ingress)));
             });
@@ -73,7 +73,7 @@ pub(super) async fn report(
         });
         // This can't fail: the sender belongs to the handle.
         let _ = isolates.await.is_ok();
-        let own = tokio::task::spawn_blocking(serving::address::own_addresses).await.unwrap_or_default();
+        let own = background::spawn_blocking(serving::address::own_addresses).await.unwrap_or_default();
         if let Some(mut hosts) = find_hosts(&about, session.as_ref()).await {
             hosts.extend(&own);
             let gateways = ingress.borrow_and_update().iter().map(|ports| (**ports).clone()).collect();

@@ -132,7 +132,7 @@ impl<T: MemorySize + Send + 'static> PeerConnection<T> {
         let Some(rest) = self.outbox.take().map(Outbox::close) else { return };
         let connection = self.connection.clone();
         if rest.is_left() {
-            tokio::spawn(async move {
+            background::spawn(async move {
                 tokio::time::sleep(FLUSH_TIMEOUT).await;
                 if rest.is_left() {
                     connection.force_close();

@@ -52,7 +52,7 @@ impl IdleTunnels {
         client: ConnectionHandle,
     ) {
         let idle = self.clone();
-        tokio::spawn(async move {
+        background::spawn(async move {
             if sender.ready().await.is_err() {
                 // The tunnel was closed with the response.
                 return;

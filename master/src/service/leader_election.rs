@@ -48,7 +48,7 @@ pub async fn open_store(config: &Config) -> Result<Option<RegistryStore>, Master
         RegistryBackend::Ensemble => return Ok(None),
         RegistryBackend::File(directory) => directory,
     };
-    let opened = tokio::task::spawn_blocking(move || RegistryStore::file(&directory)).await;
+    let opened = background::spawn_blocking(move || RegistryStore::file(&directory)).await;
     Ok(Some(opened.map_err(|_| MasterError::Ended("registry"))??))
 }
 
@@ -160,7 +160,7 @@ async fn run_term(
     );
     event_loop.elected(contents);
     context.leading.send_replace(true);
-    let reporter = tokio::spawn(cluster_servers::report(
+    let reporter = background::spawn(cluster_servers::report(
         context.about.clone(),
         context.handle.clone(),
         context.gateways.clone(),

@@ -285,7 +285,7 @@ impl AgentLink for AgentLinkService {
             .map_err(|_| self.not_leading())?;
         let (_open, closed) = oneshot::channel();
         let messages = AgentMessages { link, incoming: Box::new(incoming), closed };
-        tokio::spawn(read(self.handle.clone(), messages, has_heartbeats));
+        background::spawn(read(self.handle.clone(), messages, has_heartbeats));
         // Waits for the first message of the event loop, so that it is sent together with the response in one write. If
         // it takes longer, the response is sent alone, and the agent knows that it is connected.
         let _ = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, drain.filled()).await;

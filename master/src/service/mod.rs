@@ -40,6 +40,7 @@ mod wakeups;
 
 use std::sync::Arc;
 
+use background::JoinSet;
 use model::MasterId;
 use model::random::{uuid_text, uuid_v4};
 use rustix::process::{getpriority_process, setpriority_process};
@@ -47,7 +48,6 @@ use security::{RequestGuard, ServerTls, await_optional};
 use serving::clock::Clock;
 use serving::metrics::RateLimiter;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
 
 pub use cluster_servers::Gateways;
 pub use handle::{Handle, LINK_LIMITS, STREAM_LIMITS, Stopped, StreamReceiver, WATCH_LIMITS};
@@ -128,7 +128,7 @@ pub async fn start(
         handle,
         leading,
     };
-    let task = tokio::spawn(async move {
+    let task = background::spawn(async move {
         let _files = files;
         let tunnels = api.tunnels.server();
         let serving = Server { api, drivers, links, tunnels, permits: RegistrationPermits::default() };

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use background::JoinHandle;
 use serving::clock::Clock;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 
 use super::registry_store::RegistryStore;
 use super::service_metrics::ServiceMetrics;
@@ -40,7 +40,7 @@ impl RegistrarContext {
     /// Starts the task that writes. Results are sent to `written`.
     pub fn start(self, written: mpsc::UnboundedSender<Written>) -> Registrar {
         let (writes, requested) = mpsc::unbounded_channel();
-        Registrar { writes, task: tokio::spawn(serve(self, requested, written)) }
+        Registrar { writes, task: background::spawn(serve(self, requested, written)) }
     }
 }
 

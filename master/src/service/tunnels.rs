@@ -171,7 +171,7 @@ impl Tunnels {
         let stream = TokioIo::new(self.open_stream(handle, agent, rights).await?);
         let (sender, exchange) =
             http1::handshake::<_, String>(stream).await.map_err(|_| TunnelError::Broken)?;
-        tokio::spawn(exchange);
+        background::spawn(exchange);
         Ok(sender)
     }
 
@@ -186,7 +186,7 @@ impl Tunnels {
         let (sender, exchange) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|_| TunnelError::Broken)?;
         // The task exits with the tunnel. Requests report its errors.
-        tokio::spawn(exchange);
+        background::spawn(exchange);
         Ok(sender)
     }
 
@@ -257,7 +257,7 @@ impl AgentTunnel for Tunnels {
         let (near, far) = tokio::io::duplex(MAX_PIECE);
         let (from_client, to_client) = tokio::io::split(far);
         client.send(near).map_err(|_| Status::cancelled("the client disconnected"))?;
-        tokio::spawn(forward(pieces, to_client));
+        background::spawn(forward(pieces, to_client));
         Ok(Response::new(Box::pin(unfold(from_client, next_piece))))
     }
 }

@@ -127,7 +127,7 @@ async fn serve_joined(
     defaults::apply(membership.view.settings.defaults, agent::Flags::table(), &mut values);
     let config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
     let member = membership.clone();
-    let checked = tokio::task::spawn_blocking(move || warn_of_blocked_masters(&member));
+    let checked = background::spawn_blocking(move || warn_of_blocked_masters(&member));
     if let Some(installer) = installer {
         checked.await.map_err(failed)?;
         let address = SocketAddr::new(membership.address, flags.port.get()?);

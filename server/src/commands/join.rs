@@ -68,14 +68,18 @@ pub fn agent_config(
     }
     let mut config = agent::Config::from_flags(values)?;
     config.networks.servers.set(cluster_services(&view.borrow()));
-    tokio::spawn(follow_servers(config.networks.servers.clone(), view.clone(), membership.external.clone()));
+    background::spawn(follow_servers(
+        config.networks.servers.clone(),
+        view.clone(),
+        membership.external.clone(),
+    ));
     config.has_host_id = true;
     // An agent outside the servers' network can't reach their DNS service, and keeps its host's resolvers.
     if flags.dns.text().is_none() && membership.external.is_empty() {
         let master = master.leader();
         config.networks.splits_dns = true;
         config.networks.dns.set(dns_servers(&view.borrow(), master.borrow().as_ref()));
-        tokio::spawn(follow_dns(config.networks.dns.clone(), view, master));
+        background::spawn(follow_dns(config.networks.dns.clone(), view, master));
     }
     Ok(config)
 }
@@ -124,7 +128,7 @@ async fn follow_servers(
 /// Follows the addresses of the cluster's servers.
 pub fn server_addresses(mut view: watch::Receiver<ClusterView>) -> watch::Receiver<Vec<IpAddr>> {
     let (sender, receiver) = watch::channel(view.borrow().addresses());
-    tokio::spawn(async move {
+    background::spawn(async move {
         while view.changed().await.is_ok() {
             sender.send_replace(view.borrow().addresses());
         }

@@ -64,7 +64,7 @@ impl WebSocketRequest {
             let why = "Too many WebSockets are open";
             return ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why).into_response();
         };
-        tokio::spawn(async move {
+        background::spawn(async move {
             let _permit = permit;
             match self.upgrade.await {
                 Ok(upgraded) => {

@@ -10,9 +10,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
+use background::{JoinSet, spawn_blocking};
 use coordination::HostPort;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use crate::EnsembleTls;
@@ -48,7 +48,7 @@ impl Tunnel {
                 };
                 let Some(member) = target() else { continue };
                 if spawn_blocking(move || is_own_connection(peer, address)).await.unwrap_or(false) {
-                    tokio::spawn(forward(client, tls.clone(), member));
+                    background::spawn(forward(client, tls.clone(), member));
                 }
             }
         });

@@ -218,7 +218,7 @@ impl Reader {
     /// The body has no known length, so no server on its way buffers it.
     pub fn into_body(self) -> Body {
         Body::from_stream(stream::try_unfold(self, |reader: Reader| async move {
-            let read = tokio::task::spawn_blocking(move || reader.advance()).await;
+            let read = background::spawn_blocking(move || reader.advance()).await;
             read.unwrap_or_else(|error| Err(io::Error::other(error)))
         }))
     }

@@ -138,7 +138,7 @@ impl Registry {
         work: impl FnOnce(&Registry) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let own = self.clone();
-        tokio::task::spawn_blocking(move || work(&own)).await.map_err(io::Error::other)?
+        background::spawn_blocking(move || work(&own)).await.map_err(io::Error::other)?
     }
 
     async fn require(&self, caller: &Caller, action: Action, path: &str) -> Result<()> {

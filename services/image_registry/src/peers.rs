@@ -11,6 +11,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
+use background::JoinSet;
 use coordination::HostPort;
 use http_client::streaming::StreamingResponse;
 use http_client::{HttpClient, HttpRequest};
@@ -20,7 +21,6 @@ use security::Caller;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use serving::Json;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::blobs::Partial;
@@ -206,7 +206,7 @@ impl Registry {
         if self.blobs.has(repository, digest, size) {
             return Ok(());
         }
-        let fetching = tokio::spawn(self.clone().fetch(repository.clone(), digest.clone(), size));
+        let fetching = background::spawn(self.clone().fetch(repository.clone(), digest.clone(), size));
         fetching.await.map_err(std::io::Error::other)?
     }
 

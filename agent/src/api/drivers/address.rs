@@ -88,5 +88,5 @@ async fn socket_within(api: &Api, container: &ContainerId) -> io::Result<TcpSock
     let gone = || io::Error::other("its container has exited");
     let network = api.context.containers.network().ok_or_else(gone)?;
     let namespace = network.namespace(container).await.ok_or_else(gone)?;
-    tokio::task::spawn_blocking(move || namespace.run(TcpSocket::new_v4)).await??
+    background::spawn_blocking(move || namespace.run(TcpSocket::new_v4)).await??
 }

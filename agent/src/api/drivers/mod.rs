@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use background::JoinSet;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use libmesos::executor::{FromExecutor, reconnect, shutdown};
@@ -18,7 +19,6 @@ use libmesos::{Connector, Envelope, Message, Peer, Warnings};
 use model::{ExecutorId, FrameworkId};
 use security::TlsError;
 use serving::server::{ConnectionHandle, RequestBody};
-use tokio::task::JoinSet;
 use wire::v1::executor::call::Subscribe;
 
 use super::executor::{ParsedCall, parse};
@@ -225,7 +225,7 @@ async fn register(
     let event =
         Some(Event::ExecutorSubscribed { connection: events.id, framework, executor, unacknowledged });
     apply(api, ExecutorCall { container, event, ..call }).await?;
-    tokio::spawn(events::forward(registration, link, events, outgoing, is_again));
+    background::spawn(events::forward(registration, link, events, outgoing, is_again));
     Ok(())
 }
 

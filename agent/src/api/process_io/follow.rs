@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
 
+use background::spawn_blocking;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use serving::files::{self, AttachedPath, AttachedPaths, ResolvedPath};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use wire::query::Query;
 
 use crate::service::Output;

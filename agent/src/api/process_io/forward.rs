@@ -65,7 +65,7 @@ pub(in crate::api) async fn forward(
     let (from_server, to_server) =
         connected.and_then(register).map_err(|error| refusal(port, &error))?.into_split();
     let (client, output) = mpsc::channel(1);
-    tokio::spawn(async move {
+    background::spawn(async move {
         let both = async { tokio::try_join!(download(from_server, &client), upload(body, to_server)) };
         tokio::select! {
             _ = both => {}

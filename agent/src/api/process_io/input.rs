@@ -91,7 +91,7 @@ pub(in crate::api) async fn attach_input(
 ) -> Result<Response<Body>, ErrorResponse> {
     let mut calls = CallReader { body, form, records: Decoder::new(MAX_BODY) };
     let answer = write(api, caller, accepted, &mut calls).await;
-    tokio::spawn(calls.linger());
+    background::spawn(calls.linger());
     answer.map(|()| empty(StatusCode::OK))
 }
 

@@ -72,7 +72,7 @@ pub(in crate::api) async fn attach_output(
     let format = media::agent_accept(headers, true)?;
     let (client, output) = mpsc::channel(1);
     if let Some(watched) = api.context.sessions.watch(&id) {
-        tokio::spawn(watch(watched, client, connection.clone()));
+        background::spawn(watch(watched, client, connection.clone()));
         return Ok(respond(api, format, output, connection));
     }
     let offsets = Offsets::read(query).map_err(bad_request)?;
@@ -87,7 +87,7 @@ pub(in crate::api) async fn attach_output(
     let reader = api.context.reader.clone();
     let ended = async move { reader.ending(id).await.map_or((), drop) };
     let own = connection.clone();
-    tokio::spawn(follow(files, ended, client, move || own.force_close()));
+    background::spawn(follow(files, ended, client, move || own.force_close()));
     let mut response = respond(api, format, output, connection);
     response.headers_mut().extend(HeaderValue::try_from(offsets).map(|begin| (OUTPUT_OFFSETS, begin)));
     Ok(response)

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use background::JoinSet;
 use model::ContainerId;
 use runtime::Statistics;
 use serving::metrics::{MetricKind, Snapshot};
-use tokio::task::JoinSet;
 
 use super::super::{Api, pressure};
 use super::statistics::{add, seconds};

@@ -44,12 +44,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ::network::{NetworkManager, is_overlay_container};
+use background::spawn_blocking;
 use images::ImageStore;
 use model::{ContainerId, Resources};
 use runtime::protocol::JoinRequest;
 use runtime::{Runtime, Statistics};
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 use wire::v1;
 
 use super::executors::ExecutorTokens;
@@ -196,8 +196,8 @@ impl RuntimeContainerizer {
         task: impl Future<Output = Event> + Send + 'static,
     ) {
         let own = self.clone();
-        let task = tokio::spawn(task);
-        tokio::spawn(async move {
+        let task = background::spawn(task);
+        background::spawn(async move {
             let last = match task.await {
                 Ok(last) => last,
                 Err(error) if error.is_cancelled() => return,
@@ -283,7 +283,7 @@ impl Containerizer for RuntimeContainerizer {
         let Ok(container) = self.find(container) else { return };
         let resized = container.resize(limits);
         let changes = self.changes.clone();
-        tokio::spawn(async move {
+        background::spawn(async move {
             resized.await;
             changes.notify_one();
         });

@@ -28,7 +28,7 @@ pub(super) fn killed() -> LaunchFailure {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, LaunchFailure> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| failed(format!("The agent is stopping: {error}")))
+    background::spawn_blocking(work).await.map_err(|error| failed(format!("The agent is stopping: {error}")))
 }
 
 pub(super) fn failure_of(failure: &runtime::Failure) -> LaunchFailure {

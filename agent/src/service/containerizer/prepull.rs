@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use background::JoinSet;
 use model::image_pull::{MAX_PULLS, Resolution};
 use security::access::Path;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use wire::link::{FromAgent, ImageStatus, PullImage};
 
 use super::fence;

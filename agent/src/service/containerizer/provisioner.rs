@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use background::JoinSet;
 use images::{
     DockerConfig, Fence, Image, ImageConfig, ImageName, ImageStore, PrunePolicy, PullError, PullOptions,
 };
@@ -16,7 +17,6 @@ use model::project_files::SINGLE_FILE;
 use model::{ContainerId, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
 use security::access::Rule;
-use tokio::task::JoinSet;
 
 use super::dirs::create_private;
 use super::image::{ImageVolume, WantedImage, WantedImages};

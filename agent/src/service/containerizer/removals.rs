@@ -31,7 +31,7 @@ impl Removals {
     /// Runs a removal in the background, after the earlier ones of the same container.
     pub(super) fn spawn(&self, container: &ContainerId, work: impl Future<Output = ()> + Send + 'static) {
         let removal = self.begin(container);
-        tokio::spawn(async move {
+        background::spawn(async move {
             removal.wait_for_earlier().await;
             work.await;
         });

@@ -6,11 +6,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use background::spawn_blocking;
 use images::DiskReserve;
 use model::size::format_bytes;
 use rustix::fs::{StatVfs, StatVfsMountFlags};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 
 use super::measure::INODE_BYTES;
 use super::teams::Space;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use background::spawn_blocking;
 use model::Resource;
 use model::problems::{Problem, Subject};
-use tokio::task::spawn_blocking;
 
 use crate::api::AgentContext;
 use crate::service::paths::Paths;

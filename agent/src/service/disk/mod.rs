@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use background::spawn_blocking;
 use model::size::format_bytes;
 use model::{ContainerId, Resources};
-use tokio::task::spawn_blocking;
 
 use crate::api::AgentContext;
 use crate::config::DiskQuota;

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
+use background::JoinSet;
 use http::Request;
 use network::ExecutorSocket;
 use security::ServerTls;
 use serving::server::{self, RequestBody, ServerLimits};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use super::access::ExecutorAccess;
 use crate::api::{Api, NetworkPort};

@@ -99,7 +99,7 @@ impl ExecutorStreams {
     pub(crate) fn close(&self, id: ConnectionId) {
         let Some(Outbox { queue, connection }) = lock(&self.table.open).remove(&id.0) else { return };
         let bytes = queue.bytes;
-        tokio::spawn(async move {
+        background::spawn(async move {
             tokio::time::sleep(FLUSH_TIMEOUT).await;
             if bytes.strong_count() > 0 {
                 connection.force_close();

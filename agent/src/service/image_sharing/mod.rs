@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use background::spawn_blocking;
 use bytes::Bytes;
 use images::{ImageId, ImageStore, StoreError};
 use security::TicketScope;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use wire::link;
 
 use super::disk::is_short_of_space;

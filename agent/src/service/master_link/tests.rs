@@ -41,7 +41,7 @@ impl AgentLink for FakeMaster {
         let (received, mut incoming) = (self.messages.clone(), request.into_inner());
         let (outbox, outgoing) = mpsc::channel(1);
         let _ = self.outboxes.send(outbox.clone());
-        tokio::spawn(async move {
+        background::spawn(async move {
             while let Ok(Some(message)) = incoming.message().await {
                 let _ = received.send(message);
             }
@@ -59,7 +59,7 @@ struct TestLink {
     events: mpsc::Receiver<Event>,
     messages: mpsc::UnboundedReceiver<FromAgent>,
     outboxes: mpsc::UnboundedReceiver<Outbox>,
-    running: tokio::task::JoinHandle<()>,
+    running: background::JoinHandle<()>,
 }
 
 impl TestLink {
@@ -70,7 +70,7 @@ impl TestLink {
         let (opened, outboxes) = mpsc::unbounded_channel();
         let master = AgentLinkServer::new(FakeMaster { messages: received, outboxes: opened });
         let server = tonic::transport::Server::builder().add_service(master);
-        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        background::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         let (command, commands) = mpsc::unbounded_channel();
         let (to_loop, events) = mpsc::channel(8);
         let options = ConnectOptions {
@@ -84,7 +84,7 @@ impl TestLink {
         };
         let link = MasterLink::new(Arc::new(detector), options, commands, to_loop, watch::Sender::new(None));
         command.send(LinkCommand::Connect).unwrap();
-        TestLink { command, events, messages, outboxes, running: tokio::spawn(link.run()) }
+        TestLink { command, events, messages, outboxes, running: background::spawn(link.run()) }
     }
 }
 
@@ -154,7 +154,7 @@ async fn a_new_leader_is_tried_while_the_former_one_does_not_answer() {
         events,
         watch::Sender::new(None),
     );
-    let running = tokio::spawn(link.run());
+    let running = background::spawn(link.run());
     command.send(LinkCommand::Connect).unwrap();
     // While it tries to connect, it holds two receivers of the leader.
     let trying = leaders.clone();

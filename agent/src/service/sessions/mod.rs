@@ -104,13 +104,19 @@ impl Sessions {
         lock(&self.table).live.insert(id, Some(session.clone()));
         let (ended, _) = watch::channel(false);
         let start = |(channel, is_error)| {
-            tokio::spawn(pump(channel, is_error, session.output.clone(), client.clone(), ended.subscribe()))
+            background::spawn(pump(
+                channel,
+                is_error,
+                session.output.clone(),
+                client.clone(),
+                ended.subscribe(),
+            ))
         };
         let pumps = outputs.into_iter().map(start).collect();
         let events = self.events.clone();
         let runner =
             SessionRunner { reservation, process, signals: signals_out, client, pumps, ended, events };
-        tokio::spawn(runner.run());
+        background::spawn(runner.run());
         Ok(Some(output))
     }
 

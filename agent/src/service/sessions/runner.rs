@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use background::JoinHandle;
 use bytes::Bytes;
 use tokio::sync::{broadcast, mpsc, watch};
-use tokio::task::JoinHandle;
 
 use super::channel::Channel;
 use super::{Output, Reservation};

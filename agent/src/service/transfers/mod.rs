@@ -116,7 +116,7 @@ impl Transfers {
         });
         transfers.runtime.release_program(restic::PROGRAM);
         let weak = Arc::downgrade(&transfers);
-        tokio::spawn(async move {
+        background::spawn(async move {
             loop {
                 tokio::time::sleep(SWEEP_INTERVAL).await;
                 let Some(transfers) = weak.upgrade() else { return };

@@ -67,7 +67,7 @@ impl Drop for Staging {
         };
         // A job's own thread waits, so that the next job finds the space free.
         match tokio::runtime::Handle::try_current() {
-            Ok(executor) => drop(executor.spawn_blocking(delete)),
+            Ok(_) => drop(background::spawn_blocking(delete)),
             Err(_) => delete(),
         }
     }

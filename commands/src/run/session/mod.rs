@@ -40,7 +40,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
     let mut signals = Signals::new().context("cannot listen for signals").map_err(failed)?;
     // The task may run longer than the certificate and the token are valid.
-    tokio::spawn(options.http.follow_files());
+    background::spawn(options.http.follow_files());
     let detector = options.master.detector(ZOOKEEPER_SESSION);
     tokio::select! {
         applied = team::apply_policy(&mut options, &*detector) => applied.map_err(failed)?,

@@ -4,10 +4,10 @@ use std::io::{IsTerminal as _, stderr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use background::AbortHandle;
 use client::AgentClient;
 use command_line::print::{self, bytes};
 use indicatif::{ProgressBar, ProgressStyle};
-use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -23,7 +23,7 @@ pub(super) struct PullProgress {
 impl PullProgress {
     pub(super) fn start(agent: AgentClient, task: String) -> PullProgress {
         let bar = Arc::new(OnceLock::new());
-        let watching = tokio::spawn(watch(agent, task, bar.clone())).abort_handle();
+        let watching = background::spawn(watch(agent, task, bar.clone())).abort_handle();
         PullProgress { bar, watching }
     }
 

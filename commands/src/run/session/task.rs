@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
+use background::JoinHandle;
 use client::{AgentClient, Sandbox};
 use command_line::terminal::RawMode;
 use coordination::HostPort;
@@ -11,7 +12,6 @@ use model::random::SeededRng;
 use sdk::launch;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use wire::v1::network_info::PortMapping;
 use wire::v1::scheduler::call;
@@ -233,7 +233,7 @@ impl Run {
             is_terminal,
             is_interactive,
         });
-        let reported = |work| tokio::spawn(report(work, self.output_errors.clone()));
+        let reported = |work| background::spawn(report(work, self.output_errors.clone()));
         let follow = |file: &'static str| -> StreamCopy {
             Box::pin(output::follow(sandbox.clone(), file, 0, is_ended.clone()))
         };

@@ -8,6 +8,7 @@ use std::io::{IsTerminal as _, stdin, stdout};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use background::JoinSet;
 use clap::{ArgMatches, Command};
 use client::{ExecutorUsage, Master};
 use command_line::connection::{self, with_master};
@@ -16,7 +17,6 @@ use command_line::invocation::CommandResult;
 use command_line::print;
 use command_line::signals::Signals;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::container_io::{StdinPart, read_stdin};

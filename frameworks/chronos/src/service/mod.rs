@@ -5,11 +5,11 @@ mod effects;
 mod flags;
 mod notifier;
 
+use background::JoinSet;
 use scheduling::{
     LoopHandle, SchedulerClock, SchedulerError, SchedulerProcess, Service, Term, TermEnd, TermParts,
 };
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use crate::api::Api;
 use crate::logic::{Notice, State, StoredState};

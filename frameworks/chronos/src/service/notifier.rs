@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use background::JoinSet;
 use model::flags::{BadFlag, Setting};
 use reqwest::{Client, Url};
 use scheduling::TermEnd;
 use scheduling::milli::decimal;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use super::Flags;
 use crate::logic::{HistoryEntry, Notice, NoticeKind, Time};

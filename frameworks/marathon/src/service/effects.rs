@@ -49,13 +49,13 @@ impl From<RecordChange> for StoreChange {
 
 #[cfg(test)]
 mod tests {
+    use background::JoinSet;
     use coordination::{FencedStore, Lease, MemoryStore};
     use model::{FrameworkId, TaskId};
     use scheduling::{EventLoop, Input, MAX_WAITING_BATCHES, Outbox, Outgoing, SchedulerClock, TermEnd};
     use serving::clock::Clock;
     use tokio::sync::mpsc::error::TrySendError;
     use tokio::sync::{mpsc, oneshot};
-    use tokio::task::JoinSet;
     use wire::v1::scheduler::call;
 
     use super::*;

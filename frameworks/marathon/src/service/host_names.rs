@@ -65,7 +65,7 @@ impl HostNames {
         // The semaphore is never closed.
         let permit = self.lookups.clone().acquire_owned().await;
         let host = host.to_owned();
-        let looking = tokio::task::spawn_blocking(move || -> io::Result<Vec<IpAddr>> {
+        let looking = background::spawn_blocking(move || -> io::Result<Vec<IpAddr>> {
             // Held until the lookup ends, even if its caller has given up.
             let _permit = permit;
             Ok((host.as_str(), 0).to_socket_addrs()?.map(|address| address.ip()).collect())

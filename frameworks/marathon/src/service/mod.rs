@@ -17,13 +17,13 @@ pub(crate) mod quotas;
 use std::sync::Arc;
 use std::time::Duration;
 
+use background::JoinSet;
 use model::Timestamp;
 use scheduling::{
     LoopHandle, SchedulerClock, SchedulerError, SchedulerProcess, Service, Term, TermEnd, TermParts,
 };
 use serving::EventHub;
 use serving::clock::Clock;
-use tokio::task::JoinSet;
 use wire::v1::framework_info::{Capability, capability};
 
 use crate::api::{Api, publish};

@@ -78,7 +78,7 @@ impl Probe {
     ) -> Result<CheckResponse, Box<dyn std::error::Error + Send + Sync>> {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         // The task exits when the sender is dropped; its error also surfaces in the response.
-        tokio::spawn(connection);
+        background::spawn(connection);
         let host = HostPort { host: self.host.clone(), port: self.port }.to_string();
         let request =
             Request::get(request_target(&self.path)).header(HOST, host).header(USER_AGENT, "tepui-marathon");

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use background::JoinSet;
 use http::StatusCode;
 use model::image_pull::{AgentPull, PullRequest, PullResponse, PullState, ROUTE};
 use scheduling::{LoopHandle, MasterClient, TermEnd};
 use sdk::http::HttpRequest;
 use serde_json::json;
 use serving::clock::Clock;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use crate::logic::{CheckEvent, Event, PullOrder, State};

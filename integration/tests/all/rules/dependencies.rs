@@ -6,6 +6,7 @@ use super::*;
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("testkit", &[]),
     ("atomic_file", &[]),
+    ("background", &[]),
     ("backoff", &[]),
     ("x509", &[]),
     ("wire", &[]),
@@ -177,9 +178,9 @@ fn crates_depend_only_on_allowed_crates() {
         };
         let dependency = all(&package, "dependencies").filter(|dependency| dependency["kind"] != "dev");
         for dependency in dependency.map(|dependency| text(dependency, "name")) {
-            // Every crate may write files with `atomic_file`, retry with `backoff`, and read certificates with `x509`.
-            let is_restricted =
-                allowed.contains_key(dependency) && !["atomic_file", "backoff", "x509"].contains(&dependency);
+            // Every crate may write files, spawn tasks, retry and read certificates with these.
+            let is_restricted = allowed.contains_key(dependency)
+                && !["atomic_file", "background", "backoff", "x509"].contains(&dependency);
             if is_restricted && !is_allowed.contains(dependency) {
                 violations.push(format!("{name} uses {dependency}"));
             }

@@ -194,6 +194,26 @@ fn logic_is_pure() {
 }
 
 #[test]
+fn tasks_are_spawned_through_one_crate() {
+    const GENERIC: &[&str] =
+        &["tokio::spawn", "tokio::task::spawn", "tokio::task::Join", "tokio::task::{", "TokioExecutor"];
+    let mut violations = Vec::new();
+    for (name, text) in sources() {
+        let is_exempt =
+            name.starts_with("lib/background/") || name.starts_with("tools/") || name.contains("/examples/");
+        if is_exempt || is_test(&name) || name.ends_with("/test_servers.rs") {
+            continue;
+        }
+        for (number, line) in product(&text) {
+            if GENERIC.iter().any(|token| line.contains(token)) {
+                violations.push(format!("{name}:{number}: {}", line.trim()));
+            }
+        }
+    }
+    fail_if_any("tasks that are compiled anew for each future; use the crate `background`", &violations);
+}
+
+#[test]
 fn the_masters_tables_import_no_handler() {
     const ALLOWED: &[&str] = &["crate::logic::ids::", "crate::logic::identity::", "crate::allocator::"];
     let mut tables = sources();
@@ -372,24 +392,14 @@ fn tests_neither_skip_themselves_nor_read_files_beside_the_repository() {
 fn the_release_profile_is_optimised() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let table = |name: &str| {
-        manifest
-            .split_once(&format!(
-                "[{name}]
-"
-            ))
-            .unwrap()
-            .1
-            .split(
-                "
-
-",
-            )
-            .next()
-            .unwrap()
+        let rest = manifest.split_once(&format!("[{name}]\n")).unwrap().1;
+        rest.split("\n[").next().unwrap()
     };
-    assert!(!table("profile.release").contains("opt-level"), "Cargo's default is the highest level");
-    assert!(!table("profile.release.package").contains("opt-level = 0"));
-    assert_eq!(table("profile.dist"), r#"inherits = "release""#);
+    assert!(table("profile.release").contains("lto = \"thin\""));
+    for name in ["profile.release", "profile.release.package"] {
+        assert!(!table(name).contains("opt-level = 0"), "[{name}] leaves code unoptimised");
+    }
+    assert_eq!(table("profile.dist").split("\n\n").next(), Some(r#"inherits = "release""#));
 }
 
 #[test]

@@ -140,7 +140,7 @@ impl FileStore {
         work: impl FnOnce(&File) -> Result<T, FencedStoreError> + Send + 'static,
     ) -> Result<T, FencedStoreError> {
         let path = file.path.clone();
-        let done = tokio::task::spawn_blocking(move || work(&file)).await;
+        let done = background::spawn_blocking(move || work(&file)).await;
         done.map_err(|_| FencedStoreError::Ended { path })?
     }
 }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use background::JoinHandle;
 use tokio::sync::{Notify, OnceCell, watch};
-use tokio::task::JoinHandle;
 use zookeeper_client::{Client, Connector, CreateMode, Error};
 
 use crate::lease::BootInstant;
@@ -199,7 +199,7 @@ impl ZooKeeper {
         let (request, requests) = watch::channel(ElectionRequest::Watch);
         let (leader, leadership) = (watch::Sender::new(None), watch::Sender::new(Leadership::Standby));
         let publisher = LeadershipPublisher { leader, leadership };
-        let task = tokio::spawn(run_sessions(url, session_timeout, requests, publisher.clone()));
+        let task = background::spawn(run_sessions(url, session_timeout, requests, publisher.clone()));
         ZooKeeper { request, publisher, task }
     }
 }

@@ -104,7 +104,7 @@ pub(super) fn check(path: &Path) -> Result<(), TlsError> {
 pub(super) async fn warn_before_expiry(path: PathBuf) {
     loop {
         let same = path.clone();
-        let found = tokio::task::spawn_blocking(move || read(&same)).await;
+        let found = background::spawn_blocking(move || read(&same)).await;
         // Errors are logged by the code that reloads the files.
         let validity = found.ok().and_then(Result::ok).flatten();
         if let Some(warning) = validity.and_then(|validity| validity.warning(UnixTime::now().as_secs())) {

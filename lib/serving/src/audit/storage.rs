@@ -100,11 +100,11 @@ impl Storage {
         } else if let Some(entry) = queue.shares.count(entry, self.max_file_size * 2, now) {
             return self.enqueue(&mut queue, entry);
         }
-        if let Ok(runtime) = tokio::runtime::Handle::try_current()
+        if tokio::runtime::Handle::try_current().is_ok()
             && !std::mem::replace(&mut queue.is_aggregating, true)
         {
             let storage = Arc::downgrade(self);
-            runtime.spawn(async move {
+            background::spawn(async move {
                 tokio::time::sleep(AGGREGATE_INTERVAL).await;
                 let Some(storage) = storage.upgrade() else { return };
                 let mut queue = lock(&storage.queue);
@@ -129,11 +129,11 @@ impl Storage {
         if self.path.is_none() {
             let surplus = queue.entries.len().saturating_sub(MAX_IN_MEMORY);
             queue.entries.drain(..surplus);
-        } else if let Ok(runtime) = tokio::runtime::Handle::try_current()
+        } else if tokio::runtime::Handle::try_current().is_ok()
             && !std::mem::replace(&mut queue.is_write_planned, true)
         {
             let storage = self.clone();
-            runtime.spawn_blocking(move || drop(storage.flush()));
+            background::spawn_blocking(move || drop(storage.flush()));
         }
     }
 

@@ -170,7 +170,7 @@ pub async fn download(
     query: Query,
     cut: impl FnOnce() + Send + 'static,
 ) -> Result<Download, FilesError> {
-    let opening = tokio::task::spawn_blocking(move || {
+    let opening = background::spawn_blocking(move || {
         let path = resolve(&attached, &query)?;
         let name = path.name();
         path.into_kept().map(|file| (file, name))
@@ -178,7 +178,7 @@ pub async fn download(
     let opened = opening.await.unwrap_or_else(|_| Err(FilesError::Bad("The file can't be read".to_owned())));
     let (file, name) = opened?;
     let (sender, parts) = mpsc::channel(1);
-    tokio::spawn(send(file, sender, STALL_TIMEOUT, cut));
+    background::spawn(send(file, sender, STALL_TIMEOUT, cut));
     let plain = |c: char| if c == '"' || c == '\\' || !(' '..='~').contains(&c) { '_' } else { c };
     let disposition = format!("attachment; filename=\"{}\"", name.chars().map(plain).collect::<String>());
     Ok(Download { content_type: content_type(&name), disposition, parts })
@@ -201,7 +201,7 @@ async fn send(
                 return parts.closed().await;
             }
         };
-        let reading = tokio::task::spawn_blocking(move || (read_part(&mut file), file));
+        let reading = background::spawn_blocking(move || (read_part(&mut file), file));
         // This fails only when the server shuts down.
         let Ok((part, rest)) = reading.await else { return };
         file = rest;

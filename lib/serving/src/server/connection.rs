@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use background::Executor;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::task::AtomicWaker;
@@ -16,7 +17,7 @@ use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::Watcher;
 use security::TlsPeer;
@@ -321,8 +322,8 @@ async fn schedule_reset_checks(connection: &ConnectionInner, clients: Clients) -
     }
 }
 
-fn builder(clients: Clients) -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
+fn builder(clients: Clients) -> Builder<Executor> {
+    let mut builder = Builder::new(Executor);
     builder
         .http1()
         .timer(TokioTimer::new())

@@ -14,6 +14,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use background::JoinSet;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::Body;
@@ -22,7 +23,6 @@ use security::{ServerTls, Stream, TlsPeer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::body;

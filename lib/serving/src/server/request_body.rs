@@ -65,7 +65,7 @@ impl UnreadBody {
             false
         };
         if timeout(READ_TIMEOUT, reading).await != Ok(true) {
-            tokio::spawn(async move {
+            background::spawn(async move {
                 sleep(LINGER).await;
                 drop(body);
             });

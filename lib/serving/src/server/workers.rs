@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use background::JoinSet;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 
 /// Threads that serve the connections of one or more ports. Clones are the same threads, which exit when the last clone
 /// is dropped. By default there are none, and connections are served in the runtime that accepts them.
@@ -173,7 +173,7 @@ mod tests {
             let own = runtime.spawn(async { own_processors() }).await.unwrap();
             assert!(own.count() == 1 && !pinned.contains(&own), "{own:?} after {pinned:?}");
             pinned.push(own);
-            let blocking = runtime.spawn(async { tokio::task::spawn_blocking(own_processors).await });
+            let blocking = runtime.spawn(async { background::spawn_blocking(own_processors).await });
             assert_eq!(blocking.await.unwrap().unwrap(), allowed);
         }
     }

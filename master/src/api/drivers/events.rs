@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use background::JoinHandle;
 use futures_util::StreamExt as _;
 use libmesos::scheduler::{Context, error, from_event};
 use libmesos::{AuthenticatedPrincipal, Link, Message, Peer};
 use model::FrameworkId;
 use serving::server::ConnectionHandle;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::{Drivers, lock};

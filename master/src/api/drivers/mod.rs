@@ -240,7 +240,7 @@ impl Drivers {
         let peer = peer.clone();
         let mut last = lock(&session.last_queued);
         let before = last.take();
-        *last = Some(tokio::spawn(async move {
+        *last = Some(background::spawn(async move {
             if let Some(before) = before {
                 // Its result was logged.
                 let _ = before.await;

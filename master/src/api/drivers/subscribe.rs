@@ -93,7 +93,7 @@ pub(super) async fn handle(
     let start = SessionStart { framework, token, login, epoch, principal, audit };
     let session = Arc::new(Session::new(start, connection, outgoing));
     lock(&drivers.sessions).insert(peer.clone(), session.clone());
-    tokio::spawn(forward(drivers.clone(), peer.clone(), session, link, first, events));
+    background::spawn(forward(drivers.clone(), peer.clone(), session, link, first, events));
     Ok(())
 }
 

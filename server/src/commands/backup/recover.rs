@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
+use background::JoinSet;
 use clap::{ArgMatches, Command};
 use cluster::{ClusterError, HostKind, HostOptions, Layout, Membership, Storage};
 use command_line::flags::{FlagSet, JsonFlag};
@@ -15,7 +16,6 @@ use command_line::print;
 use commands::backup::ZooKeeperFlags;
 use coordination::{FencedStore as _, FileStore};
 use serde_json::json;
-use tokio::task::JoinSet;
 
 use super::restore::{next_steps, restore};
 use super::stopped::{self, Damage};

@@ -88,7 +88,7 @@ impl Schedule {
     ) -> anyhow::Result<Duration> {
         let now = authority::now();
         let listed = series.clone();
-        let times = tokio::task::spawn_blocking(move || listed.list()).await?;
+        let times = background::spawn_blocking(move || listed.list()).await?;
         let times = times.with_context(|| format!("failed to use --backup_dir={}", self.dir.display()))?;
         let remaining = time_until_due(&times, self.interval, now);
         if !remaining.is_zero() {
@@ -108,7 +108,7 @@ impl Schedule {
             }
             anyhow::Ok(())
         };
-        tokio::task::spawn_blocking(save).await??;
+        background::spawn_blocking(save).await??;
         let backup = Backup { time: now, server: handle.address(), interval: Some(self.interval.as_secs()) };
         if let Err(error) = handle.record_backup(backup).await {
             tracing::warn!("`tepui status` will not show the backup: {}", model::error_chain(&error));

@@ -295,7 +295,7 @@ async fn start_master(
     .await?;
     let master = running.master.as_ref().expect("it has just started").advertised().clone();
     let sources = Sources::open(work, master).map_err(failed)?;
-    tokio::spawn(registry.keep());
+    background::spawn(registry.keep());
     Ok(surroundings.sources.get_or_init(|| sources).clone())
 }
 

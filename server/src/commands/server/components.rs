@@ -283,7 +283,7 @@ impl<'a> Components<'a> {
 /// Follows a port on the host of the leading master. That host is alive, and runs the schedulers in every phase.
 fn on_same_host(mut master: watch::Receiver<Option<Leader>>, port: u16) -> watch::Receiver<Option<Leader>> {
     let (sender, receiver) = watch::channel(None);
-    tokio::spawn(async move {
+    background::spawn(async move {
         loop {
             let host = master.borrow_and_update().as_ref().map(|leader| leader.address.host.clone());
             let is_needed = sender.send(host.map(|host| HostPort { host, port }.into())).is_ok();

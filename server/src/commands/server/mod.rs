@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use axum::{Extension, Router};
+use background::JoinSet;
 use clap::{ArgMatches, Command};
 use cluster::{CreatedToken, Defaults, Handle, Layout, Membership, Service, ServiceConfig, Settings};
 use command_line::cluster_api::ClusterApi;
@@ -30,7 +31,6 @@ use image_registry::Registry;
 use model::flags::FlagValues;
 use serving::audit::AuditSettings;
 use serving::client_limits::RateLimits;
-use tokio::task::JoinSet;
 
 use self::ensemble::{Access, Manager};
 use super::backup::{self, Schedule};

@@ -115,7 +115,7 @@ pub(super) async fn keep(layout: Layout, address: IpAddr) {
     serving::full_disk::set_check(move || checked.is_full().then(|| refusal.clone()));
     loop {
         let reserve = reserve.clone();
-        let adjusted = tokio::task::spawn_blocking(move || {
+        let adjusted = background::spawn_blocking(move || {
             if let Err(error) = reserve.adjust() {
                 tracing::debug!(%error, "failed to adjust the reserved disk space");
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use background::JoinSet;
 use client::status::AgentCounts;
 use cluster::{ClusterView, Ensemble, Handle, HostInfo, Server};
 use coordination::HostPort;
@@ -15,7 +16,6 @@ use model::overview::{Agent, Agents};
 use model::problems::{PROBLEMS_PATH, Problem, ProblemList};
 use sdk::http::{HttpClient, HttpRequest, HttpResponse};
 use tokio::sync::Mutex;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::components::Component;

@@ -42,7 +42,7 @@ impl CachedView {
         let must_persist = member.is_server() && view.storage != member.view.storage;
         let next = Membership { view, ..member.clone() };
         let copy = next.clone();
-        match tokio::task::spawn_blocking(move || copy.write()).await.unwrap_or(Err(ClusterError::Ended)) {
+        match background::spawn_blocking(move || copy.write()).await.unwrap_or(Err(ClusterError::Ended)) {
             Err(error) if must_persist => return Err(error),
             Err(error) => tracing::warn!("failed to cache the list of servers: {}", error_chain(&error)),
             Ok(()) => {}

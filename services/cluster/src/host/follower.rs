@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use authority::HostKey;
+use background::JoinSet;
 use coordination::{HostPort, LeaderDetector};
 use model::error_chain;
 use sdk::http::{HttpClient, HttpRequest};
 use serving::problems::{self, Problem, Subject};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::agent::store_certificate;
 use super::{CachedView, check_in, exchange};

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
+use background::JoinSet;
 use coordination::HostPort;
 use http::Uri;
 use model::overview::{AuditEntries, ListQuery};
@@ -12,7 +13,6 @@ use security::Caller;
 use security::access::Action;
 use serving::audit::AuditLog;
 use serving::{ErrorResponse, Json};
-use tokio::task::JoinSet;
 use wire::query::{Query, encode};
 
 use super::Handle;

@@ -8,13 +8,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::extract::State;
+use background::JoinSet;
 use http::StatusCode;
 use model::problems::{Problem, Subject};
 use sdk::http::HttpRequest;
 use security::TlsPeer;
 use serving::server::ConnectionHandle;
 use serving::{ErrorResponse, Json, audit};
-use tokio::task::JoinSet;
 
 use super::Handle;
 use super::handle::PROBE_TIMEOUT;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authority::acme::{AcmeCall, AcmeReply};
+use background::JoinSet;
 use coordination::{LeaderDetector, Lease};
 use http::StatusCode;
 use sdk::grants::GrantsCopy;
@@ -15,7 +16,6 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serving::ErrorResponse;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
 
 use crate::host::{CachedView, exchange, json_request};
 use crate::logic::Call;

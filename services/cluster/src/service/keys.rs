@@ -190,7 +190,7 @@ async fn step(handle: &Handle, names: &[String], key: RotatedKey) -> Result<(), 
         let member = Membership { view: view.clone(), ..handle.0.member.clone() };
         let names = names.to_vec();
         let phase = rotation.phase;
-        let written = tokio::task::spawn_blocking(move || match key {
+        let written = background::spawn_blocking(move || match key {
             RotatedKey::Token => Keys::rotate_token_key(&member.layout, &secret, phase),
             RotatedKey::Ca => write_authority(&member, &names, &secret, phase),
         });

@@ -22,13 +22,13 @@ mod upkeep;
 use std::sync::Arc;
 
 use axum::{Extension, Router};
+use background::JoinSet;
 use coordination::LeaderDetector as _;
 use security::access::AccessPolicy;
 use serving::audit::AuditSettings;
 use serving::client_limits::RateLimits;
 use serving::{HttpFlags, HttpServer, HttpSettings};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use crate::{ClusterError, KeyFile, Membership};
 

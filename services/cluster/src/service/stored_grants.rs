@@ -28,8 +28,7 @@ pub(super) async fn save_changes(handle: Handle) -> ClusterError {
         let record = handle.0.grants.record_changed_from(saved.as_ref()).await;
         saved = Some(record.clone());
         let path = file(&handle);
-        if let Ok(Err(error)) =
-            tokio::task::spawn_blocking(move || files::replace_json(&path, &*record)).await
+        if let Ok(Err(error)) = background::spawn_blocking(move || files::replace_json(&path, &*record)).await
         {
             tracing::warn!("failed to store the revocations: {}", model::error_chain(&error));
         }

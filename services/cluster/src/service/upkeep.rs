@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use background::spawn_blocking;
 use coordination::HostPort;
 use model::error_chain;
 use model::problems::{Problem, Subject};
-use tokio::task::spawn_blocking;
 
 use super::Handle;
 use crate::host::{check_in, write_server_certificate};

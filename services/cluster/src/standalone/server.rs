@@ -12,13 +12,13 @@ use authority::{
 use axum::Router;
 use axum::extract::State;
 use axum::routing::{get, post};
+use background::{JoinSet, spawn_blocking};
 use coordination::HostPort;
 use http::StatusCode;
 use model::error_chain;
 use security::tls::{CA_FILE, CERT_FILE, KEY_FILE};
 use serving::server::ConnectionHandle;
 use serving::{ErrorResponse, HttpFlags, HttpServer, HttpSettings, Json};
-use tokio::task::{JoinSet, spawn_blocking};
 
 use super::Authority;
 use crate::{ApiError, ClusterError};

@@ -137,7 +137,7 @@ impl Terminal {
     async fn start(shell: Shell, size: Size, browser: ConnectionHandle) -> Result<Terminal, RequestError> {
         let output = shell.start(size).await?;
         let (keys, waiting) = mpsc::channel(MAX_WAITING_KEYS);
-        tokio::spawn(Arc::new(shell).write_all(waiting));
+        background::spawn(Arc::new(shell).write_all(waiting));
         Ok(Terminal {
             screen: Screen::new(size),
             size,

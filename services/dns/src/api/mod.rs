@@ -94,7 +94,7 @@ impl Api {
         }
         let permit = self.lists.permit().await;
         let directory = self.directory()?;
-        let json = tokio::task::spawn_blocking(move || write(&directory)).await;
+        let json = background::spawn_blocking(move || write(&directory)).await;
         let failed = || ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "Failed to build the response");
         let json = json.ok().and_then(Result::ok).ok_or_else(failed)?;
         let response = with_type(StatusCode::OK, wire::media::JSON, json.into());

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use background::JoinError;
 use model::Timestamp;
 use serving::clock::Clock;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinError;
 
 use super::host_names::HostNames;
 use crate::logic::{Directory, Event, State};
@@ -68,7 +68,7 @@ impl EventLoop {
             state.apply(now, events);
             state
         };
-        self.state = tokio::task::spawn_blocking(work).await?;
+        self.state = background::spawn_blocking(work).await?;
         Ok(())
     }
 }

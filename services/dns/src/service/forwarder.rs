@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use background::JoinSet;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Name;
 use model::problems::{Problem, Subject};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::host_resolvers::HostResolvers;

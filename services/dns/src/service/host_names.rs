@@ -5,8 +5,8 @@ use std::io;
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 
+use background::JoinSet;
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
 
 /// Maximum concurrent lookups. They can't be cancelled, and each occupies a thread.
 const MAX_LOOKUPS: usize = 8;
@@ -71,7 +71,7 @@ async fn addresses(host: String, permits: Arc<Semaphore>) -> (String, io::Result
         let _permit = permit;
         Ok((name.as_str(), 0).to_socket_addrs()?.map(|address| address.ip()).collect())
     };
-    let found = tokio::task::spawn_blocking(look_up).await;
+    let found = background::spawn_blocking(look_up).await;
     (host, found.unwrap_or_else(|error| Err(error.into())))
 }
 

@@ -18,7 +18,7 @@ pub(super) struct HostResolvers([Vec<SocketAddr>; 3]);
 impl HostResolvers {
     pub(super) async fn read() -> HostResolvers {
         let read = || FILES.map(|path| name_servers(&std::fs::read_to_string(path).unwrap_or_default()));
-        tokio::task::spawn_blocking(read).await.map(HostResolvers).unwrap_or_default()
+        background::spawn_blocking(read).await.map(HostResolvers).unwrap_or_default()
     }
 
     /// The servers to forward to; none if the host queries only the cluster. Unless `skips_stub`, systemd-resolved

@@ -12,12 +12,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use background::JoinSet;
 use coordination::LeaderDetector;
 use discovery::{MasterLink, Masters, state_file};
 use sdk::grants::GrantsCopy;
 use serving::{HttpServer, ServerError};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 
 use crate::api::Api;
 use crate::config::Config;

@@ -112,7 +112,7 @@ impl QueryServer {
         let server = self.clone();
         let socket = socket.clone();
         let query = query.to_vec();
-        tokio::spawn(async move {
+        background::spawn(async move {
             let _permit = permit;
             let Some(reply) = server.exchange(&name, &query, false).await else { return };
             if let Err(error) = socket.send_to(&reply, client).await {
@@ -132,7 +132,7 @@ impl QueryServer {
                 Ok((_, client)) if !self.serves(&self.directory.borrow(), client) => {}
                 Ok((stream, client)) => {
                     let server = self.clone();
-                    tokio::spawn(async move {
+                    background::spawn(async move {
                         let _permit = permit;
                         if let Err(error) = server.serve_connection(stream).await {
                             tracing::debug!(%client, %error, "a connection failed");

@@ -69,7 +69,7 @@ async fn save(data_dir: &Path, file: &Path) -> Result<BackupSummary, BackupError
     let mut attempt = 1;
     loop {
         let (from, to) = (data_dir.to_owned(), file.to_owned());
-        let saved = tokio::task::spawn_blocking(move || try_save(&from, &to)).await;
+        let saved = background::spawn_blocking(move || try_save(&from, &to)).await;
         match saved {
             Ok(Err(BackupError::Read { .. })) if attempt < ATTEMPTS => attempt += 1,
             Ok(saved) => return saved,

@@ -45,7 +45,7 @@ pub async fn restore(flags: &RestoreFlags, file: &Path) -> Result<BackupSummary,
     let (data_dir, force) = (flags.data_dir.get()?, flags.force.get()?);
     let file = file.to_owned();
     let work = move || restore_into(&data_dir, &file, force);
-    tokio::task::spawn_blocking(work).await.unwrap_or(Err(RestoreError::Directory(EnsembleError::Ended)))
+    background::spawn_blocking(work).await.unwrap_or(Err(RestoreError::Directory(EnsembleError::Ended)))
 }
 
 pub(super) fn restore_into(data_dir: &Path, file: &Path, force: bool) -> Result<BackupSummary, RestoreError> {

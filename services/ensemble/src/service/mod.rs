@@ -11,10 +11,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use background::JoinSet;
 use coordination::HostPort;
 use serving::{HttpServer, ServerError};
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
 
 use crate::api::Api;
 use crate::config::Config;

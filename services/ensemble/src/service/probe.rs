@@ -94,7 +94,7 @@ impl Probe {
         let requests = servers.into_iter().map(|server| {
             let address = address_of(server);
             let probe = self.clone();
-            (server, tokio::spawn(async move { probe.status(&address).await }))
+            (server, background::spawn(async move { probe.status(&address).await }))
         });
         let requests: Vec<_> = requests.collect();
         let mut answers = Vec::with_capacity(requests.len());

@@ -409,7 +409,7 @@ impl Supervisor {
 
 /// Runs file I/O on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    background::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 /// Turns a listen address into one to connect to: a wildcard becomes loopback.

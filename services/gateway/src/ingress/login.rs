@@ -51,7 +51,7 @@ impl BasicAuthChecker {
         // The semaphore is never closed.
         let _permit = self.permits.acquire().await;
         let check = move || ShaCrypt::default().verify_password(&password, expected.as_str()).is_ok();
-        let is_right = tokio::task::spawn_blocking(check).await.unwrap_or(false);
+        let is_right = background::spawn_blocking(check).await.unwrap_or(false);
         if is_right {
             let mut accepted = lock(&self.accepted);
             if accepted.len() >= MAX_ACCEPTED {

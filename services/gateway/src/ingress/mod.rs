@@ -36,6 +36,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use background::JoinSet;
 use discovery::Directory;
 use instant_acme::ChallengeType;
 use routing::labels;
@@ -45,7 +46,6 @@ use serving::metrics::{Descriptions, Snapshot};
 use serving::server::ProxyProtocol;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use crate::proxy::ReverseProxy;
 use acme::{AcmeClient, AcmeSettings, Challenges};
@@ -323,7 +323,7 @@ async fn follow_directory(
                 let table = builder.build(&current, started);
                 (builder, table)
             };
-            let Ok((same, table)) = tokio::task::spawn_blocking(build).await else { return };
+            let Ok((same, table)) = background::spawn_blocking(build).await else { return };
             builder = same;
             if let Some(table) = table {
                 serving::problems::set("ingress routes", builder.problems.clone());

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use background::JoinSet;
 use discovery::DirectoryWatch;
 use serving::problems::{self, Problem, Subject};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::certificates::{CertificateStore, now};

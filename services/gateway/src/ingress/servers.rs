@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use background::JoinSet;
 use http::Request;
 use security::ServerTls;
 use serving::server::{
@@ -11,7 +12,6 @@ use serving::server::{
 };
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::handler::Handler;
 

@@ -1,5 +1,6 @@
 //! Tests with a cluster of small servers on this host.
 
+use background::JoinHandle;
 use discovery::logic::{Event, Snapshot, State};
 use discovery::{Agent, Discovery, DiscoveryPort, Task, TaskAddresses};
 use model::Timestamp;
@@ -7,7 +8,6 @@ use model::resources::Ranges;
 use security::ClientTls;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 
 use super::*;
 use crate::proxy::{ProxySettings, TrustedProxies};
@@ -28,13 +28,13 @@ struct App {
 impl App {
     /// An instance that another server of the test plays.
     fn at(address: SocketAddr) -> App {
-        App { port: address.port(), server: tokio::spawn(async {}) }
+        App { port: address.port(), server: background::spawn(async {}) }
     }
 
     async fn start(name: &'static str) -> App {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let server = tokio::spawn(async move {
+        let server = background::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 connections.spawn(answer(stream, name));
@@ -288,7 +288,7 @@ async fn a_drain_serves_new_clients_until_a_half_closed_one_has_its_response() {
     let mut idle = TcpStream::connect(address).await.unwrap();
     idle.write_all(b"GET / HTTP/1.1\r\nHost: other.example\r\n\r\n").await.unwrap();
     read_until(&mut idle, "HTTP/1.1 404 ").await;
-    let stopping = tokio::spawn(cluster.ingress.stop());
+    let stopping = background::spawn(cluster.ingress.stop());
     // The drain has begun when idle connections are closed.
     idle.read_to_end(&mut Vec::new()).await.unwrap();
     assert!(get(TcpStream::connect(address).await.unwrap(), "other.example", "/").await.starts_with("404 "));

@@ -115,7 +115,7 @@ impl Operators {
     pub(crate) fn new(config: Config, parts: Parts) -> Operators {
         let is_encrypted = config.tls.is_some();
         let (sender, services) = watch::channel(Arc::default());
-        tokio::spawn(services::publish(parts.directory.clone(), sender));
+        background::spawn(services::publish(parts.directory.clone(), sender));
         let server = |address: Option<_>| address.map(Server::new);
         Operators {
             audit: parts.audit,

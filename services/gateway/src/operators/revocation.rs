@@ -114,7 +114,7 @@ impl Operators {
             if check != Check::PassedOn || !paths.is_empty() || logins.basic_for_master(&headers).is_some() {
                 let logins = logins.clone();
                 let user = user.clone();
-                tokio::spawn(async move { logins.ask_master(&user).await });
+                background::spawn(async move { logins.ask_master(&user).await });
             }
             let is_same =
                 logins.identify(&headers, client, false).is_some_and(|now| now.subject == user.subject);

@@ -8,12 +8,13 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use background::Executor;
 use http::header::{HOST, HeaderValue, TE, TRANSFER_ENCODING};
 use http::{Request, Response, Uri, Version};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use security::ClientTls;
 use serving::body::Body;
 use tokio::time::timeout;
@@ -104,7 +105,7 @@ impl ReverseProxy {
         let mut settings = (*self.settings).clone();
         settings.tls = settings.tls.as_ref().map(ClientTls::for_http2);
         let stream = connect(upstream, &settings).await?;
-        let mut builder = http2::Builder::new(TokioExecutor::new());
+        let mut builder = http2::Builder::new(Executor);
         builder
             .initial_stream_window_size(STREAM_WINDOW_SIZE)
             .initial_connection_window_size(CONNECTION_WINDOW_SIZE);
@@ -112,7 +113,7 @@ impl ReverseProxy {
         let (sender, driver) =
             handshake.map_err(|error| UpstreamError::Unreachable(io::Error::other(error)))?;
         // Its errors come with the responses.
-        tokio::spawn(driver);
+        background::spawn(driver);
         Ok(sender)
     }
 }

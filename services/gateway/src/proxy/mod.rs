@@ -99,7 +99,7 @@ impl ReverseProxy {
     /// Creates a proxy. Must be called within a tokio runtime.
     pub fn new(settings: ProxySettings) -> ReverseProxy {
         let pool = Arc::new(Pool::default());
-        tokio::spawn(Pool::close_idle(Arc::downgrade(&pool)));
+        background::spawn(Pool::close_idle(Arc::downgrade(&pool)));
         ReverseProxy { settings: Arc::new(settings), pool }
     }
 

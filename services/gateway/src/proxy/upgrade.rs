@@ -49,7 +49,7 @@ impl Upgrade {
     pub(super) fn connect(self, answer: Answer, pool: &Pool) -> Result<Response<Body>, ProxyError> {
         let permit = pool.upgrade_permit().ok_or(ProxyError::TooManyUpgrades)?;
         let Answer { response, connection, open, .. } = answer;
-        tokio::spawn(async move {
+        background::spawn(async move {
             let _counted = (permit, open);
             let Some((mut upstream, received)) = connection.into_stream().await else { return };
             let Ok(client) = self.connection.await else { return };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
+use background::JoinSet;
 use discovery::{DirectoryWatch, Masters};
 use http::Request;
 use sdk::grants::GrantsCopy;
@@ -17,7 +18,6 @@ use serving::server::{
     Clients, ConnectionHandle, RequestBody, ServerLimits, Workers, listen_for_browsers, serve_on,
 };
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::ingress::{ChallengeRelay, Ingress, IngressError, report_lost_master};

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use background::spawn_blocking;
 use images::{
     DownloadError, DownloadEvent, Downloader, Fence, UnpackError, UnpackLimits, host_files, open_dir_below,
     unpack_files, unpack_gzip,
@@ -17,7 +18,6 @@ use runtime::HostUser;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, openat, renameat, statvfs, unlinkat};
 use rustix::io::Errno;
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 use wire::v1::command_info::Uri;
 
 use super::super::sandbox::Sandbox;

@@ -14,11 +14,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use background::{JoinSet, spawn_blocking};
 use model::problems::{Problem, Subject};
 use runtime::Runtime;
 use security::access::{Path, Restrictions, Rule};
 use tokio::sync::{Notify, mpsc};
-use tokio::task::{JoinSet, spawn_blocking};
 use wire::link::{FromAgent, TeamDiskQuota, TeamDiskQuotas, TeamDiskUsage};
 
 use crate::api::AgentContext;

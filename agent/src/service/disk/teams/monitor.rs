@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use background::spawn_blocking;
 use model::size::format_bytes;
 use security::access::Path;
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 use wire::link::TeamDiskQuota;
 
 use super::super::free_space::{rounded, spare_space};

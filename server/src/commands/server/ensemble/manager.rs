@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::ensemble::{Config, Ensemble};
+use background::JoinSet;
 use cluster::{ClusterView, EnsembleMember, Handle, Storage};
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::access::Shared;

@@ -80,7 +80,7 @@ impl Storage {
         work: impl FnOnce(&Storage) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let storage = self.clone();
-        tokio::task::spawn_blocking(move || work(&storage)).await.map_err(io::Error::other)?
+        background::spawn_blocking(move || work(&storage)).await.map_err(io::Error::other)?
     }
 
     fn path_of(&self, file: &str) -> PathBuf {
