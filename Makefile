@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:
 .DEFAULT_GOAL := help
-.PHONY: help build release install packages demo check test test-system test-frameworks lint docs deny bench soak deps
+.PHONY: help build release install packages demo check test test-system test-frameworks test-upgrade lint docs deny bench soak deps
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
@@ -46,6 +46,9 @@ test-system: ## the slow tests: virtual machines, three servers, faults; ONLY se
 
 test-frameworks: ## run Spark, Airflow, Toil and other real frameworks; ONLY='toil spark' selects some
 	@tools/scripts/test_frameworks.sh $(ONLY)
+
+test-upgrade: ## upgrade a running cluster of the last release, which is built once; FROM=COMMIT starts from another
+	@tools/scripts/test_upgrade.sh $(FROM)
 
 lint: ## check formatting and lints
 	@tools/scripts/deps.sh build

@@ -1,7 +1,7 @@
 //! A test host that looks like a freshly installed machine, so that commands run with their default directories and
 //! ports. It has its own processes, host name, home directory, /etc, /var/lib and /run.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::cluster::binary;
@@ -85,6 +85,17 @@ impl FreshHost {
         self
     }
 
+    /// Makes this program the `tepui` of all further commands, in place of the binary under test.
+    #[track_caller]
+    pub fn install(&self, program: &Path) {
+        let directory = self.env.dir().join("bin");
+        self.run(&format!(
+            "mkdir -p '{0}' && ln -sf '{1}' '{0}/tepui'",
+            directory.display(),
+            program.display()
+        ));
+    }
+
     /// The host's /var/lib/tepui.
     pub fn state_dir(&self) -> PathBuf {
         self.env.dir().join("tepui")
@@ -108,7 +119,9 @@ impl FreshHost {
         command.args(["--net", "--mount", "--uts", "--ipc", "--pid", "--", "env", "--ignore-environment"]);
         command.arg(format!("--chdir={}", self.path("").display()));
         command.arg(format!("HOME={}", self.path("").display()));
-        command.arg(format!("PATH={}:{}", programs.display(), std::env::var("PATH").unwrap_or_default()));
+        let installed = self.env.dir().join("bin");
+        let inherited = std::env::var("PATH").unwrap_or_default();
+        command.arg(format!("PATH={}:{}:{inherited}", installed.display(), programs.display()));
         command.arg(format!("TEPUI_CGROUPS_ROOT={}", self.env.name()));
         if let Some(name) = &self.account {
             command.args([&format!("USER={name}"), "PATH=/run/bin:/usr/bin:/bin"]);

@@ -92,5 +92,6 @@ mod third_party_clients;
 mod tls;
 mod tunnels;
 mod unreachable;
+mod upgrade;
 mod virtual_addresses;
 mod volumes;

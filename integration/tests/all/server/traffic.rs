@@ -79,6 +79,12 @@ impl Traffic {
     /// Stops the requests, and fails the test if one of them has failed.
     #[track_caller]
     pub fn assert_none_failed(self) {
+        self.count_successes();
+    }
+
+    /// Like [`Traffic::assert_none_failed`], and returns the number of requests.
+    #[track_caller]
+    pub fn count_successes(self) -> usize {
         drop(self.stop);
         let responses = self.thread.join().or_fail("the client's thread");
         let has_failed =
@@ -91,5 +97,6 @@ impl Traffic {
             failures.len(),
             responses.len()
         );
+        responses.len()
     }
 }

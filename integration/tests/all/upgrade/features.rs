@@ -1,0 +1,98 @@
+//! What must work at every step of an upgrade. The user has the release's CLI in all steps but the last.
+//!
+//! To add a feature, give it a row in [`FEATURES`]. Commands run once, without retries, while the clients send requests.
+//! A feature that the release lacks can wait for the last step with [`Cluster::step`] and [`LAST_STEP`].
+
+use super::cluster::{AGENTS, Cluster, SERVERS};
+use super::workloads::{IMAGE, VOLUME, apply_stack};
+
+/// One step for the release, one for each host, and one for the CLI.
+const LAST_STEP: usize = 1 + SERVERS + AGENTS + 1;
+
+struct Feature {
+    /// Runs once, on the release.
+    set_up: fn(&Cluster<'_>),
+    /// Runs at each step.
+    check: fn(&Cluster<'_>),
+}
+
+const FEATURES: &[Feature] = &[
+    Feature { set_up: |_| {}, check: check_status },
+    Feature { set_up: |_| {}, check: check_apply },
+    Feature { set_up: |_| {}, check: check_jobs },
+    Feature { set_up: set_backup_target, check: check_volume_backup },
+    Feature { set_up: deploy_moving_stack, check: check_volume_move },
+];
+
+pub fn set_up_all(cluster: &Cluster<'_>) {
+    FEATURES.iter().for_each(|feature| (feature.set_up)(cluster));
+}
+
+pub fn check_all(cluster: &Cluster<'_>) {
+    FEATURES.iter().for_each(|feature| (feature.check)(cluster));
+}
+
+fn check_status(cluster: &Cluster<'_>) {
+    println!("{}", cluster.run("tepui status"));
+}
+
+fn check_apply(cluster: &Cluster<'_>) {
+    cluster.run("tepui diff -f ledger");
+    assert_eq!(cluster.run("tepui apply -f ledger"), "ledger: up to date");
+}
+
+/// Creates and runs a job. Those of the earlier steps are still there.
+fn check_jobs(cluster: &Cluster<'_>) {
+    let name = format!("step-{}", cluster.step);
+    cluster.run(&format!(
+        "tepui job create --name={name} --schedule=R/2099-01-01T02:30:00Z/P1D --retries=0 --image={IMAGE} \
+         --command='echo {name}'"
+    ));
+    cluster.run(&format!("tepui job run {name}"));
+    assert_eq!(cluster.run(&format!("tepui job logs {name}")), name);
+    assert_eq!(cluster.run("tepui job list --json | jq length"), cluster.step.to_string());
+}
+
+fn set_backup_target(cluster: &Cluster<'_>) {
+    // All hosts see the user's directory.
+    cluster.run("mkdir target && echo passphrase-of-volumes >volumes.pass");
+    cluster.run("tepui volume target set $PWD/target --passphrase_file=volumes.pass");
+}
+
+/// Backs up the volume under its writer, and restores that on the other agent.
+fn check_volume_backup(cluster: &Cluster<'_>) {
+    let count_lines = |command: &str| cluster.run(command).lines().count();
+    let before = count_lines("tepui exec /ledger/db cat /data/lines");
+    cluster.run(&format!("tepui volume backup {VOLUME}"));
+    let copy = format!("/copies/step-{}", cluster.step);
+    cluster.run(&format!("tepui volume restore {VOLUME} --as={copy} --to=a1"));
+    let restored = count_lines(&format!("tepui volume export {copy} | tar -xO ./lines"));
+    assert!(before > 0 && restored >= before, "the backup has {restored} of {before} lines");
+    if cluster.step == LAST_STEP {
+        let backups = cluster.run(&format!("tepui volume backups {VOLUME} --json | jq '.backups | length'"));
+        assert_eq!(backups, LAST_STEP.to_string(), "the backups of both versions");
+    }
+}
+
+/// A move stops the volume's app, so it has a stack of its own.
+fn deploy_moving_stack(cluster: &Cluster<'_>) {
+    cluster.run("mkdir empty && tar -C empty -c . | tepui volume import /moving/data --to=a0");
+    let compose_file = "services: {app: {image: 'IMAGE', command: sleep 9999, volumes: [data:/data]}}\n\
+                        volumes: {data: }";
+    apply_stack(cluster, "moving", compose_file);
+}
+
+/// Moves a volume through the backup target, and back through the CLI. Its app adds a line before each move.
+fn check_volume_move(cluster: &Cluster<'_>) {
+    for (number, (agent, flags)) in [("a1", ""), ("a0", "--direct")].into_iter().enumerate() {
+        cluster.run("tepui exec /moving/app sh -c 'echo line >>/data/lines'");
+        cluster.run(&format!("tepui volume move /moving/data {agent} {flags}"));
+        let in_use = r#".volumes[] | select(.volume == "/moving/data" and .state == "in use") | .host"#;
+        cluster.site.wait_for(&format!("tepui volume list --json | jq -r '{in_use}'"), |output| {
+            output.stdout.trim() == agent
+        });
+        let lines = cluster.run("tepui exec /moving/app cat /data/lines").lines().count();
+        assert_eq!(lines, 2 * (cluster.step - 1) + number + 1);
+    }
+    assert_eq!(cluster.run("tepui apply -f moving"), "moving: up to date");
+}

@@ -1,0 +1,128 @@
+//! The apps that must not notice the upgrade, and their steady clients.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use integration::OrFail;
+use integration::images::{Layer, Packing, busybox};
+
+use super::cluster::Cluster;
+use crate::server::shop::Shop;
+use crate::server::traffic::{Https, Traffic};
+
+/// Has busybox and `ledger`, and is in the servers' registry.
+pub const IMAGE: &str = "tepui.internal/ledger:1";
+/// The volume to which the steady client writes.
+pub const VOLUME: &str = "/ledger/data";
+/// Prefix of the ids of the tasks that must keep running. Features have their own tasks at other paths.
+const STEADY_TASKS: [&str; 2] = ["ledger_", "shop_"];
+const COMPOSE_FILE: &str = "services:
+  db:
+    image: IMAGE
+    command: ledger db
+    volumes: [data:/data]
+    ports: ['3000:80']
+    healthcheck: {test: [CMD, wget, -qO-, 'http://127.0.0.1/'], interval: 2s, retries: 600}
+    deploy: {placement: {constraints: [node.hostname == a0]}}
+  web:
+    image: IMAGE
+    command: ledger web
+    ports: ['3001:80']
+    depends_on: [db]
+    deploy: {placement: {constraints: [node.hostname == a1]}}
+volumes:
+  data:
+";
+
+/// The native app `/shop/web` behind the ingress, and the stack `ledger` with a service on each agent.
+pub struct Workloads<'a> {
+    shop: Shop<'a>,
+    tasks: BTreeSet<String>,
+    /// Number of lines that `db` has acknowledged.
+    writes: usize,
+}
+
+pub struct Clients {
+    readers: Vec<Traffic>,
+    writer: Traffic,
+}
+
+/// A request to a published port of an agent.
+fn published(cluster: &Cluster<'_>, agent: usize, port: u16, path: &str) -> Https {
+    Https::get(&cluster.site.user, &format!("http://{}{path}", cluster.agents[agent].network.socket(port)))
+}
+
+fn steady_tasks(ids: &str) -> BTreeSet<String> {
+    let is_steady = |id: &&str| STEADY_TASKS.iter().any(|prefix| id.starts_with(prefix));
+    ids.lines().filter(is_steady).map(str::to_owned).collect()
+}
+
+/// Writes a Compose project that uses [`IMAGE`] into the user's directory of that name, and applies it.
+#[track_caller]
+pub fn apply_stack(cluster: &Cluster<'_>, name: &str, compose_file: &str) {
+    let directory = cluster.site.user.path(name);
+    fs::create_dir(&directory).or_fail(name);
+    fs::write(directory.join("compose.yaml"), compose_file.replace("IMAGE", IMAGE)).or_fail(name);
+    cluster.run(&format!("tepui apply -f {name}"));
+}
+
+impl<'a> Workloads<'a> {
+    pub fn deploy(cluster: &Cluster<'a>) -> Workloads<'a> {
+        let program = env!("CARGO_BIN_EXE_ledger");
+        let layer = Layer::new().packed(Packing::Plain).host_programs(program).link("bin/ledger", program);
+        busybox().layer(layer).write(&cluster.site.user.path("image"));
+        cluster.run(&format!("tepui image push oci:image {IMAGE}"));
+        apply_stack(cluster, "ledger", COMPOSE_FILE);
+        let shop = Shop::deploy(cluster.site, &cluster.servers[0]);
+        for port in [3000, 3001] {
+            let agents = cluster.agents.iter().map(|agent| agent.network.socket(port));
+            for address in agents {
+                cluster
+                    .site
+                    .wait_for(&format!("curl -fsS --max-time 5 {address}"), |output| output.code == 0);
+            }
+        }
+        let tasks = steady_tasks(&cluster.run("tepui ps --quiet"));
+        assert_eq!(tasks.len(), 3, "{tasks:?}");
+        Workloads { shop, tasks, writes: 0 }
+    }
+
+    /// Starts requests to the ingress and the API of these servers, and to the stack. Each of the latter enters at the
+    /// agent that doesn't have the service, so it also crosses the overlay network.
+    pub fn start_clients(&self, cluster: &Cluster<'_>, servers: impl Iterator<Item = usize>) -> Clients {
+        let mut readers: Vec<Traffic> =
+            servers.flat_map(|server| self.shop.start_traffic(&cluster.servers[server])).collect();
+        let db = self.tasks.iter().find(|id| id.starts_with("ledger_db")).or_fail("the task of db");
+        // `web` resolves the name `db` for each request.
+        readers.push(Traffic::start(published(cluster, 0, 3001, "/via/db"), db));
+        let write = published(cluster, 1, 3000, "/1").with("--request", "POST");
+        Clients { readers, writer: Traffic::start(write, db) }
+    }
+
+    /// Stops the clients, and checks their requests, their writes and the tasks.
+    #[track_caller]
+    pub fn assert_undisturbed(&mut self, cluster: &Cluster<'_>, clients: Clients) {
+        clients.readers.into_iter().for_each(Traffic::assert_none_failed);
+        self.writes += clients.writer.count_successes();
+        self.assert_has_all_writes(cluster);
+        assert_eq!(steady_tasks(&cluster.run("tepui ps --quiet")), self.tasks, "a task has restarted");
+        cluster.servers.iter().for_each(|server| self.shop.assert_undisturbed(server));
+    }
+
+    #[track_caller]
+    fn assert_has_all_writes(&self, cluster: &Cluster<'_>) {
+        let lines = cluster.run("tepui exec /ledger/db cat /data/lines");
+        assert!(lines.lines().all(|line| line == "1"), "{lines}");
+        assert_eq!(lines.lines().count(), self.writes, "the volume's lines and the acknowledged writes");
+    }
+
+    /// Checks that this version replaces the tasks that the release has started, on their volumes.
+    #[track_caller]
+    pub fn assert_restarts_with_its_data(self, cluster: &Cluster<'_>) {
+        cluster.run("tepui compose -f ledger restart");
+        let tasks = steady_tasks(&cluster.run("tepui ps --quiet"));
+        assert_eq!(tasks.difference(&self.tasks).count(), 2, "{tasks:?}");
+        self.assert_has_all_writes(cluster);
+        self.shop.assert_restarts_with_its_data(&cluster.servers[0]);
+    }
+}
