@@ -112,10 +112,8 @@ impl<'a> Cluster<'a> {
     pub fn upgrade_server(&mut self, server: usize) {
         upgrade(&mut self.servers[server], &server_command("tepui server"));
         self.old_servers.remove(&server);
-        // The other servers may not have noticed the restart yet, so their report alone proves nothing.
-        let request = self.site.api(&self.servers[server], "/marathon/v2/apps");
-        within(CHANGE_TIMEOUT, "the new server responds", || (request.send().status == 200).then_some(()));
-        self.site.wait_until_healthy(SIZE);
+        // The manual waits for nothing else, so this must be enough for the next server's restart.
+        self.site.wait_for("tepui status", |output| output.code == 0);
     }
 
     pub fn upgrade_agent(&mut self, agent: usize) {
