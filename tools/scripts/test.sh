@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs one tier of the tests. Usage: test.sh [default|system]
 #   default   formatting, lints, units, properties, simulation, documentation, and integration with real components
-#   system    the slow tests, which are in modules named `system`, and the client-only build
+#   system    the slow tests, which are in modules named `system`, the client-only build and the fuzzer's build
 # Prints at the end how long each step took, and why tests failed.
 #   ONLY='test(NAME)'   builds, and runs only the tests that this nextest filter selects
 set -euo pipefail
@@ -45,11 +45,16 @@ if [ "$tier" = default ] && [ -z "${ONLY:-}" ]; then
     checking=$!
     checks="lints of scripts, the manual, licences of dependencies, examples in doc comments"
 elif [ -z "${ONLY:-}" ]; then
-    # Only this tier leaves enough CPU time. In the same directory, it would hold the lock that nextest waits for.
-    nice -n 19 cargo check --locked --quiet --jobs 1 --target-dir "$(target_dir)/client-only" \
-        --package tepui --no-default-features >target/checks.log 2>&1 &
+    # Only this tier leaves enough CPU time. Both reuse parts of the test build.
+    {
+        # nextest needs the lock of the build directory for a moment, and would wait for these builds.
+        sleep 20
+        nice -n 19 cargo check --locked --quiet --package tepui --no-default-features \
+            --config profile.dev.package.ring.opt-level=0
+        nice -n 19 tools/scripts/fuzz.sh check
+    } >target/checks.log 2>&1 &
     checking=$!
-    checks="the client-only build"
+    checks="the client-only build and the fuzzer"
 fi
 share_ensemble
 tools/scripts/nextest.sh "$tier" "${ONLY:-}" || die "tests failed"

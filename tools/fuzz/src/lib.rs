@@ -13,6 +13,10 @@ pub mod mutation;
 pub mod seeds;
 mod targets;
 
+// Cargo doesn't rebuild a crate when its compiler wrapper has changed, unless the wrapper is one of its sources.
+#[cfg(feature = "engine")]
+const _: &str = include_str!("../rustc.sh");
+
 /// One parser under test.
 #[derive(Debug)]
 pub struct Target {
