@@ -93,6 +93,9 @@ pub struct Scenario<'a> {
 #[track_caller]
 pub fn download() -> PathBuf {
     let shared = workspace().join("target/vm");
+    fs::create_dir_all(&shared).or_fail(shared.display());
+    let lock = fs::File::create(shared.join("lock")).or_fail(shared.display());
+    lock.lock().or_fail("waiting for the downloads of another test");
     for (_, fetch) in DOWNLOADS {
         check_status(script(fetch).arg(&shared));
     }
