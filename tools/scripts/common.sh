@@ -6,24 +6,31 @@ export STARTED
 
 STEPS=()
 
+# The idle time of all processors since boot, in seconds.
+idle_seconds() {
+    local idle=0
+    [ ! -r /proc/uptime ] || read -r _ idle </proc/uptime
+    printf '%s\n' "${idle%.*}"
+}
+
 step() {
     local now
     now=$(($(date +%s) - STARTED))
-    STEPS+=("$now $*")
+    STEPS+=("$now $(idle_seconds) $*")
     printf '\n== [%3d s] %s\n' "$now" "$*"
 }
 
-# A table of the steps so far, each with what it took.
+# A table of the steps so far, each with what it took. More parallelism can save at most a step's idle time.
 seconds_per_step() {
-    local number from to text
-    STEPS+=("$(($(date +%s) - STARTED)) in all")
-    printf '\nseconds per step:\n'
+    local number from to idle_from idle_to text
+    STEPS+=("$(($(date +%s) - STARTED)) $(idle_seconds) in all")
+    printf '\nseconds per step, and of those idle on an average processor:\n'
     for ((number = 0; number + 1 < ${#STEPS[@]}; number++)); do
-        read -r from text <<<"${STEPS[number]}"
-        to=${STEPS[number + 1]%% *}
-        [ "$to" -eq "$from" ] || printf '%7d s  %s\n' "$((to - from))" "$text"
+        read -r from idle_from text <<<"${STEPS[number]}"
+        read -r to idle_to _ <<<"${STEPS[number + 1]}"
+        [ "$to" -eq "$from" ] || printf '%7d s %7d s  %s\n' "$((to - from))" "$(((idle_to - idle_from) / $(nproc)))" "$text"
     done
-    printf '%7d s  in all\n' "$to"
+    printf '%7d s %9s  in all\n' "$to" ''
 }
 
 die() {

@@ -48,8 +48,9 @@ options=(--workspace --locked --profile "$profile")
 if [ "$profile" = check ]; then
     options+=(--test-threads $(($(nproc) * 2)))
 elif [ "$(id -u)" -eq 0 ]; then
-    # Most of these tests wait for other processes.
-    options+=(--run-ignored all --test-threads $(($(nproc) * 3)))
+    # Most of these tests wait for other processes. Those of the default tier have the smallest clusters.
+    if [ "$profile" = default ]; then per_processor=4; else per_processor=3; fi
+    options+=(--run-ignored all --test-threads $(($(nproc) * per_processor)))
     while read -r feature; do
         names=$(tests_needing "$feature" | paste -sd '|')
         if [ -n "${CI:-}" ] && [[ ,${TEST_MAY_SKIP:-}, != *",$feature,"* ]]; then
