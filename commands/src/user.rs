@@ -8,6 +8,7 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::group::{self, Member};
 use command_line::invocation::{CommandResult, Invocation, run_async};
 use command_line::print::{self, TextTable, visible};
+use model::CollectTree as _;
 use sdk::http::HttpRequest;
 use security::access::{AccessChange, AccessRecord, Path, Role};
 use serde::Serialize;
@@ -84,7 +85,7 @@ async fn users(api: &TokenApi, tokens: &[Token]) -> anyhow::Result<Vec<User>> {
         let teams = record.teams.iter().filter(|(_, members)| members.contains(&name));
         User {
             teams: teams.map(|(team, _)| team.clone()).collect(),
-            roles: roles.into_iter().collect(),
+            roles: roles.into_iter().collect_tree(),
             logins: count("login"),
             invitations: count("user"),
             ci_tokens: count("ci"),

@@ -8,6 +8,7 @@ use command_line::connection::{Connection, MarathonClientFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable};
+use model::CollectTree as _;
 
 use super::status;
 
@@ -30,7 +31,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
         let troubled: Details =
             marathon.get("/overview/apps?state=attention&limit=1000").await.unwrap_or_default();
         let looping = troubled.apps.iter().filter(|app| app.is_crash_looping).map(|app| app.id.as_str());
-        table(&answer, &looping.collect()).print()?;
+        table(&answer, &looping.collect_tree()).print()?;
         // While Marathon has no master, these are the last known states. Scripts expect only apps in the table.
         if let Some(problem) = marathon.problem().await {
             print::note(problem);

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use flate2::read::MultiGzDecoder;
+use model::CollectTree as _;
 use ring::digest::{self, SHA256};
 use serde_json::{Value, json};
 
@@ -268,7 +269,7 @@ impl LocalImage {
         let digest = format!("sha256:{}", hex::encode(digest::digest(&SHA256, &bytes)));
         Ok(LocalImage {
             root: Document { digest, media_type: MANIFEST.to_owned(), bytes },
-            blobs: layers.into_iter().chain([config]).map(|part| (part.digest, part.blob)).collect(),
+            blobs: layers.into_iter().chain([config]).map(|part| (part.digest, part.blob)).collect_tree(),
             ..LocalImage::default()
         })
     }

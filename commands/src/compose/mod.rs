@@ -29,6 +29,7 @@ use command_line::logging::Level;
 use command_line::names;
 use command_line::print::{self, visible};
 use compose::{Options, Problem, Problems};
+use model::CollectTree as _;
 
 use crate::stack::Clients;
 
@@ -83,7 +84,7 @@ fn default_options() -> Result<Options, CommandError> {
         directory: std::env::current_dir().context("failed to find the current directory").map_err(failed)?,
         environment: variables
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-            .collect(),
+            .collect_tree(),
         ..Options::default()
     })
 }

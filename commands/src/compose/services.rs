@@ -12,6 +12,7 @@ use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
 use compose::stack::LABEL;
 use http::Method;
+use model::CollectTree as _;
 use model::stacks::StackChange;
 use serde_json::{Value, json};
 
@@ -73,7 +74,7 @@ impl Services {
 
     pub fn names(&self, scope: &Scope) -> BTreeSet<String> {
         let ids = self.apps.iter().map(|app| app.id.as_str()).chain(self.jobs.iter().map(job_name));
-        ids.map(|id| scope.name_of(id)).collect()
+        ids.map(|id| scope.name_of(id)).collect_tree()
     }
 }
 
@@ -82,7 +83,7 @@ fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&App>> {
     let mut left: Vec<&App> = apps.iter().map(|app| &app.typed).collect();
     let mut tiers = Vec::new();
     while !left.is_empty() {
-        let ids: BTreeSet<String> = left.iter().map(|app| app.id.clone()).collect();
+        let ids: BTreeSet<String> = left.iter().map(|app| app.id.clone()).collect_tree();
         let tier: Vec<&App> =
             left.extract_if(.., |app| app.dependencies.iter().all(|id| !ids.contains(id))).collect();
         tiers.push(if tier.is_empty() { std::mem::take(&mut left) } else { tier });
@@ -212,7 +213,7 @@ async fn start(clients: &Clients, scope: &Scope, services: &Services, restarts: 
             let is_early = services.apps.iter().any(|other| app.dependencies.contains(&other.id));
             (app.id.clone(), Target::new(Some(change.version.clone()), is_early))
         });
-        Box::pin(watch::apps(marathon, &scope.stack, targets.collect(), wait)).await?;
+        Box::pin(watch::apps(marathon, &scope.stack, targets.collect_tree(), wait)).await?;
         for (_, app) in sent {
             print::note(format_args!("{}: started", visible(&app.id)));
         }

@@ -13,6 +13,7 @@ use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, usage};
 use command_line::print::{self, visible};
 use http::Method;
+use model::CollectTree as _;
 use model::flags::invalid_flag;
 use model::time::parse_duration;
 use serde_json::{Value, json};
@@ -236,7 +237,7 @@ fn period(text: &str) -> Result<String, CommandError> {
 /// Sorts jobs so that each comes after its parents.
 fn in_order(jobs: Vec<Value>) -> Vec<Value> {
     let name = |job: &Value| view::<Job>(job).name;
-    let mut missing: BTreeSet<String> = jobs.iter().map(name).collect();
+    let mut missing: BTreeSet<String> = jobs.iter().map(name).collect_tree();
     let (mut ordered, mut left) = (Vec::new(), jobs);
     while !left.is_empty() {
         let is_free = |job: &Value| !view::<Job>(job).parents.iter().any(|parent| missing.contains(parent));

@@ -9,6 +9,7 @@ use command_line::invocation::{CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
 use command_line::print::{self, visible};
 use compose::stack::Kind;
+use model::CollectTree as _;
 use model::stacks::StackChange;
 
 use super::files::{self, Source};
@@ -124,7 +125,7 @@ async fn plan(
     let is_named = stack.objects.is_empty();
     let is_whole = request.services.is_empty();
     let selected: BTreeSet<String> =
-        request.services.iter().flat_map(|name| compose::translate::ids(&stack.name, name)).collect();
+        request.services.iter().flat_map(|name| compose::translate::ids(&stack.name, name)).collect_tree();
     // The volumes of other services stay, even if those aren't deployed.
     stack.objects.retain(|object| is_whole || selected.contains(&object.id));
     let stack = &stack;
@@ -140,7 +141,7 @@ async fn plan(
         );
     }
     snapshot.check_jobs(stack, true)?;
-    let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
+    let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect_tree();
     // A service may have been deployed as a job and be an app now, or the reverse.
     for json in
         source.project().into_iter().flat_map(|project| legacy::deployed(project, snapshot).into_values())
@@ -175,7 +176,8 @@ async fn plan(
     // The record knows the volumes that no definition names any more.
     let mut volumes = options.settings.volumes;
     let staying = snapshot.objects.iter().filter(|(key, _)| !selection.keys.contains(key));
-    let mounted: BTreeSet<String> = staying.flat_map(|(_, deployed)| named_volumes(&deployed.json)).collect();
+    let mounted: BTreeSet<String> =
+        staying.flat_map(|(_, deployed)| named_volumes(&deployed.json)).collect_tree();
     let directory = format!("/{}/", stack.name);
     for path in volumes
         .difference(&mounted)

@@ -10,6 +10,7 @@ use client::{Diff, Rejected, StackDiff};
 use compose::stack::{Kind, Object, Stack};
 use compose::{Location, Node, Problem};
 use futures_util::future::join_all;
+use model::CollectTree as _;
 use model::networks::Subnet;
 use model::overview::FieldChange;
 use serde_json::{Value, json};
@@ -143,7 +144,7 @@ pub(super) async fn compare(
 fn changes_volumes(app: &Object, snapshot: &Snapshot) -> bool {
     let paths = |json: &Value| -> BTreeSet<String> {
         let volumes = Container::of(json).volumes;
-        volumes.items().iter().filter_map(|one| one.persistent_name().map(str::to_owned)).collect()
+        volumes.items().iter().filter_map(|one| one.persistent_name().map(str::to_owned)).collect_tree()
     };
     app.kind == Kind::App && snapshot.find(app).is_some_and(|old| paths(&old.json) != paths(&app.definition))
 }

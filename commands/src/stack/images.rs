@@ -13,6 +13,7 @@ use compose::stack::{Kind, Object, Stack};
 use compose::translate::{self, ids};
 use compose::{Location, Project};
 use futures_util::future::join_all;
+use model::CollectTree as _;
 use model::image_pull::{
     ImageChoice, ImageInfo, PIN_LABEL, PullRequest, RESOLVED_FIELD, Resolution, ResolvedImages, is_local,
     is_tag,
@@ -279,13 +280,13 @@ impl Images {
     /// `apply` doesn't leave an app behind its migration.
     pub(super) fn moved_for_jobs(&self) -> BTreeSet<String> {
         let jobs = self.0.iter().filter(|one| one.key.kind == Kind::Job && one.is_selected);
-        jobs.filter(|job| job.choice.is_moved).map(|job| job.image.clone()).collect()
+        jobs.filter(|job| job.choice.is_moved).map(|job| job.image.clone()).collect_tree()
     }
 
     /// What the image of each app declares, by service.
     pub(super) fn declared(&self) -> BTreeMap<String, ImageInfo> {
         let apps = self.0.iter().filter(|one| one.key.kind == Kind::App && !one.is_legacy);
-        apps.filter_map(|one| Some((one.name.clone(), one.info()?))).collect()
+        apps.filter_map(|one| Some((one.name.clone(), one.info()?))).collect_tree()
     }
 
     /// Writes the images into the definitions.
@@ -339,8 +340,11 @@ fn align_jobs(services: &mut [Service]) {
 
 /// Gives new services the digests that their names have in the stack, unless this command resolves them again.
 async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[Value], services: &mut [Service]) {
-    let forced: BTreeSet<String> =
-        services.iter().filter(|one| one.force && one.is_selected).map(|one| one.image.clone()).collect();
+    let forced: BTreeSet<String> = services
+        .iter()
+        .filter(|one| one.force && one.is_selected)
+        .map(|one| one.image.clone())
+        .collect_tree();
     let is_new =
         |one: &Service| one.is_pinned && !one.force && !one.has_same_name && !forced.contains(&one.image);
     if !services.iter().any(is_new) {
@@ -388,7 +392,7 @@ async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> 
             (request.image.clone(), found)
         }
     });
-    join_all(all).await.into_iter().collect()
+    join_all(all).await.into_iter().collect_tree()
 }
 
 #[cfg(test)]

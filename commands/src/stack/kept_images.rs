@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use client::{Master, escape, view};
 use compose::stack::{Kind, LABEL, Object};
+use model::CollectTree as _;
 use model::image_pull::{PullRequest, RESOLVED_FIELD, ResolvedImages, digest_for, is_tag, unpinned};
 use model::stacks::{StackChange, StackSettings};
 use serde_json::Value;
@@ -105,7 +106,7 @@ fn merge(mut earlier: PinnedNames, current: PinnedNames) -> PinnedNames {
     earlier.retain(|id, old| {
         !current.contains_key(id) && current.values().all(|new| unpinned(new) != unpinned(old))
     });
-    current.into_iter().chain(earlier).take(MAX_KEPT).collect()
+    current.into_iter().chain(earlier).take(MAX_KEPT).collect_tree()
 }
 
 /// The settings after a plan was carried out, without what its apps now know themselves.

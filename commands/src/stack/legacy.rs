@@ -9,6 +9,7 @@ use api::labels::STACK_FORMAT_LABEL;
 use compose::stack::Kind;
 use compose::translate::{self, ids, stack_name, translate};
 use compose::{Node, Project};
+use model::CollectTree as _;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
@@ -45,7 +46,7 @@ pub(super) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<Strin
             .find(|one| one.owner() == Some(&stack))?;
         Some((service.clone(), own.json.clone()))
     };
-    project.services.keys().filter_map(find).collect()
+    project.services.keys().filter_map(find).collect_tree()
 }
 
 fn hash(service: &Node) -> String {
@@ -76,7 +77,7 @@ pub(super) fn for_old_cluster(project: &Project, snapshot: &Snapshot) -> BTreeSe
     let deployed = deployed(project, snapshot);
     let is_old =
         |name: &&String| deployed.get(*name).is_none_or(|json| json["labels"][STACK_FORMAT_LABEL].is_null());
-    project.services.keys().filter(is_old).cloned().collect()
+    project.services.keys().filter(is_old).cloned().collect_tree()
 }
 
 /// Leaves out the services with settings that the first format refuses: they must have changed.
@@ -94,7 +95,7 @@ pub(super) fn drop_refused(project: &Project, options: &mut translate::Options) 
 /// Leaves out the services that a plan replaces. Returns whether there were any.
 pub(super) fn drop_changed(legacy: &mut BTreeSet<String>, plan: &Plan) -> bool {
     let replaced = plan.steps().filter(|(_, action)| action.replaces());
-    let replaced: BTreeSet<&String> = replaced.map(|(object, _)| &object.id).collect();
+    let replaced: BTreeSet<&String> = replaced.map(|(object, _)| &object.id).collect_tree();
     let before = legacy.len();
     legacy.retain(|name| !ids(&plan.stack.name, name).iter().any(|id| replaced.contains(id)));
     legacy.len() < before

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use compose::build::packed_repository;
+use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::project_files::SOURCE_PREFIX;
 use serde_json::{Value, json};
@@ -43,7 +44,7 @@ fn replace(
         return;
     }
     changes.retain(|change| !is_raw(change));
-    for field in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+    for field in old.keys().chain(new.keys()).collect_tree::<BTreeSet<_>>() {
         let [old, new] = match [old.get(field), new.get(field)] {
             [old, new] if old == new => continue,
             [Some(old), Some(new)] if old.text == new.text => [json!(old.source), json!(new.source)],

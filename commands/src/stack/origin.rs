@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use model::CollectTree as _;
 use model::stacks::Origin;
 
 use super::files::Source;
@@ -33,7 +34,7 @@ fn of_path(path: &Path, mut services: Vec<&String>) -> Origin {
     Origin {
         repository: repository(&directory).unwrap_or_default(),
         directory: directory.display().to_string(),
-        services: services.into_iter().take(MAX_SERVICES).cloned().collect(),
+        services: services.into_iter().take(MAX_SERVICES).cloned().collect_tree(),
     }
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use client::ResourceSummary;
 use compose::Location;
 use compose::stack::{Object, PlacementSet, Stack, pinned_host};
+use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::replicas::replica_of;
 use model::volumes::{self, Obstacle, Terms, VolumeMap, VolumeRecord};
@@ -249,7 +250,7 @@ impl<'a> Placer<'a> {
                 .find(|id| id.starts_with('/'))
                 .cloned()
                 .unwrap_or_default(),
-            mounts: set.volumes.iter().map(|volume| (volume.path.clone(), false)).collect(),
+            mounts: set.volumes.iter().map(|volume| (volume.path.clone(), false)).collect_tree(),
             terms: Terms::single(),
         };
         // New shared volumes must be where the replicas have their own.

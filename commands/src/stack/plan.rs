@@ -6,6 +6,7 @@ use api::definition::JobDefinition;
 use client::Deployment;
 use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
+use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::stacks::{Origin, StackSettings};
 use model::volumes::VolumeRecord;
@@ -255,9 +256,10 @@ pub(super) fn order_jobs(
     findings: &mut Findings,
 ) -> Vec<usize> {
     let own = stack.objects.iter().enumerate().filter(|(_, object)| object.kind == Kind::Job);
-    let indexes: BTreeMap<&str, usize> = own.map(|(index, job)| (job.id.as_str(), index)).collect();
+    let indexes: BTreeMap<&str, usize> = own.map(|(index, job)| (job.id.as_str(), index)).collect_tree();
     let others = snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::Job && !removed.contains(key));
-    let mut jobs: BTreeMap<&str, &Value> = others.map(|(key, job)| (key.id.as_str(), &job.json)).collect();
+    let mut jobs: BTreeMap<&str, &Value> =
+        others.map(|(key, job)| (key.id.as_str(), &job.json)).collect_tree();
     jobs.extend(indexes.iter().map(|(name, index)| (*name, &stack.objects[*index].definition)));
     let (sorted, cyclic) = sort_jobs(&jobs);
     for job in indexes.values().map(|index| &stack.objects[*index]) {
@@ -275,7 +277,7 @@ pub(super) fn order_jobs(
 
 /// The stack's objects that are no longer in the files. `disabled` are the services of inactive profiles.
 pub(super) fn leftovers(stack: &Stack, snapshot: &Snapshot, disabled: &BTreeSet<Key>) -> Vec<Key> {
-    let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
+    let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect_tree();
     snapshot
         .owned_by(&stack.name)
         .filter(|key| !defined.contains(key) && !disabled.contains(key))
@@ -285,13 +287,13 @@ pub(super) fn leftovers(stack: &Stack, snapshot: &Snapshot, disabled: &BTreeSet<
 
 /// The running deployments of the stack's apps and pods.
 pub(super) fn running<'a>(stack: &Stack, snapshot: &'a Snapshot) -> Vec<&'a Deployment> {
-    let ids: BTreeSet<&String> = stack.objects.iter().map(|object| &object.id).collect();
+    let ids: BTreeSet<&String> = stack.objects.iter().map(|object| &object.id).collect_tree();
     snapshot.deployments.iter().filter(|one| one.affected().any(|id| ids.contains(id))).collect()
 }
 
 /// Refuses to replace a running deployment that also changes apps of others.
 pub(super) fn check_deployments(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
-    let defined: BTreeSet<&String> = plan.stack.objects.iter().map(|object| &object.id).collect();
+    let defined: BTreeSet<&String> = plan.stack.objects.iter().map(|object| &object.id).collect_tree();
     let is_foreign = |id: &&String| {
         let owner = snapshot.at_path(id).map(|(_, deployed)| deployed.owner());
         !defined.contains(id) && owner.is_some_and(|owner| owner != Some(&plan.stack.name))

@@ -11,6 +11,7 @@ use compose::Project;
 use compose::stack::{Kind, Stack, pinned_host};
 use compose::translate::ids;
 use futures_util::future::join_all;
+use model::CollectTree as _;
 use model::services::{MAX_CHECKED_PORTS, PortReport, is_reserved_port};
 use security::access::Rule;
 use serde_json::{Value, json};
@@ -129,7 +130,7 @@ struct Usage {
 
 impl Usage {
     fn of(stack: &Stack, snapshot: &Snapshot, prunes: bool) -> Usage {
-        let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
+        let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect_tree();
         let mut usage = Usage::default();
         for (key, app) in snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::App) {
             let ports = published::of_app(&app.json).into_iter();
@@ -240,7 +241,7 @@ pub(super) async fn assign(
         .services
         .keys()
         .flat_map(|name| ids(&stack.name, name).map(|id| (id, name.as_str())))
-        .collect();
+        .collect_tree();
     let moved = wishes.iter().filter(|wish| wish.has_substitute());
     let lost: Vec<String> = moved.flat_map(|wish| wish.requested().map(|port| wish.name(port))).collect();
     let mut reports = ask(master, agents, &lost).await;

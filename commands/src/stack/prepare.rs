@@ -12,6 +12,7 @@ use compose::build::BuildOptions;
 use compose::stack::{Kind, Stack};
 use compose::translate::{self, stack_name, translate};
 use compose::{Location, Node, Project};
+use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::secrets::SecretPath;
 use model::stacks::StackSettings;
@@ -184,7 +185,7 @@ pub(super) async fn define(
             .map(|network| &network.name)
             .chain(&networks.cni)
             .cloned()
-            .collect(),
+            .collect_tree(),
         images: Default::default(),
         time_zone_files: has_time_zones && !forbids(Rule::HostPaths),
         network: policy.as_ref().and_then(|policy| policy.policy.networks.first().cloned()),
@@ -242,7 +243,7 @@ fn disabled(project: &Project, name: &str) -> BTreeSet<Key> {
         let [app, job] = translate::ids(name, service);
         [Key { kind: Kind::App, id: app }, Key { kind: Kind::Job, id: job }]
     });
-    keys.collect()
+    keys.collect_tree()
 }
 
 /// Validates the stack, makes its images, and compares it with the cluster. Prints the warnings, and fails with all errors.

@@ -11,6 +11,7 @@ use compose::build::LargeDirectory;
 use compose::stack::{Object, Stack, copied_directories, secret_files};
 use compose::translate::ids;
 use http::StatusCode;
+use model::CollectTree as _;
 use model::project_files::Listing;
 use serde_json::Value;
 
@@ -47,8 +48,9 @@ impl Directory {
 /// The directories that have files here. Must be called before the stack's secrets are named.
 pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
     let entries = stack.secrets.iter().enumerate();
-    let hashes: BTreeMap<String, String> =
-        entries.map(|(index, entry)| (entry.placeholder(index), secrets::hash(&entry.content))).collect();
+    let hashes: BTreeMap<String, String> = entries
+        .map(|(index, entry)| (entry.placeholder(index), secrets::hash(&entry.content)))
+        .collect_tree();
     let mut all = Vec::new();
     for (object, Object { id, definition, .. }) in stack.objects.iter().enumerate() {
         for (target, directory) in copied_directories(definition) {
@@ -62,7 +64,7 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
                     hashes.get(&file.source)?.clone(),
                 ))
             });
-            let listing = Listing { files: files.collect(), directory, is_large: false };
+            let listing = Listing { files: files.collect_tree(), directory, is_large: false };
             let mut services = project.into_iter().flat_map(|project| project.services.keys());
             let service = services.find(|name| ids(&stack.name, name).contains(id)).unwrap_or(id).clone();
             all.push(Directory { object, service, target, volume: format!("/{name}"), listing, large: None });
@@ -106,7 +108,7 @@ async fn compare(
     let mut conflicts = Listing { is_large: true, ..Listing::default() };
     for batch in hashes.chunks(BATCH) {
         let mut part =
-            Listing { files: batch.iter().cloned().collect(), is_large: true, ..Listing::default() };
+            Listing { files: batch.iter().cloned().collect_tree(), is_large: true, ..Listing::default() };
         let files = request(master, agent, "compare", volume, &part).await?;
         conflicts.files.extend(files.iter().filter_map(|file| part.files.remove_entry(file)));
     }

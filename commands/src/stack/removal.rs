@@ -6,6 +6,7 @@ use api::PathId;
 use api::definition::Container;
 use command_line::print::visible;
 use compose::stack::{Kind, Stack, is_project_directory};
+use model::CollectTree as _;
 use model::named_volumes::NamedVolume;
 use model::replicas::{is_of_app, replica_of};
 use model::volumes::VolumeRecord;
@@ -99,7 +100,7 @@ impl Removal {
         agents: &[AgentState],
     ) {
         let group = format!("/{}", selection.stack.name);
-        let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect();
+        let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect_tree();
         let is_removed = |path: &&String| {
             // An earlier `delete` may have been interrupted, or have missed an agent.
             let is_left = !selection.is_stack_kept
@@ -141,13 +142,14 @@ impl Removal {
             selection.keys.iter().map(|key| &snapshot.objects[key].json).collect();
         // The files still name the volumes of a stack that was deleted before.
         workloads.extend(selection.stack.objects.iter().map(|object| &object.definition));
-        let mut paths: BTreeSet<String> = workloads.iter().flat_map(|json| named_volumes(json)).collect();
+        let mut paths: BTreeSet<String> =
+            workloads.iter().flat_map(|json| named_volumes(json)).collect_tree();
         for json in &workloads {
             for path in json["labels"][EXTERNAL_LABEL].as_str().unwrap_or_default().split(',') {
                 paths.remove(path);
             }
         }
-        let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect();
+        let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect_tree();
         paths.retain(|path| !mounted.contains(path) && replica_of(path).is_none());
         let remark = |path: &String| remark_about(path);
         if !selection.destroys {
@@ -216,9 +218,9 @@ fn remark_about(path: &str) -> String {
 
 /// The definitions that exist after the removal.
 fn staying<'a>(selection: &Selection<'a>, snapshot: &'a Snapshot) -> BTreeMap<Key, &'a Value> {
-    let removed: BTreeSet<&Key> = selection.keys.iter().collect();
+    let removed: BTreeSet<&Key> = selection.keys.iter().collect_tree();
     let others = snapshot.objects.iter().filter(|(key, _)| !removed.contains(key));
-    let mut staying: BTreeMap<Key, &Value> = others.map(|(key, one)| (key.clone(), &one.json)).collect();
+    let mut staying: BTreeMap<Key, &Value> = others.map(|(key, one)| (key.clone(), &one.json)).collect_tree();
     let kept = selection.stack.objects.iter().filter(|_| selection.is_stack_kept);
     staying.extend(kept.map(|object| (Key::of(object), &object.definition)));
     staying

@@ -10,6 +10,7 @@ use command_line::print::{self, visible};
 use compose::stack::{Kind, Object, STARTED_LABEL};
 use futures_util::future::join_all;
 use http::Method;
+use model::CollectTree as _;
 use serde_json::{Value, json};
 
 use super::plan::{self, Action, Plan};
@@ -74,14 +75,14 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     }
     watch::stopped(marathon, name, plan.predecessors.iter().map(|one| one.key.id.as_str()).collect()).await?;
     let early = early_starters(plan);
-    let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect();
+    let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect_tree();
     let mut started = BTreeMap::new();
     let target = |id: &String, sent| (id.clone(), Target::new(sent, early.contains(&PathId::new(id))));
     for &phase in &phases {
         let own = deploy(marathon, plan, phase, reruns).await?;
         let has_jobs = selected(plan).any(|(object, _)| object.kind == Kind::Job && object.phase == phase);
         if has_jobs {
-            let targets = own.iter().map(|(id, sent)| target(id, sent.clone())).collect();
+            let targets = own.iter().map(|(id, sent)| target(id, sent.clone())).collect_tree();
             Box::pin(watch::apps(marathon, name, targets, wait.max(Wait::Healthy))).await?;
             run_jobs(clients, plan, phase, reruns).await?;
         }
@@ -89,7 +90,8 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     }
     // Unchanged apps count only now, since a later phase may have repaired them.
     let apps = selected(plan).filter(|(object, _)| matches!(object.kind, Kind::App | Kind::Pod));
-    let targets = apps.map(|(app, _)| target(&app.id, started.get(&app.id).cloned().flatten())).collect();
+    let targets =
+        apps.map(|(app, _)| target(&app.id, started.get(&app.id).cloned().flatten())).collect_tree();
     let mut apps = Box::pin(watch::apps(marathon, name, targets, wait)).await?;
     apps.retain(|app| selected(plan).any(|(object, _)| object.id == app.id));
     if wait == Wait::Works {
@@ -144,7 +146,7 @@ async fn deploy(
     let force = plan.is_resumed;
     let mut started = BTreeMap::new();
     let kept: BTreeSet<&String> =
-        of_phase().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
+        of_phase().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect_tree();
     let live =
         if kept.is_empty() { Vec::new() } else { Feed::new(marathon, &plan.stack.name).next().await?.apps };
     for app in live.iter().filter(|app| kept.contains(&app.id)) {
@@ -190,7 +192,7 @@ async fn deploy(
 fn early_starters(plan: &Plan) -> Vec<PathId> {
     let changed = plan.steps().filter(|(_, action)| action.is_change());
     let changed: BTreeMap<&str, &Value> =
-        changed.map(|(object, _)| (object.id.as_str(), &object.definition)).collect();
+        changed.map(|(object, _)| (object.id.as_str(), &object.definition)).collect_tree();
     let is_early = |app: &&Object| {
         let started = app.definition["labels"][STARTED_LABEL].as_str().unwrap_or_default();
         let dependencies = app.definition["dependencies"].as_array().into_iter().flatten();

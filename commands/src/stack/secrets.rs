@@ -8,6 +8,7 @@ use api::PathId;
 use client::{Master, SecretList, app_path, escape, json_request, parse};
 use compose::stack::{Kind, Stack};
 use http::Method;
+use model::CollectTree as _;
 use ring::digest::{SHA256, digest};
 use sdk::http::HttpRequest;
 use serde_json::{Value, json};
@@ -35,7 +36,7 @@ pub(super) fn without_digest(path: &str) -> Option<&str> {
 }
 
 async fn list(master: &Master) -> anyhow::Result<BTreeSet<String>> {
-    Ok(master.get::<SecretList>(PATH).await?.secrets.into_iter().map(|secret| secret.path).collect())
+    Ok(master.get::<SecretList>(PATH).await?.secrets.into_iter().map(|secret| secret.path).collect_tree())
 }
 
 /// Names the stack's entries by their digests, and checks its external secrets. Returns the entries to create.
@@ -50,7 +51,7 @@ pub(super) async fn resolve(
     // Entries that a deleted team has left are locked, and are set again.
     let all = master.get::<SecretList>(PATH).await?.secrets.into_iter();
     let usable = all.filter(|secret| secret.problem.is_none() || without_digest(&secret.path).is_none());
-    let mut known: BTreeSet<String> = usable.map(|secret| secret.path).collect();
+    let mut known: BTreeSet<String> = usable.map(|secret| secret.path).collect_tree();
     for missing in stack.external_secrets.iter().filter(|secret| !known.contains(&secret.path)) {
         let path = &missing.path;
         let why = format!("there is no secret {path}; create it with `tepui secret set {path}`");

@@ -7,6 +7,7 @@ use anyhow::bail;
 use client::stack_apps::STOPPED_LABEL;
 use client::{Deployment, Volumes};
 use compose::stack::{Kind, LABEL, Object, Stack};
+use model::CollectTree as _;
 use model::overview::{Networks, VolumeRow};
 use serde_json::{Value, json};
 
@@ -88,7 +89,7 @@ impl Snapshot {
         );
         let mut snapshot = Snapshot { deployments: deployments?, networks: networks?, ..Snapshot::default() };
         let mut resident: BTreeMap<_, _> =
-            resident?.apps.into_iter().map(|app| (app.id, app.volumes)).collect();
+            resident?.apps.into_iter().map(|app| (app.id, app.volumes)).collect_tree();
         for json in apps?.remove("apps").unwrap_or_default() {
             let kind = if json["pod"].is_null() { Kind::App } else { Kind::Pod };
             let key = Key::new(kind, json["id"].as_str().unwrap_or_default());

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{AppDefinition, Container};
 use compose::stack::{Kind, Object, Stack};
+use model::CollectTree as _;
 use model::replicas::replica_of;
 use serde_json::Value;
 
@@ -24,9 +25,9 @@ pub(super) fn predecessors(
         |object: &&Object| object.kind == Kind::App && snapshot.find(object).is_none_or(Deployed::is_stopped);
     let volumes: BTreeMap<String, &Object> = (stack.objects.iter().filter(is_new))
         .flat_map(|app| named_volumes(&app.definition).into_iter().map(move |path| (path, app)))
-        .collect();
+        .collect_tree();
     let published = stack.published_ports.iter().filter(|one| is_new(&&stack.objects[one.object]));
-    let mut ports: BTreeSet<u16> = published.map(|one| one.port).collect();
+    let mut ports: BTreeSet<u16> = published.map(|one| one.port).collect_tree();
     ports.extend(
         stack.objects.iter().flat_map(|app| api::published::of_app(&app.definition)).map(|one| one.port),
     );
@@ -52,7 +53,7 @@ pub(super) fn predecessors(
 /// Reports the volumes that the stack's workloads give up, since their data would seem to be lost.
 pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut Findings) {
     let mut seen: BTreeSet<String> =
-        stack.objects.iter().flat_map(|object| named_volumes(&object.definition)).collect();
+        stack.objects.iter().flat_map(|object| named_volumes(&object.definition)).collect_tree();
     for object in &stack.objects {
         let before = snapshot.find(object).map(|deployed| named_volumes(&deployed.json));
         for path in before.into_iter().flatten().filter(|path| seen.insert(path.clone())) {

@@ -8,6 +8,7 @@ use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
+use model::CollectTree as _;
 use model::volumes::backups::BackupStatus;
 use model::volumes::transfers::{Step, VolumeRef};
 use serde_json::{Value, json};
@@ -46,7 +47,7 @@ pub(super) async fn scan(session: &Session<'_>) -> anyhow::Result<usize> {
     let target = VolumeRef { role: "*".to_owned(), name: "target".to_owned() };
     let job = transfer(&session.reader(None).await?, &target, "scan", Step::Scan)?;
     let found = session.complete(&job).await?.found;
-    Ok(found.iter().map(|one| &one.volume).collect::<BTreeSet<_>>().len())
+    Ok(found.iter().map(|one| &one.volume).collect_tree::<BTreeSet<_>>().len())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

@@ -7,6 +7,7 @@ use api::PathId;
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
+use model::CollectTree as _;
 use model::volumes::transfers::{Backup, Step, VolumeRef};
 use serde_json::json;
 
@@ -71,7 +72,7 @@ async fn require_instance(session: &Session<'_>, all: &[Volume], app: &str) -> a
     let live = all.iter().filter(|one| one.app.as_deref() == Some(app) && one.state == "in use");
     let choices: BTreeSet<String> = live
         .filter_map(|one| Some(visible(&format!("--instance={} (on {})", one.instance.as_ref()?, one.host))))
-        .collect();
+        .collect_tree();
     ensure!(
         choices.len() < 2
             || (choices.len() as u64) < session.marathon.app(&PathId::new(app)).await?.instances,
@@ -132,7 +133,7 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
     let is_sibling = |one: &VolumeRef| {
         one.role == volume.role && one.instance().is_some() && one.instance() == volume.instance()
     };
-    let siblings: BTreeSet<VolumeRef> = known.filter(|one| *one != volume && is_sibling(one)).collect();
+    let siblings: BTreeSet<VolumeRef> = known.filter(|one| *one != volume && is_sibling(one)).collect_tree();
     let mut parts = vec![(volume.clone(), backup.clone())];
     for sibling in &siblings {
         let nearest = session

@@ -42,6 +42,7 @@ use command_line::invocation::{CommandResult, Invocation};
 use command_line::print::{self, visible};
 use http::StatusCode;
 use hyper::body::Bytes;
+use model::CollectTree as _;
 use model::overview::Reservation;
 use model::volumes::{ListedVolume, Presence, VolumeList, VolumeRecord};
 use sdk::http::HttpRequest;
@@ -173,7 +174,7 @@ fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework
             .filter(|_| !row.used_by.is_empty())
             .map(|(app, _)| app.to_owned())
             .into_iter()
-            .collect(),
+            .collect_tree(),
         agent_id: row.agent.clone(),
         host: row.hostname.clone(),
         role: row.role.clone(),
@@ -271,7 +272,7 @@ fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
         host: record.host.clone(),
         role: record.role().to_owned(),
         used_bytes: record.bytes,
-        past_users: record.workloads.difference(&users).filter(|path| *path != "/").cloned().collect(),
+        past_users: record.workloads.difference(&users).filter(|path| *path != "/").cloned().collect_tree(),
         users,
         record: Some(record),
         ..Volume::default()
@@ -337,7 +338,8 @@ async fn paths_for(master: &Master, name: &str) -> Vec<String> {
     if homes.is_empty() || homes.iter().any(Path::is_root) {
         return vec![format!("/{}", name.trim_start_matches('/'))];
     }
-    let paths: BTreeSet<String> = homes.iter().map(|home| format!("{}/{name}", home.top_level())).collect();
+    let paths: BTreeSet<String> =
+        homes.iter().map(|home| format!("{}/{name}", home.top_level())).collect_tree();
     paths.into_iter().collect()
 }
 

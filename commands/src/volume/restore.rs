@@ -12,6 +12,7 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
 use http::Method;
+use model::CollectTree as _;
 use model::volumes::transfers::{Step, VolumeRef};
 use serde_json::{Value, json};
 use wire::query::encode;
@@ -192,7 +193,7 @@ impl Restore<'_> {
             .into_iter()
             .filter(|app| app.id == self.app.as_str())
             .flat_map(|app| app.replaced)
-            .collect())
+            .collect_tree())
     }
 
     async fn fetch_app(&self) -> anyhow::Result<AppVolumes> {
@@ -213,7 +214,7 @@ impl Restore<'_> {
         };
         let entries: BTreeMap<&str, &Volume> = match names[..] {
             [only] => [(only, volume)].into(),
-            _ => names.iter().filter_map(|name| Some((*name, sibling(name)?))).collect(),
+            _ => names.iter().filter_map(|name| Some((*name, sibling(name)?))).collect_tree(),
         };
         ensure!(
             entries.values().any(|entry| entry.id == volume.id),
@@ -233,7 +234,7 @@ impl Restore<'_> {
         }
         let mut body = self.body(&id.name(), volume);
         let disks = entries.iter().filter_map(|(name, entry)| Some((*name, entry.disk.as_ref()?)));
-        body["disks"] = json!(disks.collect::<BTreeMap<_, _>>());
+        body["disks"] = json!(disks.collect_tree::<BTreeMap<_, _>>());
         self.marathon.send(Method::POST, "/v2/volumes", Some(&body)).await?;
         let created = tokio::time::timeout(CREATE_TIMEOUT, self.wait_for_data(&agent, &id, &entries)).await;
         created.with_context(|| {

@@ -11,6 +11,7 @@ use client::stack_apps::{change_pod, start_change, stop_change};
 use client::{App, Error, Marathon, Master, Outage, WithJson, app_path, pod_path};
 use command_line::print::{self, visible};
 use http::Method;
+use model::CollectTree as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -33,7 +34,7 @@ pub(super) fn workloads(volume: &Volume) -> BTreeSet<&str> {
     let all =
         volume.record.iter().flat_map(|record| &record.workloads).chain(&volume.app).map(String::as_str);
     all.filter(|path| *path != "/" && (volume.app.is_some() || path.trim_start_matches('/') != volume.role))
-        .collect()
+        .collect_tree()
 }
 
 /// The volume, and all others on its agent that workloads tie to it.
@@ -74,7 +75,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, Error>>>(
 impl<'a> Users<'a> {
     pub async fn of(marathon: &'a Marathon, volumes: &[Volume]) -> anyhow::Result<Users<'a>> {
         let mut ids = Vec::new();
-        for path in volumes.iter().flat_map(workloads).collect::<BTreeSet<_>>() {
+        for path in volumes.iter().flat_map(workloads).collect_tree::<BTreeSet<_>>() {
             let id = PathId::new(path);
             match marathon.find_app(&id).await {
                 Ok(app) => ids.extend(app.map(|_| id)),

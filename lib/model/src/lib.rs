@@ -9,6 +9,7 @@
 pub mod attributes;
 mod client_name;
 pub mod cluster_images;
+mod collect_tree;
 pub mod cow_map;
 pub mod docker;
 pub mod domain;
@@ -42,6 +43,7 @@ pub mod virtual_addresses;
 pub mod volumes;
 
 pub use client_name::{client_name, scheduler_name};
+pub use collect_tree::{CollectTree, Tree};
 pub use cow_map::CowMap;
 pub use error_chain::error_chain;
 pub use ids::{AgentId, ContainerId, ExecutorId, FrameworkId, MasterId, OfferId, TaskId};

@@ -29,7 +29,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::{AgentId, FrameworkId, Resources, Role, Timestamp};
+use model::{AgentId, CollectTree as _, FrameworkId, Resources, Role, Timestamp};
 
 pub use accounts::{AgentState, Described};
 pub use constraints::{RoleConstraints, parse_constraints};
@@ -145,9 +145,9 @@ impl Allocator {
         roles: &[Role],
         suppressed: &[Role],
     ) {
-        let suppressed: BTreeSet<&Role> = suppressed.iter().collect();
+        let suppressed: BTreeSet<&Role> = suppressed.iter().collect_tree();
         let members: BTreeSet<MemberId> =
-            roles.iter().map(|role| self.roles.member(framework, role)).collect();
+            roles.iter().map(|role| self.roles.member(framework, role)).collect_tree();
         for member in self.roles.members_of(framework) {
             if !members.contains(&member) {
                 self.disconnect(member);

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use model::CollectTree as _;
+
 /// Position of a role among its siblings, or of a member in its role. The smallest is served first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Place {
@@ -51,7 +53,9 @@ impl Places {
             (Places::Empty, _) | (Places::One(_), Some(_)) => {
                 *self = place.map_or(Places::Empty, Places::One);
             }
-            (Places::One(only), None) => *self = Places::Many(place.into_iter().chain([*only]).collect()),
+            (Places::One(only), None) => {
+                *self = Places::Many(place.into_iter().chain([*only]).collect_tree())
+            }
             (Places::Many(all), _) => {
                 all.extend(place);
                 if let Some(before) = before {

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use model::Timestamp;
 use model::volumes::backups::{Schedule, Target};
 use model::volumes::transfers::{Replacement, Transfer, VolumeRef};
 use model::volumes::{ListedVolume, VolumeList, VolumeRecord};
+use model::{CollectTree as _, Timestamp};
 use security::Caller;
 use security::access::{Action, Object, PATH_LABEL};
 use serde::Deserialize;
@@ -86,16 +86,16 @@ fn list(view: &ClientView<'_>, path: Option<&str>, now: Timestamp) -> VolumeList
             .iter()
             .map(|(id, host)| (id.to_string(), String::clone(host)))
             .chain(new)
-            .collect(),
+            .collect_tree(),
         backups: Some(transfers::overview(view)),
         expects_reports: now < view.elected + REPORT_TIME,
-        down: down.map(ToString::to_string).collect(),
+        down: down.map(ToString::to_string).collect_tree(),
         with_trash: table
             .inventories
             .iter()
             .filter(|(_, known)| known.has_trash)
             .map(|(id, _)| id.to_string())
-            .collect(),
+            .collect_tree(),
     }
 }
 

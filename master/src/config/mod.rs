@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::{BadUrl, FileStore, ZooKeeperUrl};
-use model::MasterId;
 use model::flags::{
     BadFlag, FlagGroup as _, FlagValue, FlagValues, Setting, invalid_flag, refuse_all, unsupported,
 };
 use model::networks::Subnet;
+use model::{CollectTree as _, MasterId};
 use security::access::Acls;
 use security::{GuardFlags, GuardSettings, TlsSettings};
 use serving::Pages;
@@ -241,7 +241,7 @@ fn virtual_addresses(flags: &Flags) -> Result<Option<Subnet>, BadFlag> {
 /// The flags for display: with the actual registry backend, and without the password of `--zk`.
 fn displayed_flags(values: &FlagValues, zk: Option<&ZooKeeperUrl>) -> Vec<(String, String)> {
     let mut all: BTreeMap<String, String> =
-        values.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        values.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree();
     all.entry("registry".to_owned()).or_insert_with(|| default_registry(zk.is_some()).to_owned());
     if let Some(zk) = zk {
         all.insert("zk".to_owned(), zk.to_string());

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use model::CollectTree as _;
 use wire::link;
 
 use super::table::{IsolatedTeam, IsolationRules};
@@ -58,7 +59,7 @@ impl OpenPort {
 impl ClusterAddresses {
     pub(super) fn apply(&mut self, message: link::Isolation) {
         if !message.teams.is_empty() {
-            self.teams = message.teams.into_iter().collect();
+            self.teams = message.teams.into_iter().collect_tree();
             self.vip_range = message.vip_range;
         }
         if message.replaces_ports {
@@ -110,17 +111,17 @@ impl ClusterAddresses {
     ) -> IsolationRules {
         let open = |team: &str| {
             let ports = self.ports.get(team).into_iter().flatten();
-            ports.filter(|port| !port.is_shadowed(own)).map(|port| port.service).collect()
+            ports.filter(|port| !port.is_shadowed(own)).map(|port| port.service).collect_tree()
         };
         let teams = containers.into_iter().map(|(name, containers)| {
             let team = IsolatedTeam { containers, open: open(&name), reaches_outside: self.has_team(&name) };
             (name, team)
         });
         IsolationRules {
-            teams: teams.collect(),
+            teams: teams.collect_tree(),
             open: open(ALL_TEAMS),
             hosts: self.hosts.clone(),
-            ranges: parse_range(&self.vip_range).into_iter().collect(),
+            ranges: parse_range(&self.vip_range).into_iter().collect_tree(),
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use model::networks::WantedInterface;
-use model::{ContainerId, error_chain};
+use model::{CollectTree as _, ContainerId, error_chain};
 use prost::Message as _;
 use runtime::Runtime;
 use serving::logging::warn_once;
@@ -238,7 +238,7 @@ impl Overlay {
 
     /// The other agents in this one's networks.
     pub(crate) fn peers(&self) -> BTreeSet<Ipv4Addr> {
-        self.networks().iter().flat_map(|network| &network.peers).map(|peer| *peer.ip()).collect()
+        self.networks().iter().flat_map(|network| &network.peers).map(|peer| *peer.ip()).collect_tree()
     }
 
     /// The networks that have devices on this host.

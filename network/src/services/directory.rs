@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
+use model::CollectTree as _;
 use model::endpoints::EndpointStatus;
 use model::networks::Subnet;
 use model::services::Publication;
@@ -69,7 +70,7 @@ fn serving<'a, T: Copy>(all: &[(&'a ServiceInstance, T)]) -> Vec<(&'a ServiceIns
 
 impl Directory {
     pub(super) fn from_snapshot(snapshot: link::Services) -> Directory {
-        let instances = snapshot.instances.into_iter().map(|one| (one.id.clone(), one)).collect();
+        let instances = snapshot.instances.into_iter().map(|one| (one.id.clone(), one)).collect_tree();
         Directory { instances, ..Directory::default() }
     }
 
@@ -80,7 +81,7 @@ impl Directory {
     /// A copy with the instances that have published ports.
     pub(super) fn with_ports(&self) -> Directory {
         let instances = self.instances().filter(|one| !one.ports.is_empty());
-        let instances = instances.map(|one| (one.id.clone(), one.clone())).collect();
+        let instances = instances.map(|one| (one.id.clone(), one.clone())).collect_tree();
         Directory { instances, warming: self.warming.clone(), stopped: BTreeMap::new() }
     }
 
@@ -150,7 +151,7 @@ impl Directory {
             .filter(|(one, _)| !matches!(status(one), EndpointStatus::Down | EndpointStatus::Unreachable));
         Backends {
             serving: best.iter().map(|(_, receiver)| *receiver).collect(),
-            connected: reached.chain(&best).map(|(_, receiver)| *receiver).collect(),
+            connected: reached.chain(&best).map(|(_, receiver)| *receiver).collect_tree(),
         }
     }
 

@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Weak};
 
+use model::CollectTree as _;
 use model::docker::Parameters;
 use model::networks::wanted;
 use model::services::{RESOLVER, is_external_network, stack_domain, stack_of};
@@ -86,7 +87,7 @@ impl Member {
             stack: stack.to_owned(),
             networks: networks
                 .map(|(index, one)| (one.network, is_external_network(request.labels, index)))
-                .collect(),
+                .collect_tree(),
             upstreams: if names.servers.is_empty() { cluster_servers.clone() } else { names.servers },
             cluster_servers,
         };
@@ -135,7 +136,7 @@ impl OpenMember {
     pub(super) fn write(&mut self, directory: &Directory) -> Result<Option<StaleConnections>, Errno> {
         let visible = directory.visible_to(&self.member).into_iter();
         let mut wanted: Addresses =
-            visible.map(|one| (one.address, directory.backends(&one.instances))).collect();
+            visible.map(|one| (one.address, directory.backends(&one.instances))).collect_tree();
         wanted.retain(|_, backends| !backends.serving.is_empty());
         let exists = nftables::has_table(&self.filter, IPV4, TABLE)?;
         if exists && self.written.as_ref() == Some(&wanted) {

@@ -14,6 +14,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 
+use model::CollectTree as _;
 use model::problems::{Problem, Subject};
 use model::services::{MAX_CHECKED_PORTS, PortReport, Publication};
 use wire::link::ServiceInstance;
@@ -67,7 +68,7 @@ impl Backends<SocketAddrV4> {
     fn filter_map(&self, change: impl Fn(SocketAddrV4) -> Option<SocketAddrV4>) -> Self {
         Backends {
             serving: self.serving.iter().copied().filter_map(&change).collect(),
-            connected: self.connected.iter().copied().filter_map(&change).collect(),
+            connected: self.connected.iter().copied().filter_map(&change).collect_tree(),
         }
     }
 }
@@ -115,13 +116,15 @@ impl Publisher {
             }
         }
         // Ports are filtered before they are redirected, also after a flush of the ruleset.
-        networks.ports.set_published(self.held.keys().flat_map(|port| targets(*port, &wanted)).collect());
+        networks
+            .ports
+            .set_published(self.held.keys().flat_map(|port| targets(*port, &wanted)).collect_tree());
         networks.filter_ports()?;
         let elsewhere = |to: SocketAddrV4| (!host.is_here(*to.ip())).then_some(to);
         let remote = routes.iter().map(|(port, backends)| (*port, backends.filter_map(elsewhere)));
         let relay = self.maintain_relay(
             networks,
-            remote.filter(|(_, backends)| !backends.connected.is_empty()).collect(),
+            remote.filter(|(_, backends)| !backends.connected.is_empty()).collect_tree(),
         );
         for (port, backends) in &mut routes {
             *backends = backends.filter_map(|to| match elsewhere(to) {

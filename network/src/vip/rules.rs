@@ -2,6 +2,7 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
+use model::CollectTree as _;
 use model::networks::Subnet;
 use rustix::io::Errno;
 
@@ -70,7 +71,7 @@ fn translate_senders(all: &mut Transaction<'_>) {
 }
 
 fn addresses(services: &Services) -> BTreeSet<Ipv4Addr> {
-    services.keys().map(|service| service.address).collect()
+    services.keys().map(|service| service.address).collect_tree()
 }
 
 /// Writes the addresses of this host's containers in CNI networks, if they have changed.
@@ -111,7 +112,7 @@ pub(super) fn update(
     before: &Services,
     after: &Services,
 ) -> Result<(), Errno> {
-    let services: BTreeSet<&Service> = before.keys().chain(after.keys()).collect();
+    let services: BTreeSet<&Service> = before.keys().chain(after.keys()).collect_tree();
     let changes = services.into_iter().map(|service| {
         let [before, after] = [before, after].map(|all| all.get(service).map(|all| &all.backends));
         (*service, before, after)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use coordination::HostPort;
+use model::CollectTree as _;
 
 use crate::logic::configuration::MemberSettings;
 use crate::logic::log_line::Severity;
@@ -64,7 +65,7 @@ impl DataCopy {
             snapshots: 3,
             listens_everywhere: false,
             is_secure: true,
-            others: tls.settings().into_iter().collect(),
+            others: tls.settings().into_iter().collect_tree(),
         };
         let directory = copy.path().to_string_lossy();
         let configuration = scratch.join("zoo.cfg");

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use images::Digest;
+use model::CollectTree as _;
 use model::cluster_images::Repository;
 use model::volumes::backups::{ROOT_REPOSITORY, Target};
 use serde::Deserialize;
@@ -234,7 +235,7 @@ impl Backups {
         for batch in paths.chunks(BATCH) {
             let bytes = batch.iter().map(|path| lost[*path].size).sum();
             self.registry.blobs.require_room(bytes).map_err(io::Error::other)?;
-            let mut left: BTreeSet<&str> = batch.iter().copied().collect();
+            let mut left: BTreeSet<&str> = batch.iter().copied().collect_tree();
             let mut snapshots = vec!["latest".to_owned()];
             while let Some(snapshot) = snapshots.pop().filter(|_| !left.is_empty()) {
                 let mut arguments = vec!["restore", &snapshot, &self.host, "--no-lock", "--target=restoring"];

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use images::Digest;
+use model::CollectTree as _;
 use model::cluster_images::Repository;
 use serde::{Deserialize, Serialize};
 
@@ -154,7 +155,8 @@ impl Catalog {
             let roots = records.live().filter(|&(digest, entry)| {
                 now - entry.stamp < WEEK || tagged.contains(digest) || uses.has_digest(digest)
             });
-            let kept: BTreeSet<&Digest> = roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect();
+            let kept: BTreeSet<&Digest> =
+                roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect_tree();
             for (digest, entry) in records.live().filter(|&(digest, _)| !kept.contains(digest)) {
                 // Its blobs expire by their own age, since a push may just have found them.
                 removed

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::CollectTree as _;
 use model::secrets::FileMode;
 use model::services::STACK_LABEL;
 use runtime::{LaunchError, Network, Runtime, Volume, VolumeSource};
@@ -57,7 +58,7 @@ pub(super) async fn launch(
     spec.owned_files = mounts.copied;
     spec.owned_trees = mounts.owned_trees;
     spec.data_volumes = mounts.managed;
-    spec.secret_modes = FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
+    spec.secret_modes = FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect_tree();
     // Mesos writes the output of checks to the task's log, and Docker doesn't.
     spec.captures_check_output = is_service;
     declared::apply(&config, &start.task, prepared.image.map(|(image, _)| image), &mut spec)

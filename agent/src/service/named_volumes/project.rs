@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::{fs, io};
 
 use images::{Algorithm, Digest};
+use model::CollectTree as _;
 use model::named_volumes::VolumePath;
 use model::project_files::{CopiedDirectory, Listing};
 use serde::de::DeserializeOwned;
@@ -206,7 +207,7 @@ impl NamedVolumes {
         let failure = |error: io::Error| failed("copy the project's files to", &volume, error);
         let tree = Tree::open(&volume.join("data")).map_err(failure)?;
         let hashes = files.iter().map(|(path, file)| (path.clone(), hash(&file.content)));
-        let wanted = Listing { directory: about.clone(), files: hashes.collect(), is_large: false };
+        let wanted = Listing { directory: about.clone(), files: hashes.collect_tree(), is_large: false };
         if !files.is_empty() && large_project::is_large(&volume) {
             large_project::shrink(&volume, &tree, &wanted)?;
         }
@@ -239,7 +240,7 @@ impl NamedVolumes {
             store(&volume, FORCED_FILE, &later)?;
         }
         let all = files.keys().chain(&about.empty).flat_map(|path| Path::new(path).ancestors());
-        Ok(all.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned).collect())
+        Ok(all.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned).collect_tree())
     }
 
     /// Puts the old copies of files into the trash, as a volume `NAME.replaced`.

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use background::spawn_blocking;
+use model::CollectTree as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use wire::link::HeldVolumes;
@@ -75,6 +76,6 @@ impl NamedVolumes {
             let data = self.directory(path).join("data").canonicalize();
             Some((path.to_string(), data.map_or(Some(0), |data| measure(&data).ok())?))
         });
-        sizes.collect()
+        sizes.collect_tree()
     }
 }

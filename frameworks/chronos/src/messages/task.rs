@@ -1,5 +1,6 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
+use model::CollectTree as _;
 use model::secrets::{SecretTarget, SecretUse};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
 use scheduling::milli::decimal;
@@ -46,7 +47,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         options,
         container: own.map(|own| container(own, &launch.resources.ports(), for_agent)),
         labels: task_labels(
-            &modes.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect(),
+            &modes.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect_tree(),
             &launch.spec.path(&launch.job),
         ),
         ..TaskDescription::default()

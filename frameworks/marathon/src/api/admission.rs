@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use model::CollectTree as _;
 use scheduling::records::encode;
 use scheduling::teams::{Forbidden, TeamUsage, limited_team};
 use security::access::{AccessRecord, Action, Object, Path, Rights, Rule};
@@ -55,7 +56,7 @@ impl Admission<'_> {
             }
         }
         let team_of = |id: &PathId| limited_team(self.grants, self.rights, &Path::of(id.as_str()));
-        for team in growing.into_iter().filter_map(team_of).collect::<BTreeSet<_>>() {
+        for team in growing.into_iter().filter_map(team_of).collect_tree::<BTreeSet<_>>() {
             let usage = self.usage_after(&PathId::new(team.as_str()), change);
             usage
                 .check(&team, "apps, pods and groups")

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
+use model::CollectTree as _;
 use model::overview::{Reservation, Reservations};
 use model::problems::{Problem, Subject};
 
@@ -25,7 +26,7 @@ impl Api {
         let view = request.leader.event_loop.view();
         let is_lost: BTreeMap<String, bool> = (view.reservations.iter())
             .map(|(id, one)| (one.record.label(id).name(), one.record.lost && one.record.released.is_none()))
-            .collect();
+            .collect_tree();
         let problem = |row: &Reservation| {
             let volume = row.volume.as_ref().filter(|_| row.used_by.is_empty())?;
             if label(row, FRAMEWORK_LABEL)? != view.framework.as_ref()?.as_str() {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{DeploymentId, PathId, Version};
-use model::Timestamp;
+use model::{CollectTree as _, Timestamp};
 
 use super::event::{AppChange, Change, Limits, Target};
 use super::records::RecordChange;
@@ -157,7 +157,7 @@ impl State {
         apps: impl Iterator<Item = &'a PathId>,
         force: bool,
     ) -> Result<(), RequestError> {
-        let locks: BTreeSet<DeploymentId> = apps.filter_map(|app| self.deployment_of(app)).collect();
+        let locks: BTreeSet<DeploymentId> = apps.filter_map(|app| self.deployment_of(app)).collect_tree();
         if force || locks.is_empty() {
             Ok(())
         } else {
@@ -179,8 +179,8 @@ impl State {
         let NewDeployment { version, goals, mut groups, limits, reason } = new;
         self.last_version = self.last_version.max(version);
         let id = DeploymentId::from_bytes(self.random.uuid());
-        let conflicts: BTreeSet<_> = goals.keys().filter_map(|app| self.deployment_of(app)).collect();
-        let mut apps: BTreeSet<PathId> = goals.keys().cloned().collect();
+        let conflicts: BTreeSet<_> = goals.keys().filter_map(|app| self.deployment_of(app)).collect_tree();
+        let mut apps: BTreeSet<PathId> = goals.keys().cloned().collect_tree();
         let mut unfinished = BTreeSet::new();
         for conflict in conflicts {
             self.progress.remove(&conflict);
@@ -198,7 +198,8 @@ impl State {
             unfinished.extend(replaced.unfinished.keys().cloned());
             self.publish_end(now, &replaced, Err(reason.clone()), out);
         }
-        let mut before: Goals = apps.iter().map(|app| (app.clone(), self.desired(app).cloned())).collect();
+        let mut before: Goals =
+            apps.iter().map(|app| (app.clone(), self.desired(app).cloned())).collect_tree();
         for (app, goal) in goals {
             if unfinished.contains(&app) {
                 if goal.as_ref().is_some_and(|new| new.config == version) {

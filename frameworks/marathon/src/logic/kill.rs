@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::{InstanceId, PathId, Version};
-use model::{TaskState, Timestamp};
+use model::{CollectTree as _, TaskState, Timestamp};
 
 use super::deploy::{Goals, NewDeployment};
 use super::health::Health;
@@ -57,7 +57,7 @@ impl State {
             let count = Count::Number(desired.count.number()?.saturating_sub(killed));
             Some((app.clone(), Some(Goal { version, count, ..desired.clone() })))
         };
-        killed.into_iter().filter_map(goal).collect()
+        killed.into_iter().filter_map(goal).collect_tree()
     }
 
     /// Stores that an instance is being stopped, and informs load balancers. Without the record the next leader might

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::PathId;
-use model::{AgentId, OfferId, Timestamp};
+use model::{AgentId, CollectTree as _, OfferId, Timestamp};
 
 use super::constraints::Spread;
 use super::event::{InverseOffer, Offer};
@@ -80,7 +80,7 @@ impl State {
     /// Marks the instances on agents that must be vacated now.
     pub(super) fn update_leaving(&mut self, now: Timestamp) {
         let due = self.moves.offers.values().filter(|offer| offer.start <= now);
-        let agents: BTreeSet<AgentId> = due.map(|offer| offer.agent.clone()).collect();
+        let agents: BTreeSet<AgentId> = due.map(|offer| offer.agent.clone()).collect_tree();
         if agents == self.moves.agents {
             return;
         }

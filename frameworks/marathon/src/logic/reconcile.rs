@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::{InstanceId, PathId};
-use model::{TaskState, Timestamp};
+use model::{CollectTree as _, TaskState, Timestamp};
 
 use super::constraints::group_value;
 use super::health::Health;
@@ -192,7 +192,7 @@ impl State {
         let earlier = record.rollout.iter().flat_map(Rollout::earlier_goals);
         let goals = record.desired.iter().chain(&record.active).chain(earlier).map(|goal| goal.config);
         let mut used: BTreeSet<ConfigId> =
-            goals.chain(record.versions.iter().map(|version| version.config)).collect();
+            goals.chain(record.versions.iter().map(|version| version.config)).collect_tree();
         if app.specs.len() == used.len() {
             return;
         }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 pub use api::ReservationId;
 use api::{InstanceId, PathId, Uuid, Version};
-use model::{AgentId, CowMap, TaskId, TaskState, Timestamp};
+use model::{AgentId, CollectTree as _, CowMap, TaskId, TaskState, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::event::{Agent, Status};
@@ -89,7 +89,11 @@ impl Reservation {
         Reservation {
             agent,
             role,
-            volumes: goal.spec.persistent_volumes().map(|(name, one)| (name.clone(), one.clone())).collect(),
+            volumes: goal
+                .spec
+                .persistent_volumes()
+                .map(|(name, one)| (name.clone(), one.clone()))
+                .collect_tree(),
             ports: Vec::new(),
             created: Version::default().next(now),
             stage: Stage::Requested,
@@ -338,7 +342,7 @@ impl State {
         let active = reservations_of(&self.reservations, app);
         let active: Vec<_> = active.filter(|(_, one)| one.is_usable(&goal.spec) && !one.suspended).collect();
         let idle = active.iter().filter(|(id, one)| self.instance_on(id, one).is_none());
-        let reservations: BTreeSet<ReservationId> = idle.map(|(id, _)| (*id).clone()).collect();
+        let reservations: BTreeSet<ReservationId> = idle.map(|(id, _)| (*id).clone()).collect_tree();
         let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let new = launches.saturating_sub(number(reservations.len()));
         let new = new.min(count.saturating_sub(number(active.len())));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::PathId;
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 use model::resources::Amount;
-use model::{Milli, Resource, Resources, Role, TaskState, Timestamp};
+use model::{CollectTree as _, Milli, Resource, Resources, Role, TaskState, Timestamp};
 use scheduling::reservation::{Operation, disk_source, label};
 use sdk::operations::{reserved, volume};
 
@@ -144,7 +144,7 @@ impl State {
             return;
         }
         let by_place: BTreeMap<_, _> =
-            offers.iter().map(|one| ((&one.offer.agent.id, &one.offer.role), &one.reserved)).collect();
+            offers.iter().map(|one| ((&one.offer.agent.id, &one.offer.role), &one.reserved)).collect_tree();
         for id in due {
             let Some(known) = self.reservations.get(&id).cloned() else { continue };
             let record = &known.record;

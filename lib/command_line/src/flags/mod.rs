@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use client::context::ClusterContext;
+use model::CollectTree as _;
 use model::flags::{BadFlag, Flag, FlagGroup, FlagType, FlagValues};
 use model::text::nearest;
 use security::tls::flags::TlsFlags;
@@ -174,7 +175,7 @@ impl FlagSet {
             .iter()
             .flat_map(|list| list.iter().copied())
             .filter(|name| self.row(name).is_none())
-            .collect()
+            .collect_tree()
     }
 
     /// All known names, for suggestions.

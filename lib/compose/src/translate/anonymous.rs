@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use api::definition::{Container, External, Volume};
+use model::CollectTree as _;
 use model::replicas::{mount_point, replica_of, volume_path};
 
 use super::ids;
@@ -39,7 +40,7 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
         .iter()
         .filter_map(|path| mount_point(path))
         .filter(|path| !is_replaced(Path::new(path)))
-        .collect()
+        .collect_tree()
 }
 
 fn deployed(service: &Service<'_>) -> Vec<String> {

@@ -1,5 +1,6 @@
 //! Translates `build` into a description for a builder, and names the image that each service runs.
 
+use model::CollectTree as _;
 use model::cluster_images::HOST;
 
 use super::keys::others;
@@ -105,7 +106,7 @@ fn read(service: &Service<'_>) -> Option<Build> {
     let text = |node: &Node, key: &str| node.text(key).filter(|text| !text.is_empty()).map(str::to_owned);
     let mut build = Build {
         service: service.name.to_owned(),
-        users: users.map(|(name, _)| name.clone()).collect(),
+        users: users.map(|(name, _)| name.clone()).collect_tree(),
         repository: repository(context, service.name),
         context: text(node, "context").unwrap_or_default(),
         dockerfile: text(node, "dockerfile").unwrap_or_else(|| "Dockerfile".to_owned()),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::definition::{
     AppDefinition, Container, Docker, JobDefinition, JobSecret, Scalars, SecretSource, Volume,
 };
+use model::CollectTree as _;
 use model::project_files::COPIED_LABEL;
 use serde_json::{Value, json};
 
@@ -51,7 +52,7 @@ impl<'a> Workload<'a> {
         deploy::check_keys(service);
         let node = service.node;
         let of_deploy = node.get("deploy").into_iter().flat_map(|deploy| deploy.map("labels"));
-        let labels: Labels<'a> = node.map("labels").chain(of_deploy).collect();
+        let labels: Labels<'a> = node.map("labels").chain(of_deploy).collect_tree();
         let network = Network::read(service);
         let mut workload = Workload {
             service,
@@ -204,7 +205,7 @@ impl<'a> Workload<'a> {
             .chain(added)
             .chain((!self.service.is_legacy()).then_some((api::labels::STACK_FORMAT_LABEL, "2")))
             .map(|(key, value)| (key.to_owned(), value.into()))
-            .collect()
+            .collect_tree()
     }
 
     fn grace_period(&self) -> u64 {

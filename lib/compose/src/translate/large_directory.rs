@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use api::definition::Container;
+use model::CollectTree as _;
 use model::cluster_images::HOST;
 
 use super::mounts::Mount;
@@ -67,5 +68,5 @@ pub(super) fn secrets_in(service: &Service<'_>, source: &Path) -> BTreeSet<PathB
     let files = project.secret_files.iter().filter(|file| file.exists());
     // A directory of that name is a virtual environment of Python.
     let files = files.chain(variables.iter().filter(|file| file.is_file()));
-    files.filter_map(|file| file.strip_prefix(source).ok()).map(Path::to_owned).collect()
+    files.filter_map(|file| file.strip_prefix(source).ok()).map(Path::to_owned).collect_tree()
 }

@@ -31,6 +31,7 @@ use crate::stack::{Kind, Object, PublishedPort, Stack};
 use crate::{Problems, Project};
 
 use definition::Workload;
+use model::CollectTree as _;
 use mounts::Storage;
 use service::Context;
 
@@ -114,7 +115,7 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
     stack.needs_dns = workloads.iter().filter(|workload| workload.network.is_overlay()).count() > 1;
     stack.placement_sets = placement::sets(&workloads);
     let named = workloads.iter().flat_map(|workload| &workload.mounts.named);
-    stack.volumes = named.map(|volume| (volume.path.clone(), volume.clone())).collect();
+    stack.volumes = named.map(|volume| (volume.path.clone(), volume.clone())).collect_tree();
     stack.notes.extend(resources::note(&context, &workloads));
     stack.notes.extend(context.notes.take());
     (stack.secrets, stack.external_secrets) = storage.into_secrets();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use api::definition::{self, External};
+use model::CollectTree as _;
 use model::project_files::{CopiedDirectories, CopiedDirectory, SOURCE_PREFIX};
 use model::replicas::mount_point;
 
@@ -38,7 +39,7 @@ impl Storage {
     pub fn new(services: &Services<'_>) -> Storage {
         let mounts = services.values().flat_map(|service| service.node.list("volumes"));
         let binds = mounts.filter(|mount| mount.text("type") == Some("bind") && !mount.flag("read_only"));
-        let written = binds.filter_map(|mount| mount.text("source")).map(PathBuf::from).collect();
+        let written = binds.filter_map(|mount| mount.text("source")).map(PathBuf::from).collect_tree();
         Storage { written, ..Storage::default() }
     }
 
@@ -114,7 +115,8 @@ pub(super) fn read(service: &Service<'_>, index: usize, storage: &mut Storage) -
         || texts(node, "tmpfs").map(|(text, item)| (text.split_once(':').unwrap_or((text, "")), item));
     let targets = node.list("volumes").iter().filter_map(|mount| mount.text("target"));
     let targets = targets.chain(tmpfs().map(|((target, _), _)| target));
-    let targets: BTreeSet<String> = targets.map(|target| target.trim_end_matches('/').to_owned()).collect();
+    let targets: BTreeSet<String> =
+        targets.map(|target| target.trim_end_matches('/').to_owned()).collect_tree();
     let reader = Reader::new(targets.clone());
     let mut builder = Builder { service, index, storage, reader, targets, mounts: Mounts::default() };
     tmpfs().for_each(|((target, options), item)| builder.add_tmpfs(item, target, options));
@@ -414,7 +416,7 @@ impl Builder<'_> {
             about.empty = below(&self.reader.empty, target)
                 .into_iter()
                 .filter(|path| !about.is_covered(path))
-                .collect();
+                .collect_tree();
             !about.empty.is_empty()
                 || self.mounts.files.keys().any(|file| about.path_of(target, Path::new(file)).is_some())
         });
@@ -522,7 +524,7 @@ impl Builder<'_> {
 /// The paths in a directory, relative to it.
 fn below(paths: &BTreeSet<String>, directory: &str) -> BTreeSet<String> {
     let relative = paths.iter().filter_map(|path| Path::new(path).strip_prefix(directory).ok()?.to_str());
-    relative.filter(|path| !path.is_empty()).map(str::to_owned).collect()
+    relative.filter(|path| !path.is_empty()).map(str::to_owned).collect_tree()
 }
 
 /// Whether names of volumes and secrets may have this character.

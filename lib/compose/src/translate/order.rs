@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::CollectTree as _;
+
 use super::service::{Context, Service, Services, app_segment, texts};
 use super::{health, ids};
 use crate::Node;
@@ -15,7 +17,7 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
         dependencies
             .filter(|(_, how)| how.text("condition") == Some(condition))
             .map(|(name, _)| name)
-            .collect()
+            .collect_tree()
     };
     let must_complete = targets("service_completed_successfully");
     let must_be_healthy = targets("service_healthy");

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use api::definition::{AppDefinition, Port, Scalars};
 use api::published::{self, INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication};
+use model::CollectTree as _;
 use serde_json::Value;
 
 use super::network::Network;
@@ -164,7 +165,7 @@ impl Ports {
     fn add_ingress(&mut self, service: &Service<'_>, labels: &Labels<'_>) {
         // Traefik ignores the case of keys.
         let own = labels.iter().map(|(key, value)| (key.to_ascii_lowercase(), *value));
-        let own: BTreeMap<String, &Node> = own.filter(|(key, _)| key.starts_with("traefik.")).collect();
+        let own: BTreeMap<String, &Node> = own.filter(|(key, _)| key.starts_with("traefik.")).collect_tree();
         let enable = own.get("traefik.enable").and_then(|value| value.as_str());
         if enable.is_some_and(|value| !value.trim().eq_ignore_ascii_case("true")) {
             return;

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use super::{Origin, TERMS_LABEL, VolumeMap, VolumeRecord};
@@ -211,7 +212,7 @@ impl VolumeMap {
             copy.is_lost() && demand.copy_on(all, &copy.agent_id).is_some_and(|index| all[index].is_lost())
         };
         let except: BTreeMap<String, Obstacle> =
-            all.iter().filter(is_in_the_way).map(|copy| (copy.agent_id.clone(), lost(copy))).collect();
+            all.iter().filter(is_in_the_way).map(|copy| (copy.agent_id.clone(), lost(copy))).collect_tree();
         let Some(needed) = demand.terms.copies.filter(|_| creates || !all.is_empty()) else {
             return Ok(Placement { only: None, except });
         };
@@ -233,7 +234,8 @@ impl VolumeMap {
             return Ok(Placement { only: None, except });
         }
         let usable = pool.iter().filter(|copy| !copy.is_lost() && !except.contains_key(&copy.agent_id));
-        let only: BTreeMap<_, _> = usable.map(|copy| (copy.agent_id.clone(), copy.host.clone())).collect();
+        let only: BTreeMap<_, _> =
+            usable.map(|copy| (copy.agent_id.clone(), copy.host.clone())).collect_tree();
         if !only.is_empty() {
             return Ok(Placement { only: Some(only), except });
         }

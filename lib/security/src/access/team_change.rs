@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use wire::InvalidInput;
 
@@ -157,6 +158,6 @@ impl AccessRecord {
         let rows = self.rows.iter().filter(|row| matches!(row.who, Who::Name(_)) && path.covers(&row.path));
         rows.map(|row| row.who.to_string())
             .chain(self.teams.get(name).into_iter().flatten().cloned())
-            .collect()
+            .collect_tree()
     }
 }

@@ -15,6 +15,7 @@ mod timer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::CollectTree as _;
 use model::time::parse_duration;
 use wire::InvalidInput;
 use wire::query::Query;
@@ -111,7 +112,7 @@ impl Snapshot {
 
     /// `/metrics/snapshot`: one object, sorted by key.
     pub fn json(&self) -> Vec<u8> {
-        let values: BTreeMap<_, _> = self.0.iter().map(|(key, metric)| (key, metric.value)).collect();
+        let values: BTreeMap<_, _> = self.0.iter().map(|(key, metric)| (key, metric.value)).collect_tree();
         serde_json::to_vec(&values).expect("the keys are strings")
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::FrameworkId;
+use model::{CollectTree as _, FrameworkId};
 use routing::claims::{Claim, Kind};
 use security::access::{Action, Denied, Object, Path, Rights};
 use serde::Deserialize;
@@ -70,7 +70,7 @@ fn rows_in(
         let holder = Holder { framework: framework.id.clone(), source: Source::App, path };
         let rows =
             names.into_iter().filter(is_declarable).map(|name| ClaimRow { holder: holder.clone(), name });
-        apps.insert(holder.clone(), rows.collect());
+        apps.insert(holder.clone(), rows.collect_tree());
     }
     Ok(apps)
 }
@@ -109,7 +109,7 @@ fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Resu
         }
     }
     if !table.unwritten.is_empty() {
-        let paths: BTreeSet<&Path> = apps.keys().map(|holder| &holder.path).collect();
+        let paths: BTreeSet<&Path> = apps.keys().map(|holder| &holder.path).collect_tree();
         touch_tasks(state, |path| paths.contains(path));
     }
     outcome
@@ -158,7 +158,7 @@ fn release(state: &mut State, rights: &Rights, name: &Claim, path: Option<&Path>
     let before = state.claims.table.clone();
     rows.iter().for_each(|row| state.claims.table.remove(row));
     frameworks::publish_changes(state, &before);
-    let owners: BTreeSet<Path> = rows.iter().map(|row| row.holder.path.top_level()).collect();
+    let owners: BTreeSet<Path> = rows.iter().map(|row| row.holder.path.top_level()).collect_tree();
     touch_tasks(state, |path| owners.contains(&path.top_level()));
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::networks::Subnet;
-use model::{CowMap, FrameworkId};
+use model::{CollectTree as _, CowMap, FrameworkId};
 use routing::claims::Claim;
 use security::access::Path;
 use serde::{Deserialize, Serialize};
@@ -156,7 +156,7 @@ impl ClaimTable {
         let is_team = self.teams.contains(owner);
         overlapping
             .retain(|(other, path)| (is_team || self.teams.contains(path)) && !self.owns(owner, other));
-        overlapping.into_iter().map(|(_, path)| path).collect()
+        overlapping.into_iter().map(|(_, path)| path).collect_tree()
     }
 
     /// Refuses names that only a cluster admin can give to a team.

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use model::overview::{NamedAmounts, OfferExplanation, OfferObstacle, amount_text, amounts_text};
-use model::{AgentId, FrameworkId, Milli, Role, Timestamp};
+use model::{AgentId, CollectTree as _, FrameworkId, Milli, Role, Timestamp};
 
 use crate::allocator::{Obstacle, Quantities, counted};
 use crate::logic::state::State;
@@ -109,14 +109,16 @@ impl State {
             }
         };
         let chains = roles.iter().flat_map(|role| std::iter::successors(Some((*role).clone()), Role::parent));
-        for role in chains.collect::<BTreeSet<Role>>().into_iter().filter(|role| request.shows_role(role)) {
+        for role in
+            chains.collect_tree::<BTreeSet<Role>>().into_iter().filter(|role| request.shows_role(role))
+        {
             let Some(quota) = self.roles.stored.get(&role).and_then(|config| config.quota.as_ref()) else {
                 continue;
             };
             let consumed = self.allocator.consumed(&role);
             for (kind, amounts) in [("guarantee", &quota.guarantees), ("limit", &quota.limits)] {
                 let has: NamedAmounts =
-                    amounts.keys().map(|name| (name.clone(), consumed.get(name).as_f64())).collect();
+                    amounts.keys().map(|name| (name.clone(), consumed.get(name).as_f64())).collect_tree();
                 if !has.is_empty() {
                     let amounts = amounts_text(amounts);
                     let has = amounts_text(&has);

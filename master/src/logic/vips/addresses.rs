@@ -6,9 +6,9 @@ use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::FrameworkId;
 use model::networks::Subnet;
 use model::virtual_addresses::VirtualName;
+use model::{CollectTree as _, FrameworkId};
 
 use super::table::{Instance, StoredVip, VipChange, VipOwner, address_in, instances_of, ports_of};
 use crate::logic::pending_writes::PendingWrite;
@@ -177,7 +177,7 @@ impl FreeAddresses {
         });
         let kept = state.vips.addresses.values().map(|kept| kept.address);
         let rest = range.first().to_bits()..=range.last().to_bits();
-        FreeAddresses { taken: kept.chain(fixed).collect(), rest }
+        FreeAddresses { taken: kept.chain(fixed).collect_tree(), rest }
     }
 
     fn take_next(&mut self, state: &State) -> Option<IpAddr> {

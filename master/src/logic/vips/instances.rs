@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::CollectTree as _;
 use model::endpoints::{Endpoint, EndpointStatus};
 use model::virtual_addresses::{self, VirtualPort, may_have_labels};
 use routing::claims::Claim;
@@ -54,7 +55,7 @@ fn of_unreachable_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualP
         let known = state.vips.ports.get(port)?.instances.get(key)?;
         Some((port.clone(), Instance { status, ..(**known).clone() }))
     };
-    Some(ports.filter_map(kept).collect())
+    Some(ports.filter_map(kept).collect_tree())
 }
 
 /// The network in which a task listens.

@@ -8,7 +8,7 @@ use model::problems::{Problem, Subject};
 use model::volumes::backups::{BackupStatus, History, MAX_PAST_STATUSES, Schedule};
 use model::volumes::transfers::{Member, Replacement, VolumeRef};
 use model::volumes::{Presence, VolumeRecord};
-use model::{AgentId, Timestamp};
+use model::{AgentId, CollectTree as _, Timestamp};
 use security::access::Path;
 use serde::{Deserialize, Serialize};
 
@@ -195,7 +195,7 @@ impl VolumeTable {
         let named = |record: &VolumeRecord| {
             let volume = VolumeRef { role: record.role().to_owned(), name: record.path.clone() };
             // Unrelated tasks of `tepui run` share this path.
-            let users = record.workloads.iter().filter(|path| *path != "/").cloned().collect();
+            let users = record.workloads.iter().filter(|path| *path != "/").cloned().collect_tree();
             source(&record.agent_id, volume, &record.id, users)
         };
         let mut all: Vec<BackupSource> =
@@ -204,7 +204,7 @@ impl VolumeTable {
             for resource in agent.total.volumes() {
                 let name = resource.volume_id().unwrap_or_default().to_owned();
                 let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
-                let users = volume.instance().map(|(app, _)| app).into_iter().collect();
+                let users = volume.instance().map(|(app, _)| app).into_iter().collect_tree();
                 let mut one = source(agent.facts.id.as_str(), volume, agent.facts.id.as_str(), users);
                 let mut used = agent.used.values().flat_map(model::Resources::volumes);
                 one.member.is_idle = !used.any(|it| it.volume_id() == resource.volume_id());
@@ -277,11 +277,11 @@ fn trim_statuses(state: &mut State, repository: &str) {
         return;
     }
     let sources = table.sources(state.agents.values().map(|row| &**row));
-    let live: BTreeSet<_> = sources.iter().map(|one| (&one.member.volume, &one.member.copy)).collect();
+    let live: BTreeSet<_> = sources.iter().map(|one| (&one.member.volume, &one.member.copy)).collect_tree();
     past.retain(|one| !live.contains(&(&one.volume, &one.copy)));
     past.sort_by_key(|one| one.history.ended.max(one.history.since));
     let oldest = past.iter().rev().skip(MAX_PAST_STATUSES);
-    let keys: BTreeSet<String> = oldest.map(|one| status_key(&one.volume, &one.copy)).collect();
+    let keys: BTreeSet<String> = oldest.map(|one| status_key(&one.volume, &one.copy)).collect_tree();
     remove(state, |entry| keys.contains(&entry.key()));
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::mem::take;
 use std::sync::Arc;
 
-use model::FrameworkId;
 use model::volumes::{MapContext, VolumeUpdate, WATCH_LABEL};
+use model::{CollectTree as _, FrameworkId};
 use security::access::{Action, Object, Path};
 
 use crate::logic::effect::{Effect, SchedulerEvent};
@@ -21,7 +21,7 @@ pub(in crate::logic) fn on_subscribed(state: &mut State, framework: &FrameworkId
     let Some(label) = labels.and_then(|all| all.labels.iter().find(|label| label.key == WATCH_LABEL)) else {
         return;
     };
-    let paths = (label.value() != "*").then(|| label.value().lines().map(str::to_owned).collect());
+    let paths = (label.value() != "*").then(|| label.value().lines().map(str::to_owned).collect_tree());
     let watchers = &mut state.volume_work.watchers;
     watchers.retain(|stream, _| state.frameworks.by_stream().contains_key(stream));
     watchers.insert(stream, paths);
@@ -42,7 +42,7 @@ pub(super) fn publish(state: &mut State) {
         state.volume_work.grants = state.policy.grants.clone();
         let restricted = state.policy.grants.policies.keys().filter(|path| path.top_level() == **path);
         state.volumes.map.context =
-            MapContext { unlisted, has_backups, restricted: restricted.map(Path::to_string).collect() }
+            MapContext { unlisted, has_backups, restricted: restricted.map(Path::to_string).collect_tree() }
                 .into();
     }
     let changed = take(&mut state.volume_work.unpublished);
@@ -87,7 +87,7 @@ fn updates<'a>(
     let rights = state.policy.rights(state.subject_of(framework));
     let sees_all = rights.may(Action::ViewApp, &Object::cluster());
     // Tasks may also mount the volumes of the directories above their path.
-    let own: BTreeSet<Path> = framework.paths().collect();
+    let own: BTreeSet<Path> = framework.paths().collect_tree();
     let sees = |directory: &str| {
         sees_all || {
             let directory = Path::of(directory);
@@ -103,7 +103,7 @@ fn updates<'a>(
     let mut context = MapContext::clone(&map.context);
     context.restricted.retain(|path| path == "/" || sees(path));
     let event = |paths: &[&String]| {
-        let paths = paths.iter().map(|path| ((*path).clone(), map.copies(path).to_vec())).collect();
+        let paths = paths.iter().map(|path| ((*path).clone(), map.copies(path).to_vec())).collect_tree();
         let update = VolumeUpdate { paths, context: context.clone() };
         Effect::ToFramework { stream, event: SchedulerEvent::Message(Box::new(update.to_message())) }
     };

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
+use model::CollectTree as _;
 use rustix::io::Errno;
 
 use super::netlink::{APPEND, Attributes, Batch, CREATE, Netlink, attributes, find, ignore, text};
@@ -175,7 +176,7 @@ pub(crate) fn addresses(
     set: &str,
 ) -> Result<BTreeSet<Ipv4Addr>, Errno> {
     let all = elements(filter, family, table, set)?;
-    Ok(all.iter().filter_map(|(key, _)| key.first_chunk::<4>().copied().map(Ipv4Addr::from)).collect())
+    Ok(all.iter().filter_map(|(key, _)| key.first_chunk::<4>().copied().map(Ipv4Addr::from)).collect_tree())
 }
 
 fn read_element(element: &[u8]) -> Option<Element> {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use authority::acme::{AcmeAction, AcmeCall, AcmeFile, AcmeReply};
+use model::CollectTree as _;
 
 use super::table::Table;
 use crate::{Reason, Refusal};
@@ -46,9 +47,9 @@ impl Acme {
                     .filter_map(|(key, file)| {
                         Some((key.strip_prefix(&prefix)?.to_owned(), file.version.clone()))
                     })
-                    .collect();
+                    .collect_tree();
                 let issuers = self.gateways.values().map(|known| known.issuer.clone());
-                reply.issuers = issuers.filter(|issuer| !issuer.is_empty()).collect();
+                reply.issuers = issuers.filter(|issuer| !issuer.is_empty()).collect_tree();
             }
             AcmeAction::Get(name) => reply.file = self.files.rows().get(&format!("{prefix}{name}")).cloned(),
             AcmeAction::Put(name, file) => self.put(format!("{prefix}{name}"), file, now)?,

@@ -5,6 +5,8 @@ use core::net::IpAddr;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use model::CollectTree as _;
+
 /// Maximum number of servers in a list. ZooKeeper allows ids up to 255.
 const MAX_SERVERS: usize = 99;
 
@@ -167,7 +169,7 @@ impl Membership {
     /// Whether both have the same hosts, in any order.
     pub fn has_hosts_of(&self, other: &Membership) -> bool {
         let hosts = |members: &Membership| -> BTreeSet<String> {
-            members.servers.iter().map(|server| server.host.to_ascii_lowercase()).collect()
+            members.servers.iter().map(|server| server.host.to_ascii_lowercase()).collect_tree()
         };
         hosts(self) == hosts(other)
     }

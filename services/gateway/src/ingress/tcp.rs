@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::JoinSet;
+use model::CollectTree as _;
 use serving::problems::{self, Problem};
 use serving::server::ProxyProtocol;
 use tokio::net::{TcpListener, TcpStream};
@@ -105,7 +106,7 @@ impl TcpPorts {
                 sockets::close_inherited(|_| true);
             }
             if !self.numbers.borrow().iter().eq(self.open.keys()) {
-                self.numbers.send_replace(self.open.keys().copied().collect());
+                self.numbers.send_replace(self.open.keys().copied().collect_tree());
             }
         }
         self.open.clear();

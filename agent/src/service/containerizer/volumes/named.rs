@@ -9,7 +9,7 @@ use model::replicas::replica_of;
 use model::secrets::FileMode;
 use model::services::STACK_LABEL;
 use model::volumes::{ExpectedVolumes, IDS_LABEL, TERMS_LABEL, read_label};
-use model::{Role, error_chain};
+use model::{CollectTree as _, Role, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
 use wire::v1::volume::Mode;
 
@@ -119,7 +119,7 @@ impl WantedNamedVolumes {
                 let inside = others.filter_map(|other| {
                     Path::new(&other.container_path).strip_prefix(&target).ok()?.to_str()
                 });
-                let except = inside.filter(|path| !path.is_empty()).map(str::to_owned).collect();
+                let except = inside.filter(|path| !path.is_empty()).map(str::to_owned).collect_tree();
                 let about = CopiedDirectory { except, ..CopiedDirectory::default() };
                 store.copy_large_project(&claim.path, &about, project).map_err(|error| failure(&error))?;
                 mounts.owned_trees.push(directory.clone());
@@ -157,7 +157,7 @@ fn take_files(
     about: &CopiedDirectory,
 ) -> BTreeMap<String, ProjectFile> {
     let modes: BTreeMap<PathBuf, u32> =
-        FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
+        FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect_tree();
     let mut files = BTreeMap::new();
     mounts.volumes.retain(|volume| {
         let VolumeSource::Secret(secret) = &volume.source else { return true };

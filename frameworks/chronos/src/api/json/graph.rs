@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use model::CollectTree as _;
 use serde_json::{Value, json};
 
 use super::history::outcome_words;
@@ -44,7 +45,7 @@ impl View {
 
     /// `GET /graph/dot`: for Graphviz.
     pub fn graph_dot(&self) -> String {
-        let numbers: BTreeMap<&JobName, usize> = self.jobs.keys().zip(1..).collect();
+        let numbers: BTreeMap<&JobName, usize> = self.jobs.keys().zip(1..).collect_tree();
         let mut text = "digraph G {\n".to_owned();
         for (name, number) in &numbers {
             let _ = writeln!(text, "  {number} [ label=\"{name}\" ];");

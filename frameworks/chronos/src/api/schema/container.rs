@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::CollectTree as _;
 use scheduling::ExternalVolume;
 use scheduling::json::Field;
 
@@ -54,7 +55,7 @@ fn pairs(field: &Field<'_>) -> BTreeMap<String, String> {
     if !field.is_list() {
         return field.map();
     }
-    field.objects().iter().map(parameter_text).collect()
+    field.objects().iter().map(parameter_text).collect_tree()
 }
 
 fn parameter_text(item: &Field<'_>) -> (String, String) {

@@ -11,6 +11,7 @@
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
 
+use model::CollectTree as _;
 use scheduling::json::{Field, shortened};
 
 use super::app::{Cluster, Definition};
@@ -211,7 +212,7 @@ fn check(app: &Field<'_>, networks: &[Network]) {
     }
     let containers = of(NetworkMode::Container).count();
     let names: BTreeSet<Option<&str>> =
-        of(NetworkMode::Container).map(|network| network.name.as_deref()).collect();
+        of(NetworkMode::Container).map(|network| network.name.as_deref()).collect_tree();
     if names.len() < containers {
         field.refuse("Duplicate networks are not allowed");
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use super::{Cutoff, Invitation, IssuedKind, IssuedToken, MICROS, Maker, Tokens, includes_role};
@@ -110,7 +111,7 @@ impl Tokens {
 
     fn drop_expired(&mut self, now: u64) {
         let used: BTreeSet<String> =
-            self.current(now).filter_map(|(_, token)| token.limiting_maker()?.via.clone()).collect();
+            self.current(now).filter_map(|(_, token)| token.limiting_maker()?.via.clone()).collect_tree();
         self.issued.retain(|id, token| match token.kind {
             IssuedKind::Login => now < token.until.saturating_add(LOGIN_LIFETIME) || used.contains(id),
             IssuedKind::Ci => now < token.until,
