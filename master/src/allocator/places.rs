@@ -54,7 +54,7 @@ impl Places {
                 *self = place.map_or(Places::Empty, Places::One);
             }
             (Places::One(only), None) => {
-                *self = Places::Many(place.into_iter().chain([*only]).collect_tree())
+                *self = Places::Many(place.into_iter().chain([*only]).collect_tree());
             }
             (Places::Many(all), _) => {
                 all.extend(place);
