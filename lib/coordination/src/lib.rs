@@ -81,7 +81,7 @@ pub use standalone::Standalone;
 pub use store::{FencedStore, FencedStoreError, FileStore, MemoryStore, RecordChange, StoreContents};
 pub use url::{BadUrl, ZooKeeperUrl};
 pub use zookeeper::store::ZooKeeperStore;
-pub use zookeeper::{NoSession, Session, ZooKeeper, is_zookeeper_connected};
+pub use zookeeper::{NoSession, Session, ZooKeeper, connect_to_zookeeper, is_zookeeper_connected};
 
 /// The former name of [`HostPort`].
 #[deprecated(note = "it is called HostPort now")]

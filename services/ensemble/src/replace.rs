@@ -86,9 +86,9 @@ pub async fn replace(flags: &ReplaceFlags, old: &str, new: &str) -> Result<Repla
 async fn connect_as_administrator(address: String, data_dir: &Path) -> Result<Client, ReplaceError> {
     let credentials =
         administrator::read(data_dir).map_err(|_| ReplaceError::NoMember(data_dir.to_owned()))?;
-    // The client retries until this timeout; a server closes connections during an election.
     let connector = Client::connector().with_session_timeout(SESSION_TIMEOUT);
-    let connected = Box::pin(connector.with_auth("digest", credentials.as_bytes()).connect(&address)).await;
+    let connector = connector.with_auth("digest", credentials.as_bytes());
+    let connected = coordination::connect_to_zookeeper(connector, address.clone(), SESSION_TIMEOUT).await;
     connected.map_err(|source| ReplaceError::Connect { address, source })
 }
 

@@ -29,6 +29,8 @@ pub use status::is_zookeeper_connected;
 
 /// Pause between attempts to open a session; each attempt tries all servers once.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+/// The same for a command, whose user waits.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Minimum time after which a silent server is given up, unless a session is short.
 const MIN_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for removing this process's node when it withdraws.
@@ -86,18 +88,22 @@ impl Session {
     }
 
     /// Opens a session without taking part in the election, for commands that read or move records. Retries until
-    /// `timeout`, because a server closes connections while it starts or elects a leader.
+    /// `timeout`.
     pub async fn open(url: &ZooKeeperUrl, timeout: Duration) -> Result<Session, NoSession> {
-        Session::connect(connector(url, timeout), url).await
+        Session::open_within(url, timeout, timeout).await
     }
 
     /// Like [`Session::open`], but tries each server once: for probes, and for callers that have an older copy.
     pub async fn try_open(url: &ZooKeeperUrl, timeout: Duration) -> Result<Session, NoSession> {
-        Session::connect(connector(url, timeout).with_fail_eagerly(), url).await
+        Session::open_within(url, timeout, Duration::ZERO).await
     }
 
-    async fn connect(connector: Connector, url: &ZooKeeperUrl) -> Result<Session, NoSession> {
-        let client = connect(connector, url.servers()).await;
+    async fn open_within(
+        url: &ZooKeeperUrl,
+        timeout: Duration,
+        retry_for: Duration,
+    ) -> Result<Session, NoSession> {
+        let client = connect_to_zookeeper(connector(url, timeout), url.servers(), retry_for).await;
         Ok(Session::new(client.map_err(|source| NoSession { url: url.clone(), source })?, url))
     }
 
@@ -151,7 +157,6 @@ pub struct NoSession {
     source: Error,
 }
 
-/// The settings of a session. With them, the client retries its servers until `timeout`.
 fn connector(url: &ZooKeeperUrl, timeout: Duration) -> Connector {
     let connector = Client::connector().with_session_timeout(timeout);
     let connector = connector.with_connection_timeout(connection_timeout(timeout));
@@ -161,12 +166,24 @@ fn connector(url: &ZooKeeperUrl, timeout: Duration) -> Connector {
     url.logins().iter().fold(connector, with_credentials)
 }
 
-/// Boxed, so that the client's session loop is compiled only in this crate.
-fn connect(
+/// Tries each server once, and repeats that for `retry_for`: a server closes connections while it starts or elects a
+/// leader. The client's own retries back off so far that none falls into the last third of the time.
+pub fn connect_to_zookeeper(
     connector: Connector,
     servers: String,
+    retry_for: Duration,
 ) -> Pin<Box<dyn Future<Output = Result<Client, Error>> + Send>> {
-    Box::pin(async move { connector.connect(&servers).await })
+    Box::pin(async move {
+        let connector = connector.with_fail_eagerly();
+        let start = tokio::time::Instant::now();
+        loop {
+            match connector.clone().connect(&servers).await {
+                Err(error @ (Error::AuthFailed | Error::BadArguments(_))) => return Err(error),
+                Err(_) if start.elapsed() < retry_for => tokio::time::sleep(RETRY_PAUSE).await,
+                outcome => return outcome,
+            }
+        }
+    })
 }
 
 /// How long a server may be silent before another one is tried. A leader must reach one within two thirds of its
@@ -278,7 +295,7 @@ async fn run_sessions(
     let status = SessionStatus::new();
     loop {
         // This loop retries, and meanwhile publishes that no leader is known.
-        match connect(connector(&url, timeout).with_fail_eagerly(), url.servers()).await {
+        match connect_to_zookeeper(connector(&url, timeout), url.servers(), Duration::ZERO).await {
             Ok(client) => {
                 last_error = None;
                 tracing::info!(ensemble = %url, session = %client.session_id(), "opened a ZooKeeper session");

@@ -22,7 +22,8 @@ async fn open_retries_after_failed_handshakes_and_try_open_does_not() {
     assert_eq!(proxy.accepted(), 1);
 
     let opening = tokio::spawn(async move { Session::open(&url, timeout).await });
-    eventually("two handshakes have failed", || (proxy.accepted() > 3).then_some(()));
+    // An exponential backoff would leave long gaps before the deadline, and never get this far.
+    eventually("twelve handshakes have failed", || (proxy.accepted() > 13).then_some(()));
     proxy.redirect(ensemble.address(0));
     with_timeout("a session", opening).await.unwrap().unwrap();
 }

@@ -128,7 +128,7 @@ impl Stores {
                 let url = access.url(component).context("the cluster has no ZooKeeper ensemble")?;
                 let session = Session::open(&url, SESSION_TIMEOUT)
                     .await
-                    .context("without a majority, stop a server and run `tepui backup` there as root")?;
+                    .context("try again; if no majority of the servers returns, stop one and run `tepui backup` there as root")?;
                 Ok(Box::new(ZooKeeperStore::new(session, &component.node())))
             }
         }
