@@ -66,6 +66,7 @@ mod tests {
         let mut items = [Ok(1), Err("first"), Err("second")].into_iter();
         assert_eq!(items.by_ref().collect_tree::<Result<BTreeSet<u8>, _>>(), Err("first"));
         assert_eq!(items.next(), Some(Err("second")));
-        assert_eq!([Ok::<u8, ()>(1)].into_iter().collect_tree(), Ok(BTreeSet::from([1])));
+        let whole: Result<BTreeSet<u8>, ()> = [Ok(1)].into_iter().collect_tree();
+        assert_eq!(whole, Ok(BTreeSet::from([1])));
     }
 }
