@@ -1,8 +1,13 @@
 //! Finds the commit that is built, for `tepui --version`: in the variable `TEPUI_COMMIT`, in `commit.txt`, which `git archive`
 //! fills in for tarballs, or in the clone. Elsewhere the version stands alone.
+//!
+//! Also has the linker merge identical functions in a release build, if it can.
 
 use std::path::Path;
 use std::process::Command;
+
+/// Many instances of generic code compile to the same bytes. lld, the default on x86-64, has this option; GNU ld doesn't.
+const FOLD_IDENTICAL_CODE: &str = "-Wl,--icf=all";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -12,6 +17,25 @@ fn main() {
     let archived = std::fs::read_to_string("commit.txt").ok();
     let commit = [given, archived].into_iter().flatten().find(|text| is_commit(text)).or_else(of_clone);
     println!("cargo::rustc-env=TEPUI_COMMIT={}", commit.unwrap_or_default().trim());
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "release")
+        && linker_accepts(FOLD_IDENTICAL_CODE)
+    {
+        println!("cargo::rustc-link-arg-bins={FOLD_IDENTICAL_CODE}");
+    }
+}
+
+/// Links an empty program as cargo would link ours, with one more argument.
+fn linker_accepts(argument: &str) -> bool {
+    let variable = |name: &str| std::env::var(name).unwrap_or_default();
+    let directory = variable("OUT_DIR");
+    let source = Path::new(&directory).join("probe.rs");
+    let mut rustc = Command::new(variable("RUSTC"));
+    rustc.arg(&source).args(["--out-dir", &directory, "--target", &variable("TARGET")]);
+    rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split('\x1f').filter(|flag| !flag.is_empty()));
+    rustc.args(std::env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+    rustc.arg(format!("-Clink-arg={argument}"));
+    std::fs::write(&source, "fn main() {}").is_ok()
+        && rustc.output().is_ok_and(|output| output.status.success())
 }
 
 fn is_commit(text: &str) -> bool {

@@ -148,7 +148,7 @@ pub struct Agent;
 impl Agent {
     /// Recovers tasks of an earlier process, listens, and finds the master through `detector`.
     pub async fn start(config: Config, detector: Arc<dyn LeaderDetector>) -> Result<Running, AgentError> {
-        Box::pin(service::start(config, detector)).await
+        service::start(config, detector).await
     }
 }
 

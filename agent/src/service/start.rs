@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use background::spawn_blocking;
 use coordination::LeaderDetector;
+use futures_util::future::BoxFuture;
 use images::{DockerConfig, ImagePolicy, ImageStore, StoreConfig};
 use model::random::{uuid_text, uuid_v4};
 use serving::address;
@@ -92,40 +93,43 @@ impl Frontend {
 }
 
 /// Starts an agent with the real container runtime and checkpoints on disk.
-pub(crate) async fn start(
+pub(crate) fn start(
     mut config: Config,
     detector: Arc<dyn LeaderDetector>,
-) -> Result<Running, AgentError> {
-    let work_dir = host::lock_work_dir(&config.work_dir)?;
-    let runtime_dir = host::lock_runtime_dir(&config.runtime_dir)?;
-    if config.recover == Recover::Reconnect {
-        gpus::discover(&mut config).await?;
-    }
-    let mut frontend = Frontend::open(&mut config)?;
-    let paths = Paths::new(&config.work_dir);
-    let runtime = isolate::runtime(&config)?;
-    host::own_runtime_dir(&config.runtime_dir, &config.work_dir, !runtime.containers().is_empty())?;
-    host::warn_of_overlay(&config.work_dir);
-    let images = images(&config).await?;
-    let boot_id = FileStore::host_boot_id().map_err(AgentError::Recovery)?;
-    frontend.image_sharing = Some(ImageSharing::new(images.clone(), &config, &boot_id));
-    isolate::try_user_namespace(&config, &runtime, &paths)?;
-    let tokens = frontend.tokens.clone();
-    let containers =
-        RuntimeContainerizer::new(runtime, images, config.clone(), tokens, frontend.policy.clone())?;
-    let images = containers.provisioner();
-    frontend.prepuller = Some(Arc::new(containers.prepuller()));
-    frontend.host_check = HostCheck::new(&config, containers.runtime(), containers.network()).map(Box::new);
-    // These tasks stop with the agent, before the locks on its directories are released.
-    let mut tasks = vec![Background::spawn(containers.clone().protect_requests())];
-    tasks.push(Background::spawn(images.watch_inventory()));
-    tasks.extend(containers.network().map(|network| Background::spawn(network.clone().run())));
-    tasks.extend(
-        config.images.collection.clone().map(|gc| Background::spawn(images.clone().collect_garbage(gc))),
-    );
-    let store = FileStore::new(paths, config.strict, boot_id);
-    let parts = Parts { containers: Arc::new(containers), images, store: Box::new(store) };
-    begin(config, detector, parts, frontend, Box::new((tasks, runtime_dir, work_dir))).await
+) -> BoxFuture<'static, Result<Running, AgentError>> {
+    Box::pin(async move {
+        let work_dir = host::lock_work_dir(&config.work_dir)?;
+        let runtime_dir = host::lock_runtime_dir(&config.runtime_dir)?;
+        if config.recover == Recover::Reconnect {
+            gpus::discover(&mut config).await?;
+        }
+        let mut frontend = Frontend::open(&mut config)?;
+        let paths = Paths::new(&config.work_dir);
+        let runtime = isolate::runtime(&config)?;
+        host::own_runtime_dir(&config.runtime_dir, &config.work_dir, !runtime.containers().is_empty())?;
+        host::warn_of_overlay(&config.work_dir);
+        let images = images(&config).await?;
+        let boot_id = FileStore::host_boot_id().map_err(AgentError::Recovery)?;
+        frontend.image_sharing = Some(ImageSharing::new(images.clone(), &config, &boot_id));
+        isolate::try_user_namespace(&config, &runtime, &paths)?;
+        let tokens = frontend.tokens.clone();
+        let containers =
+            RuntimeContainerizer::new(runtime, images, config.clone(), tokens, frontend.policy.clone())?;
+        let images = containers.provisioner();
+        frontend.prepuller = Some(Arc::new(containers.prepuller()));
+        frontend.host_check =
+            HostCheck::new(&config, containers.runtime(), containers.network()).map(Box::new);
+        // These tasks stop with the agent, before the locks on its directories are released.
+        let mut tasks = vec![Background::spawn(containers.clone().protect_requests())];
+        tasks.push(Background::spawn(images.watch_inventory()));
+        tasks.extend(containers.network().map(|network| Background::spawn(network.clone().run())));
+        tasks.extend(
+            config.images.collection.clone().map(|gc| Background::spawn(images.clone().collect_garbage(gc))),
+        );
+        let store = FileStore::new(paths, config.strict, boot_id);
+        let parts = Parts { containers: Arc::new(containers), images, store: Box::new(store) };
+        begin(config, detector, parts, frontend, Box::new((tasks, runtime_dir, work_dir))).await
+    })
 }
 
 /// Starts an agent with other components. Its work directory then contains only sandboxes.

@@ -41,6 +41,7 @@ mod wakeups;
 use std::sync::Arc;
 
 use background::JoinSet;
+use futures_util::future::BoxFuture;
 use model::MasterId;
 use model::random::{uuid_text, uuid_v4};
 use rustix::process::{getpriority_process, setpriority_process};
@@ -75,74 +76,85 @@ use throttle::RegistrationPermits;
 const NICE_DIFFERENCE: i32 = 10;
 
 /// Starts a master: binds its port, opens its registry, and contends for leadership.
-pub async fn start(
+///
+/// The future is boxed so that the master's servers are compiled in this crate, which is optimised for speed, and not in
+/// the crate that awaits it.
+pub fn start(
     config: Config,
     coordination: Arc<dyn Coordination>,
-) -> Result<RunningMaster, MasterError> {
-    let clock = Clock::start();
-    let refused = |source| MasterError::Listen { address: (config.ip, config.port).into(), source };
-    let listener = serving::server::listen(config.ip, config.port).map_err(refused)?;
-    let address = listener.local_addr().map_err(refused)?;
-    let tls = config.tls.clone().map(ServerTls::load).transpose()?;
-    let guard = Arc::new(RequestGuard::load(&config.guard)?);
-    guard.warn_of_listeners(config.ip, config.tls.as_ref());
-    registry_secrets::check_keys(&config).map_err(security::GuardError::Secret)?;
-    let store = leader_election::open_store(&config).await?;
-    let id = MasterId::new(uuid()?);
-    let about = Arc::new(ServerInfo::new(config, id.clone(), address, clock.started()).await);
-    let config = &about.config;
-    let (handle, sources) = handle::channel(clock, config);
-    let (leading, is_leading) = watch::channel(false);
-    let metrics_rate =
-        RateLimiter::from_environment().map_err(|why| MasterError::Environment(why.to_string()))?;
-    let leader = coordination.leader();
-    let agents = AgentAuthenticator::of(config, guard.clone())?;
-    // Dropping the set aborts its tasks.
-    let mut files = JoinSet::new();
-    files.spawn(agents.watch_files());
-    files.spawn(agents.watch_links(tls.clone(), &handle));
-    let links = links::server(handle.clone(), agents, about.clone(), is_leading.clone(), leader.clone());
-    files.spawn(guard.watch_files());
-    files.spawn(standby_secrets::watch_key(
-        about.clone(),
-        is_leading.clone(),
-        handle.service_metrics().clone(),
-    ));
-    files.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
-    let api =
-        Arc::new(Api::new(about.clone(), handle.clone(), leader, is_leading.clone(), metrics_rate, guard)?);
-    let drivers = Arc::new(Drivers::load(api.clone())?);
-    files.spawn(drivers.watch_files());
-    let transfers = Transfers { handle: handle.clone(), tunnels: api.tunnels.clone() };
-    files.spawn(backup_timer::run(transfers, config.backup_target.clone()));
-    files.spawn(older_volumes::run(handle.clone(), api.tunnels.clone()));
-    let (stop, stopped) = oneshot::channel();
-    let service_metrics = handle.service_metrics().clone();
-    tracing::info!(%address, master_id=%id, "listening");
-    let context = LeaderContext {
-        audit: api.audit.clone(),
-        gateways: api.gateways.clone(),
-        coordination,
-        about: about.clone(),
-        store,
-        handle,
-        leading,
-    };
-    let task = background::spawn(async move {
-        let _files = files;
-        let tunnels = api.tunnels.server();
-        let serving = Server { api, drivers, links, tunnels, permits: RegistrationPermits::default() };
-        Box::pin(supervise(context, sources, listener, tls, serving, stopped)).await
-    });
-    let advertised = about.address.clone();
-    Ok(RunningMaster {
-        address,
-        advertised,
-        id,
-        stop: Some(stop),
-        leading: is_leading,
-        service_metrics,
-        task,
+) -> BoxFuture<'static, Result<RunningMaster, MasterError>> {
+    Box::pin(async move {
+        let clock = Clock::start();
+        let refused = |source| MasterError::Listen { address: (config.ip, config.port).into(), source };
+        let listener = serving::server::listen(config.ip, config.port).map_err(refused)?;
+        let address = listener.local_addr().map_err(refused)?;
+        let tls = config.tls.clone().map(ServerTls::load).transpose()?;
+        let guard = Arc::new(RequestGuard::load(&config.guard)?);
+        guard.warn_of_listeners(config.ip, config.tls.as_ref());
+        registry_secrets::check_keys(&config).map_err(security::GuardError::Secret)?;
+        let store = leader_election::open_store(&config).await?;
+        let id = MasterId::new(uuid()?);
+        let about = Arc::new(ServerInfo::new(config, id.clone(), address, clock.started()).await);
+        let config = &about.config;
+        let (handle, sources) = handle::channel(clock, config);
+        let (leading, is_leading) = watch::channel(false);
+        let metrics_rate =
+            RateLimiter::from_environment().map_err(|why| MasterError::Environment(why.to_string()))?;
+        let leader = coordination.leader();
+        let agents = AgentAuthenticator::of(config, guard.clone())?;
+        // Dropping the set aborts its tasks.
+        let mut files = JoinSet::new();
+        files.spawn(agents.watch_files());
+        files.spawn(agents.watch_links(tls.clone(), &handle));
+        let links = links::server(handle.clone(), agents, about.clone(), is_leading.clone(), leader.clone());
+        files.spawn(guard.watch_files());
+        files.spawn(standby_secrets::watch_key(
+            about.clone(),
+            is_leading.clone(),
+            handle.service_metrics().clone(),
+        ));
+        files.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
+        let api = Arc::new(Api::new(
+            about.clone(),
+            handle.clone(),
+            leader,
+            is_leading.clone(),
+            metrics_rate,
+            guard,
+        )?);
+        let drivers = Arc::new(Drivers::load(api.clone())?);
+        files.spawn(drivers.watch_files());
+        let transfers = Transfers { handle: handle.clone(), tunnels: api.tunnels.clone() };
+        files.spawn(backup_timer::run(transfers, config.backup_target.clone()));
+        files.spawn(older_volumes::run(handle.clone(), api.tunnels.clone()));
+        let (stop, stopped) = oneshot::channel();
+        let service_metrics = handle.service_metrics().clone();
+        tracing::info!(%address, master_id=%id, "listening");
+        let context = LeaderContext {
+            audit: api.audit.clone(),
+            gateways: api.gateways.clone(),
+            coordination,
+            about: about.clone(),
+            store,
+            handle,
+            leading,
+        };
+        let task = background::spawn(async move {
+            let _files = files;
+            let tunnels = api.tunnels.server();
+            let serving = Server { api, drivers, links, tunnels, permits: RegistrationPermits::default() };
+            Box::pin(supervise(context, sources, listener, tls, serving, stopped)).await
+        });
+        let advertised = about.address.clone();
+        Ok(RunningMaster {
+            address,
+            advertised,
+            id,
+            stop: Some(stop),
+            leading: is_leading,
+            service_metrics,
+            task,
+        })
     })
 }
 

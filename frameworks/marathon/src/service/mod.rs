@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::JoinSet;
+use futures_util::future::BoxFuture;
 use model::Timestamp;
 use scheduling::{
     LoopHandle, SchedulerClock, SchedulerError, SchedulerProcess, Service, Term, TermEnd, TermParts,
@@ -40,11 +41,13 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 const MOVES_TASKS: &str = "TEPUI_MOVES_TASKS";
 
 /// Starts a scheduler. When this returns, its address is bound; it answers requests as soon as a leader is elected.
-pub async fn start(config: Config) -> Result<SchedulerProcess, SchedulerError> {
-    let clock = Clock::start();
-    let service = MarathonService { config: config.clone(), clock };
-    let router = |context| Api::router(config.clone(), clock, context);
-    SchedulerProcess::start(&config.service, service, router).await
+pub fn start(config: Config) -> BoxFuture<'static, Result<SchedulerProcess, SchedulerError>> {
+    Box::pin(async move {
+        let clock = Clock::start();
+        let service = MarathonService { config: config.clone(), clock };
+        let router = |context| Api::router(config.clone(), clock, context);
+        SchedulerProcess::start(&config.service, service, router).await
+    })
 }
 
 /// The API's access to the scheduler on the leader. It fails once the term is over.
