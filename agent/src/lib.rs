@@ -52,6 +52,7 @@ pub use containerizer::{
 };
 pub use flags::{Flags, IGNORED};
 pub use joined::{InputEnd, JoinError, Joined, JoinedProcess};
+pub use service::removal::stop_containers;
 pub use service::transfers::other_data::run_restic;
 pub use service::{cgroups_roots, host_check_result, lock_runtime_dir};
 

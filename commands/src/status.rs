@@ -12,7 +12,7 @@ use command_line::flags::FlagSet;
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
 use command_line::print::{self, TextTable, visible};
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, Severity, Subject};
 use serde_json::json;
 
 model::flags! {
@@ -30,7 +30,7 @@ const MAX_LINES: usize = 10;
 pub fn describe(command: Command) -> Command {
     FLAGS.add_to(command.about("Show the state of a cluster, and what needs attention")).after_help(
         "Exits with 1 for an outage of the cluster or a host, or a risk to data. The failure of a single workload is a \
-         warning. Members of teams see the problems of their own workloads. For a cluster without `tepui server`, use \
+         warning. Advice changes no exit code. Members of teams see the problems of their own workloads. For a cluster without `tepui server`, use \
          the console or `tepui agents list`.",
     )
 }
@@ -57,11 +57,17 @@ pub fn screen(status: &Status) -> String {
         true => vec!["Showing your own workloads. The servers' state needs the role view at /.".to_owned()],
         false => summary(status),
     };
-    if status.problems.is_empty() {
+    let all = [status.problems.as_slice(), &status.advice].concat();
+    if all.is_empty() {
         lines.push("\nNothing needs attention.".to_owned());
     }
-    for section in status.problems.chunk_by(|a, b| a.severity == b.severity) {
-        lines.push(if section[0].is_critical() { "\nNeeds attention:" } else { "\nWarnings:" }.to_owned());
+    for section in all.chunk_by(|a, b| a.severity == b.severity) {
+        let heading = match section[0].severity {
+            Severity::Critical => "Needs attention",
+            Severity::Warning => "Warnings",
+            Severity::Advice => "Advice",
+        };
+        lines.push(format!("\n{heading}:"));
         for alike in section.chunk_by(|a, b| a.kind == b.kind) {
             lines.extend(
                 alike.iter().take(MAX_LINES).map(|problem| format!("- {}", visible(&problem.to_string()))),

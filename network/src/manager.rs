@@ -54,6 +54,7 @@ pub(crate) struct Networks {
     pub vips: Vips,
     pub services: Services,
     pub ports: PortFilter,
+    fence: crate::FenceTable,
     /// Locked during a trial of the host check, which must leave nothing behind.
     pub is_shut_down: Mutex<bool>,
     /// Receives the sockets of custom executors.
@@ -105,6 +106,7 @@ impl NetworkManager {
             vips,
             services,
             ports,
+            fence: Default::default(),
             is_shut_down: Mutex::new(false),
             sockets,
             diagnoses,
@@ -269,6 +271,9 @@ impl NetworkManager {
         if let Some(hosts) = &message.hosts {
             self.0.ports.receive(hosts);
         }
+        if let Some(fence) = &message.fence {
+            self.0.fence.receive(fence);
+        }
         self.0.isolation.receive(message);
     }
 
@@ -333,6 +338,9 @@ impl Networks {
     pub(crate) fn maintain_port_filter(&self) {
         if let Err(error) = self.filter_ports() {
             warn_once(&format!("other hosts may reach internal or denied ports: {}", error_chain(&error)));
+        }
+        if let Err(error) = self.fence.maintain() {
+            warn_once(&format!("tasks may still reach removed hosts: {}", error_chain(&error)));
         }
     }
 

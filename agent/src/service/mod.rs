@@ -21,6 +21,7 @@ pub(crate) mod paths;
 mod persistent_seal;
 mod port;
 mod random;
+pub(crate) mod removal;
 mod sessions;
 mod start;
 pub(crate) mod transfers;

@@ -19,7 +19,9 @@ use wire::v1;
 use super::checkpoint::{self, CheckpointStore, FileStore, Writer};
 use super::collector;
 use super::containerizer::{Prepuller, RuntimeContainerizer, close_earlier_sandboxes};
-use super::disk::{DiskUsage, DiskWatch, pull_reserve, watch_free_space, watch_persistent_volumes};
+use super::disk::{
+    DiskUsage, DiskWatch, probe_volumes, pull_reserve, watch_free_space, watch_persistent_volumes,
+};
 use super::driver::{EventLoop, EventSources, Handle, Input};
 use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
 use super::gpus;
@@ -147,12 +149,14 @@ fn watch_disk_usage(
     config: &Config,
     prepuller: Option<&Prepuller>,
     context: AgentContext,
-) -> Vec<Background> {
+) -> (Vec<Background>, watch::Receiver<Option<String>>) {
     let teams = prepuller.map(|it| Background::spawn(it.team_disks().run(context.clone())));
     let volumes = prepuller.map(|_| Background::spawn(watch_persistent_volumes(context.clone())));
+    let (sender, failure) = watch::channel(None);
+    let probe = prepuller.map(|_| Background::spawn(probe_volumes(context.clone(), sender)));
     let quota = config.disk_quota;
     let tasks = quota.measured.then(|| Background::spawn(DiskWatch { quota, context }.run()));
-    teams.into_iter().chain(volumes).chain(tasks).collect()
+    (teams.into_iter().chain(volumes).chain(probe).chain(tasks).collect(), failure)
 }
 
 fn sweep_trash(config: &Config, paths: &Paths) -> Background {
@@ -180,7 +184,7 @@ async fn begin(
     let tokens = tokens.filter(|_| config.executors.needs_token);
     let network = parts.containers.network().cloned();
     let context = AgentContext {
-        transfers: prepuller.as_ref().map(|it| Transfers::start(&paths, &reader, &policy, it.team_disks())),
+        transfers: prepuller.as_ref().map(|it| Transfers::start(&config, &reader, &policy, it.team_disks())),
         sessions: Sessions::new(reader.clone(), parts.containers.clone()),
         reader,
         paths: paths.clone(),
@@ -212,8 +216,8 @@ async fn begin(
     let (stop, stop_out) = oneshot::channel();
     let (agent_id, agent_id_out) = watch::channel(None);
     let (registered, registered_out) = watch::channel(false);
-    let disk_watches = watch_disk_usage(&config, prepuller.as_deref(), context);
-    let (problem, space_watch) = watch_free_space(&config);
+    let (disk_watches, failure) = watch_disk_usage(&config, prepuller.as_deref(), context);
+    let (problem, space_watch) = watch_free_space(&config, failure);
     let image_sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
     let (refusal, host_check) = host_check.map(|check| check.start(problem.clone())).unzip();
     let trash = sweep_trash(&config, &paths);

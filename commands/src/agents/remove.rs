@@ -5,19 +5,21 @@
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use authority::{HostInfo, HostKind};
 use clap::{ArgMatches, Command};
-use client::{Marathon, Master, Volumes};
+use client::{Marathon, Master, Volumes, json_request};
 use command_line::cluster_api::ClusterApi;
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
-use command_line::invocation::CommandResult;
+use command_line::invocation::{CommandResult, usage};
 use command_line::print::{self, visible};
 use model::overview::Agent;
+use model::volumes::RemovedWriter;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{agent_argument, agent_of, call, check, choose, search};
 use crate::reservation;
@@ -27,20 +29,28 @@ model::flags! {
     pub struct RemoveFlags {
         master: connection::MasterFlag,
         marathon: connection::MarathonFlag,
-        /// Remove the agent even if it has tasks or volumes. The tasks are killed, and apps continue elsewhere
-        /// with empty persistent volumes. Named volumes are waited for until `tepui volume forget`.
+        /// Remove the agent even if it has tasks or volumes. The tasks are killed. Workloads wait for named volumes
+        /// and for those with backups, until they are restored or forgotten.
         force: bool,
+        /// Confirm that the host is off, so that no task of it can write any more. Also works after its removal.
+        powered_off: bool,
+        /// Remove all agents that don't respond, in place of AGENT.
+        all_down: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
     }
 }
+
+/// How long an agent that responds gets to report that its tasks have stopped.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<RemoveFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
         .about("Remove an agent permanently, and revoke the certificate that its host got by --join")
-        .arg(agent_argument())
+        .arg(agent_argument().required(false))
 }
 
 /// What is removed. At least one part is present.
@@ -59,49 +69,143 @@ pub(super) struct Volume {
     pub is_replaced: bool,
 }
 
+/// The removal of agents by one command.
+struct Removal<'a> {
+    master: &'a Master,
+    marathon: Marathon,
+    membership: Option<ClusterApi>,
+    is_forced: bool,
+    is_off: bool,
+}
+
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let name = agent_of(matches)?;
-    let is_forced = flags.typed::<RemoveFlags>().force.get()?;
+    let own: RemoveFlags = flags.typed();
+    let name = match (own.all_down.get()?, matches.contains_id("agent")) {
+        (true, false) => None,
+        (false, true) => Some(agent_of(matches)?),
+        _ => return Err(usage("give either an AGENT or --all_down")),
+    };
+    let is_forced = own.force.get()?;
+    let is_off = own.powered_off.get()?;
     let as_json = flags.json()?;
     let marathon = Connection::new(flags).marathon()?;
     let membership = (flags.context.is_some() || flags.local_server.is_some())
         .then(|| ClusterApi::connect(flags))
         .transpose()?;
     with_master(flags, async |master| {
-        let hosts: Vec<HostInfo> = match &membership {
+        let removal = Removal { master: &master, marathon, membership, is_forced, is_off };
+        let names = match name {
+            Some(name) => vec![name.to_owned()],
+            None => Vec::from_iter(Records::fetch_complete(&master).await?.list.down),
+        };
+        ensure!(!names.is_empty(), "all agents respond; nothing was removed");
+        for name in names {
+            let (result, text) = Box::pin(removal.remove(&name)).await?;
+            print::result(as_json, &result, &text)?;
+        }
+        Ok(())
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Removal<'_> {
+    /// The removed agent with this name, if its tasks may still write.
+    async fn find_writer(&self, name: &str) -> anyhow::Result<Option<RemovedWriter>> {
+        Ok(Records::fetch(self.master)
+            .await?
+            .list
+            .removed_writers
+            .into_iter()
+            .find(|writer| writer.is_named(name)))
+    }
+
+    async fn confirm_off(&self, writer: &RemovedWriter) -> anyhow::Result<()> {
+        let request = json_request("/volumes", &json!({"host_stopped": writer.agent_id}));
+        self.master.send(&request, "removed hosts").await?;
+        Ok(())
+    }
+
+    /// Returns the result as JSON and as text.
+    async fn remove(&self, name: &str) -> anyhow::Result<(Value, String)> {
+        let master = self.master;
+        let hosts: Vec<HostInfo> = match &self.membership {
             Some(cluster) => cluster.get("/cluster/hosts").await?,
             None => Vec::new(),
         };
-        let Target { agent, host } = select(&search(&master, "").await?, &hosts, name)?;
+        let Target { agent, host } = match select(&search(master, "").await?, &hosts, name) {
+            Ok(target) => target,
+            Err(error) => {
+                let writer = self.find_writer(name).await?.ok_or(error)?;
+                ensure!(
+                    self.is_off,
+                    "{} is removed already; once its host is off, give --powered_off",
+                    visible(name)
+                );
+                self.confirm_off(&writer).await?;
+                let text = format!("{}: confirmed to be off", visible(name));
+                return Ok((json!({"id": writer.agent_id, "state": "removed", "may_write": false}), text));
+            }
+        };
         let mut volumes = Vec::new();
         if let Some(agent) = &agent {
-            volumes = fetch_volumes(&master, &marathon, agent, is_forced).await?;
-            if !is_forced {
+            volumes = fetch_volumes(master, &self.marathon, agent, self.is_forced).await?;
+            if !self.is_forced {
                 check_empty(agent, &volumes)?;
             }
-            check(&call(&master, "MARK_AGENT_GONE", "", agent, json!({})).await?)?;
+            check(&call(master, "MARK_AGENT_GONE", "", agent, json!({})).await?)?;
         }
-        if let Some((cluster, host)) = membership.as_ref().zip(host.as_ref()) {
+        if let Some((cluster, host)) = self.membership.as_ref().zip(host.as_ref()) {
             cluster.delete::<HostInfo>(&format!("/cluster/hosts/{}?kind=agent", host.address)).await?;
         }
-        let mut text = format!("{}: removed", visible(name));
-        if !volumes.is_empty() {
-            text += &format!("; the data of these volumes remains on its disk:{}", list(&volumes));
-        }
-        if volumes.iter().any(|one| one.app.is_some() && !one.is_replaced) {
-            text += "\nApps restart with empty persistent volumes; if the host joins again, `tepui volume restore` gets the old ones.";
-        }
-        if volumes.iter().any(|one| one.volume.starts_with('/')) {
-            text += "\nWorkloads wait for their named volumes; `tepui volume forget` lets them start over.";
-        }
-        if volumes.iter().any(|one| !one.is_replaced) {
-            text += "\nIf a volume has backups, `tepui volume restore VOLUME --to=AGENT` brings it back.";
+        let mut text = describe_removal(name, &volumes);
+        let writer = self.await_stop(agent.as_ref(), name).await?;
+        if let Some(writer) = &writer {
+            let id = visible(&writer.agent_id);
+            text += &format!(
+                "\nIts tasks may still write. Power the host off before you restore its volumes, and confirm that with \
+                 `tepui agents remove {id} --powered_off`. Until then all hosts drop its traffic."
+            );
         }
         let id = agent.map(|agent| agent.id);
-        let result = json!({"id": id, "host": host, "state": "removed", "volumes": volumes});
-        Ok(print::result(as_json, &result, &text)?)
-    })?;
-    Ok(ExitCode::SUCCESS)
+        let may_write = writer.is_some();
+        Ok((
+            json!({"id": id, "host": host, "state": "removed", "volumes": volumes, "may_write": may_write}),
+            text,
+        ))
+    }
+
+    /// Returns the record of a removed agent whose tasks were not seen to stop.
+    async fn await_stop(&self, agent: Option<&Agent>, name: &str) -> anyhow::Result<Option<RemovedWriter>> {
+        let is_up = agent.is_some_and(|agent| agent.state == "active");
+        let deadline = Instant::now() + if is_up { STOP_TIMEOUT } else { Duration::ZERO };
+        while let Some(writer) = self.find_writer(agent.map_or(name, |agent| &agent.id)).await? {
+            if self.is_off {
+                return self.confirm_off(&writer).await.map(|()| None);
+            } else if Instant::now() >= deadline {
+                return Ok(Some(writer));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(None)
+    }
+}
+
+fn describe_removal(name: &str, volumes: &[Volume]) -> String {
+    let mut text = format!("{}: removed", visible(name));
+    if !volumes.is_empty() {
+        text += &format!("; the data of these volumes remains on its disk:{}", list(volumes));
+    }
+    if volumes.iter().any(|one| one.app.is_some() && !one.is_replaced) {
+        text += "\nApps restart with empty persistent volumes, unless `tepui server` knows backups of those; if the host \
+                 joins again, `tepui volume restore` gets the old ones.";
+    }
+    if volumes.iter().any(|one| one.volume.starts_with('/')) {
+        text += "\nWorkloads wait for their named volumes; `tepui volume forget` lets them start over.";
+    }
+    if volumes.iter().any(|one| !one.is_replaced) {
+        text += "\nIf a volume has backups, `tepui volume restore VOLUME --to=AGENT` brings it back.";
+    }
+    text
 }
 
 fn is_on(agent: &Agent, host: &HostInfo) -> bool {

@@ -78,12 +78,15 @@ pub fn parse_amount(name: &str, text: &str) -> Result<f64, BadFlag> {
     amount.ok_or_else(|| invalid_flag(name, text, expected))
 }
 
-/// Parses a size with a unit, such as 64M, 64MB, 64Mi or 1g, into MB.
-fn megabytes(text: &str) -> Option<f64> {
+/// Parses a size with a unit, such as 64M, 64MB, 64Mi or 1g, into bytes.
+pub fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_lowercase().replace('i', "");
-    let bytes = parse_bytes(&text).or_else(|| parse_bytes(&format!("{text}B")))?;
+    parse_bytes(&text).or_else(|| parse_bytes(&format!("{text}B")))
+}
+
+fn megabytes(text: &str) -> Option<f64> {
     #[allow(clippy::cast_precision_loss)]
-    Some(bytes as f64 / f64::from(1 << 20))
+    Some(parse_size(text)? as f64 / f64::from(1 << 20))
 }
 
 #[cfg(test)]

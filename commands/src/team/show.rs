@@ -12,6 +12,8 @@ use crate::cluster_images::describe_quota;
 use crate::cluster_images::registry::Registry;
 use crate::policy::{cell, rules};
 use crate::role;
+use crate::volume::named::Records;
+use crate::volume::quota::describe_share;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
 
@@ -22,14 +24,15 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = name_of(matches)?;
     let as_json = flags.json()?;
-    let (team, images) = with_master(flags, async |master| {
+    let (team, images, backups) = with_master(flags, async |master| {
         let team = fetch_team(&master, name).await?;
         // Older servers and separate components keep no images.
         let images = match Box::pin(Registry::find(flags, &master)).await {
             Ok(Some(registry)) => registry.quota(&team.path.to_string()).await.ok().flatten(),
             _ => None,
         };
-        Ok((team, images))
+        let overview = Box::pin(Records::fetch(&master)).await.ok().and_then(|records| records.list.backups);
+        Ok((team, images, overview.and_then(|mut overview| overview.shares.remove(name))))
     })?;
     // Users who may not view the team's grants don't see its members either.
     if !team.has_grant && !team.members.is_empty() {
@@ -48,12 +51,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ("used", role::cell(&team.used)),
         ("stored", print::bytes(team.stored_bytes)),
         ("images", images.map(describe_quota).unwrap_or_default()),
+        ("backups", backups.as_ref().map(describe_share).unwrap_or_default()),
         ("networks", cell(&team.policy.networks)),
         ("subnet", cell(&team.subnet)),
         ("policy", rules::summary(&team.policy)),
     ];
     let mut json = json!(team);
     json["images"] = json!(images);
+    json["backups"] = json!(backups);
     let table = TextTable::of_properties(["team", name], properties).with_whole_last_column();
     finish(if as_json { print::json(&json) } else { table.print() })
 }

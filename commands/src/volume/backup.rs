@@ -25,7 +25,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<CopyFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Back up a volume to the cluster's backup target").arg(volume_argument()).after_help(
-        "Its containers pause while the agent makes a copy. Their other scheduled volumes are included.",
+        "Its containers pause while the agent copies what has just changed. It stays until it is purged. Their other scheduled volumes are included.",
     )
 }
 

@@ -1,7 +1,7 @@
 //! `tepui volume backups`: lists the backups of a volume, or the volumes that have any. Also `purge --backups`.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{ArgMatches, Command};
@@ -9,11 +9,13 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
 use model::CollectTree as _;
-use model::volumes::backups::BackupStatus;
+use model::volumes::backups::{BackupStatus, DuePurge};
 use model::volumes::transfers::{Step, VolumeRef};
 use serde_json::{Value, json};
 
 use super::list::fetch_unreachable;
+use super::lookup::choose;
+use super::quota::describe_share;
 use super::session::{Session, confirm, transfer, with_session};
 use super::{REPLACED, Volume, is_below, paths_for, volume_argument, volume_of};
 
@@ -21,6 +23,8 @@ model::flags! {
     pub struct BackupsFlags {
         /// First search the target for backups that the cluster doesn't know, as after its restore. For admins.
         scan: bool,
+        /// First read all data of these backups, which clears a report of damage if it is intact. For admins.
+        verify: bool,
         change: super::delete::ChangeFlags,
     }
 }
@@ -55,6 +59,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if flags.typed::<BackupsFlags>().scan.get()? {
         with_session(flags, async |session| scan(session).await)?;
     }
+    if flags.typed::<BackupsFlags>().verify.get()? {
+        with_session(flags, async |session| verify(session, volume_of(matches)).await)?;
+    }
     let (table, result) = with_session(flags, async |session| fetch(session, volume_of(matches)).await)?;
     finish(if as_json { print::json(&result) } else { table.print() })
 }
@@ -64,6 +71,9 @@ async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable
     all.extend(Box::pin(fetch_unreachable(&session.master(), &session.marathon, &all)).await?);
     let mut rows = summarize(&session.backups.statuses, &all);
     if wanted.is_empty() || wanted == "/" {
+        for (team, share) in session.backups.shares.iter().filter(|(_, share)| share.used > 0) {
+            print::note(format_args!("the backups of the team {team} take {}", describe_share(share)));
+        }
         return Ok(overview(&rows));
     }
     let paths = paths_for(&session.master(), wanted).await;
@@ -75,27 +85,45 @@ async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable
         }
     }
     let (volume, current) = session.resolve(&all, wanted).await?;
-    let backups = session.list(&session.reader(current.as_ref()).await?, &volume).await?;
+    let (backups, names) =
+        session.list_with_earlier(&session.reader(current.as_ref()).await?, &volume).await?;
     if backups.is_empty() {
         print::note(format_args!(
             "{volume} has no backups; `tepui volume backups` lists the volumes that have"
         ));
     }
-    let mut table = TextTable::new(&["ID", "TIME", "AGE", "SIZE", "COPY"]);
+    let mut table = TextTable::new(&["ID", "TIME", "AGE", "SIZE", "COPY", "KEPT"]);
     for one in &backups {
         let time = one.time_ms / 1000;
+        let name = &names[&one.id];
         let copy = match find_copy(&all, &volume, &one.copy) {
+            _ if *name != volume => format!("earlier ({name})"),
             Some(copy) => format!("on {}", copy.host),
             None if volume.path().is_some() => format!("earlier ({})", one.copy),
             None => GONE.to_owned(),
         };
-        table.row([format!("{:.8}", one.id), print::utc(time), age(time), print::bytes(one.bytes), copy]);
+        let is_purged = |purge: &&DuePurge| {
+            purge.volume == *name
+                && purge.id.as_ref().map_or(one.time_ms <= purge.before_ms, |id| *id == one.id)
+        };
+        let kept = match session.backups.purges.iter().find(is_purged) {
+            Some(purge) => format!("until {}", print::utc(purge.due)),
+            None => if one.is_scheduled() { "by schedule" } else { "until purged" }.to_owned(),
+        };
+        table.row([
+            format!("{:.8}", one.id),
+            print::utc(time),
+            age(time),
+            print::bytes(one.bytes),
+            copy,
+            kept,
+        ]);
     }
     Ok((table, json!({"backups": backups})))
 }
 
 fn find_copy<'a>(all: &'a [Volume], volume: &VolumeRef, copy: &str) -> Option<&'a Volume> {
-    all.iter().find(|one| one.volume == volume.name && one.copy() == copy)
+    all.iter().find(|one| one.volume == volume.name && one.copy() == copy && !one.agent_id.is_empty())
 }
 
 /// The path of a named volume, or the app of a persistent one.
@@ -145,21 +173,68 @@ fn overview(rows: &[Row<'_>]) -> (TextTable, Value) {
     (table, json!({"volumes": rows}))
 }
 
-pub(super) fn purge(flags: &Flags, wanted: &str, is_confirmed: bool) -> CommandResult {
+/// Deletes all backups of a volume, or the one whose id begins with `one`.
+pub(super) fn purge(flags: &Flags, wanted: &str, one: Option<&str>, is_confirmed: bool) -> CommandResult {
     let as_json = flags.json()?;
-    let (volume, count) = with_session(flags, async |session| {
+    let (volume, count, due) = with_session(flags, async |session| {
         let (volume, current) = session.resolve(&session.volumes().await?, wanted).await?;
         let agent = session.reader(current.as_ref()).await?;
-        let count = session.list(&agent, &volume).await?.len();
-        confirm(
-            &format!("This permanently deletes all backups of {volume} ({count}), from every host."),
-            is_confirmed,
-        )?;
-        session.complete(&transfer(&agent, &volume, "purge", Step::Purge)?).await?;
-        Ok((volume, count))
+        let all = session.list(&agent, &volume).await?;
+        let (count, what, step) = match one {
+            None => {
+                (all.len(), format!("all backups of {volume} ({}), from every host", all.len()), Step::Purge)
+            }
+            Some(one) => {
+                session.require_current_master()?;
+                let id = choose(all, &volume, one)?.id;
+                (1, format!("the backup {id:.8} of {volume}"), Step::Forget { id: Some(id), before_ms: 0 })
+            }
+        };
+        confirm(&format!("This permanently deletes {what}."), is_confirmed)?;
+        let due = session.complete(&transfer(&agent, &volume, "purge", step)?).await?.due;
+        Ok((volume, count, due))
     })?;
-    let result = json!({"purged": {"volume": volume.name, "backups": count}});
-    finish(print::result(as_json, &result, &format!("{volume}: backups purged")))
+    let what = if one.is_some() { "backup" } else { "backups" };
+    let delay = due.map(|due| {
+        format!(" as of {}; until then `tepui volume purge {volume} --cancel` undoes that", print::utc(due))
+    });
+    let result = json!({"purged": {"volume": volume.name, "backups": count, "due": due}});
+    finish(print::result(as_json, &result, &format!("{volume}: {what} purged{}", delay.unwrap_or_default())))
+}
+
+pub(super) fn cancel_purge(flags: &Flags, wanted: &str) -> CommandResult {
+    let as_json = flags.json()?;
+    let volume = with_session(flags, async |session| {
+        session.require_current_master()?;
+        let (volume, _) = session.resolve(&session.volumes().await?, wanted).await?;
+        session.post(json!({"cancel_purge": volume})).await.map(|_| volume)
+    })?;
+    finish(print::result(
+        as_json,
+        &json!({"cancelled": {"volume": volume.name}}),
+        &format!("{volume}: its backups stay"),
+    ))
+}
+
+/// Reads all data of the repositories that have backups of the volumes at or below a path.
+async fn verify(session: &Session<'_>, wanted: &str) -> anyhow::Result<()> {
+    session.require_current_master()?;
+    let paths = paths_for(&session.master(), wanted).await;
+    let volumes = session.backups.statuses.iter().map(|status| &status.volume);
+    let volumes = volumes
+        .filter(|volume| volume.name == wanted || is_below(&paths, &place(volume)) || wanted.is_empty());
+    let repositories: BTreeMap<String, &VolumeRef> =
+        volumes.map(|volume| (volume.repository(), volume)).collect_tree();
+    let agent = session.reader(None).await?;
+    let mut failures = Vec::new();
+    for (name, volume) in repositories {
+        match session.complete(&transfer(&agent, volume, "verify", Step::Verify)?).await {
+            Ok(_) => print::note(format_args!("the repository {name} is intact")),
+            Err(error) => failures.push(format!("the repository {name}, with {error:#}")),
+        }
+    }
+    anyhow::ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
-//! Decides whether a workload's constraints let it follow its volumes to an agent, and rewrites its pins. No I/O.
+//! Decides whether a workload's constraints let it follow its volumes to an agent. No I/O.
 
 use anyhow::ensure;
 use client::Agent;
 use command_line::print::{self, visible};
+use model::volumes::operations::is_host_pin;
 use regex::Regex;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The field, operator and value of a constraint of an app, a job or a pod.
 fn parts(constraint: &Value) -> [&str; 3] {
@@ -16,25 +17,12 @@ fn parts(constraint: &Value) -> [&str; 3] {
 /// The only host that a constraint allows.
 fn pin_of(constraint: &Value) -> Option<&str> {
     let [field, operator, value] = parts(constraint);
-    let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
-    let is_pin = field.trim_start_matches('@') == "hostname"
-        && ["IS", "EQUALS", "CLUSTER", "LIKE"].contains(&operator);
-    (is_pin && is_plain && !value.is_empty()).then_some(value)
+    is_host_pin(field, operator, value).then_some(value)
 }
 
 /// The host to which a list of constraints pins its workload.
 pub(super) fn pinned(constraints: &Value) -> Option<&str> {
     constraints.as_array()?.iter().find_map(pin_of)
-}
-
-/// The constraints with their pins on this host; `None` if that changes nothing.
-pub(super) fn repin(constraints: &Value, host: &str) -> Option<Value> {
-    let mut new = constraints.clone();
-    for one in new.as_array_mut()?.iter_mut().filter(|one| pin_of(one).is_some()) {
-        let value = if one.is_array() { &mut one[2] } else { &mut one["value"] };
-        *value = json!(host);
-    }
-    (new != *constraints).then_some(new)
 }
 
 pub(super) fn note_pin(workload: &str, host: &str) {
@@ -89,16 +77,9 @@ pub(super) fn check(name: &str, definition: &Value, agent: &Agent) -> anyhow::Re
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use serde_json::json;
 
-    #[test]
-    fn pins_of_apps_jobs_and_pods_are_rewritten() {
-        let on = |host: &str| {
-            let of_pod = json!({"fieldName": "@hostname", "operator": "CLUSTER", "value": host});
-            json!([["hostname", "EQUALS", host], of_pod, ["hostname", "UNIQUE"], ["hostname", "LIKE", "a.*"]])
-        };
-        assert_eq!(["a1", "a2"].map(|host| repin(&on("a1"), host)), [None, Some(on("a2"))]);
-    }
+    use super::*;
 
     #[test]
     fn other_constraints_and_host_paths_keep_a_workload_in_place() {

@@ -1,4 +1,4 @@
-//! `tepui volume forget`: gives up a named volume whose data is out of reach.
+//! `tepui volume forget`: gives up a volume whose data is out of reach.
 
 use anyhow::Context as _;
 use clap::{ArgMatches, Command};
@@ -8,20 +8,26 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
 use serde_json::json;
 
+use super::session::with_session;
 use super::{MISSING, UNREACHABLE, fetch_all, find, named, volume_argument, volume_of};
 
 pub(super) use super::delete::CHANGE_FLAGS as FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Give up a missing or unreachable named volume, so that its workloads start over with an empty one")
+        .about("Give up a missing or unreachable volume, so that its workloads start over with an empty one")
         .arg(volume_argument())
-        .after_help("No data is deleted. If the old volume returns, `tepui volume list` shows it beside the new one.")
+        .after_help(
+            "No data is deleted. If the old volume returns, `tepui volume list` shows it beside the new one.",
+        )
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
+    if volume_of(matches).contains('#') {
+        return forget_persistent(flags, volume_of(matches));
+    }
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
         let volume = find(flags, &master, &all, volume_of(matches), |one| {
@@ -43,4 +49,27 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         volume.volume, volume.host
     );
     finish(print::result(as_json, &json!({"forgotten": volume}), &visible(&text)))
+}
+
+/// Lets an app start without a persistent volume that is gone and has backups. Those stay.
+fn forget_persistent(flags: &Flags, id: &str) -> CommandResult {
+    let as_json = flags.json()?;
+    with_session(flags, async |session| {
+        let exists = session.volumes().await?.iter().any(|one| one.volume == id);
+        let status = session.backups.statuses.iter().find(|status| status.volume.name == id && !exists);
+        let status = status.with_context(|| {
+            format!(
+                "{} is not a lost volume with backups; see `tepui volume purge` and `tepui app wipe`",
+                visible(id)
+            )
+        })?;
+        session.require_current_master()?;
+        let instance = status.volume.instance();
+        for sibling in session.backups.statuses.iter().filter(|other| other.volume.instance() == instance) {
+            session.post(json!({"give_up": sibling.volume})).await?;
+        }
+        Ok(())
+    })?;
+    let text = format!("{id}: forgotten; its instance starts over with empty volumes");
+    finish(print::result(as_json, &json!({"forgotten": {"volume": id}}), &visible(&text)))
 }

@@ -1,22 +1,26 @@
 //! `tepui volume restore --backup`: restores a volume in place, on another agent, or as a copy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use api::PathId;
+use client::Volumes;
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
 use model::CollectTree as _;
-use model::volumes::transfers::{Backup, Step, VolumeRef};
-use serde_json::json;
+use model::volumes::backups::BackupStatus;
+use model::volumes::operations::Source;
+use model::volumes::transfers::{Backup, VolumeRef};
+use serde_json::{Value, json};
 
-use super::Volume;
 use super::backups::age;
+use super::follow::Interrupted;
 use super::lookup::{Host, choose};
-use super::session::{Session, confirm, transfer, with_session};
-use super::switch::{Staged, Switch};
+use super::session::{Session, confirm, with_session};
+use super::switch::Switch;
 use super::users::group_of;
+use super::{MISSING, REPLACED, Volume, is_below, paths_for};
 
 pub(super) struct Request<'a> {
     pub volume: &'a str,
@@ -28,16 +32,20 @@ pub(super) struct Request<'a> {
     pub is_confirmed: bool,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{0} has no backups")]
+struct NoBackups(VolumeRef);
+
 pub(super) fn run(flags: &Flags, request: &Request<'_>) -> CommandResult {
     let as_json = flags.json()?;
     let (volume, to, id) = with_session(flags, async |session| Box::pin(restore(session, request)).await)?;
-    let result =
-        json!({"restored": {"volume": volume.name, "agent_id": to.id, "host": to.name, "backup": id}});
-    finish(print::result(
-        as_json,
-        &result,
-        &visible(&format!("{volume} on {}: restored from {id:.8}", to.name)),
-    ))
+    let (result, text) = describe(&volume, &to, &id);
+    finish(print::result(as_json, &json!({"restored": result}), &text))
+}
+
+fn describe(volume: &VolumeRef, to: &Host, id: &str) -> (Value, String) {
+    let result = json!({"volume": volume.name, "agent_id": to.id, "host": to.name, "backup": id});
+    (result, visible(&format!("{volume} on {}: restored from {id:.8}", to.name)))
 }
 
 /// Leaves out the backups of other hosts' copies.
@@ -47,52 +55,111 @@ fn keep_own(backups: &mut Vec<Backup>, all: &[Volume], current: &Volume) -> anyh
     backups.retain(|backup| !copies.contains(&&backup.copy));
     let Some(record) = &current.record else { return Ok(()) };
     let is_own = |backup: &Backup| backup.copy == record.id || record.replaces.contains(&backup.copy);
-    if backups.iter().any(is_own) {
-        if let Some(earlier) = backups.iter().rfind(|backup| !is_own(backup)) {
-            let hint = visible(&format!(
-                "{} was created again; --backup={:.8} has the data from before that ({}, {} old)",
-                current.volume,
-                earlier.id,
-                print::bytes(earlier.bytes),
-                age(earlier.time_ms / 1000)
-            ));
-            ensure!(
-                backups.iter().any(|one| is_own(one) && one.bytes > 0),
-                "the latest backup is empty: {hint}"
-            );
-            print::note(format_args!("warning: {hint}"));
-        }
-        backups.retain(is_own);
+    if !backups.iter().any(is_own) || record.is_only_backed_up() {
+        return Ok(());
+    }
+    let describe = |backup: &Backup| {
+        format!(
+            "--backup={:.8} ({}, {} old)",
+            backup.id,
+            print::bytes(backup.bytes),
+            age(backup.time_ms / 1000)
+        )
+    };
+    // A restore has chosen among the earlier ones. Later ones are of a copy that a restored cluster doesn't know.
+    let is_settled = record.is_restored && backups.last().is_some_and(is_own);
+    let other = backups.iter().rfind(|backup| !is_own(backup)).filter(|_| !is_settled).map(describe);
+    backups.retain(is_own);
+    if let Some((other, own)) = other.zip(backups.last()) {
+        bail!(
+            "the backups of {} have two histories, since it was created again; give {} for this copy's data, or \
+             {other} for that of the other one",
+            current.reference(),
+            describe(own)
+        );
     }
     Ok(())
 }
 
-/// Requires a choice if the lost volume's app has several instances, and none of them lacks volumes.
-async fn require_instance(session: &Session<'_>, all: &[Volume], app: &str) -> anyhow::Result<()> {
-    let live = all.iter().filter(|one| one.app.as_deref() == Some(app) && one.state == "in use");
-    let choices: BTreeSet<String> = live
-        .filter_map(|one| Some(visible(&format!("--instance={} (on {})", one.instance.as_ref()?, one.host))))
-        .collect_tree();
-    ensure!(
-        choices.len() < 2
-            || (choices.len() as u64) < session.marathon.app(&PathId::new(app)).await?.instances,
-        "{} has several instances; choose the one whose data is replaced, usually the newest in `tepui app show`: {}",
-        visible(app),
-        Vec::from_iter(choices).join(", ")
-    );
-    Ok(())
+fn source(names: &BTreeMap<String, VolumeRef>, backup: &Backup) -> Source {
+    Source::Backup { from: names[&backup.id].clone(), id: backup.id.clone() }
 }
 
-async fn fetch(
-    session: &Session<'_>,
-    to: &Host,
-    from: &VolumeRef,
-    backup: &Backup,
-    into: &VolumeRef,
-) -> anyhow::Result<Staged> {
-    let step = Step::Fetch { from: from.clone(), backup: backup.id.clone() };
-    let run = session.complete(&transfer(&to.id, into, "restore", step)?).await?.run;
-    Ok(Staged { volume: into.clone(), run })
+/// The names of the volumes at or below a path that are gone. Of a persistent instance with backups it has one.
+async fn find_missing(session: &Session<'_>, wanted: &str) -> anyhow::Result<Vec<String>> {
+    let paths = paths_for(&session.master(), wanted).await;
+    let all = session.volumes().await?;
+    let named = all.iter().filter(|one| one.state == MISSING && is_below(&paths, &one.volume));
+    let mut names: Vec<String> = named.map(|one| one.id.clone()).collect();
+    let mut statuses: Vec<_> =
+        session.backups.statuses.iter().filter(|one| one.history.succeeded.is_some()).collect();
+    statuses.retain(|one| one.volume.instance().is_some_and(|(app, _)| is_below(&paths, &app)));
+    if statuses.is_empty() {
+        return Ok(names);
+    }
+    statuses.sort_unstable_by_key(|one| std::cmp::Reverse(one.history.succeeded));
+    for app in session.marathon.get::<Volumes>("/v2/volumes").await?.apps {
+        let state_of =
+            |id: &str| app.volumes.iter().find(|row| row.persistence_id == id).map(|row| row.state.as_str());
+        let live = app.volumes.iter().filter(|row| !["lost", REPLACED].contains(&row.state.as_str()));
+        let live = live.map(|row| &row.instance).collect_tree::<BTreeSet<_>>().len() as u64;
+        let lacking = session.marathon.app(&PathId::new(&app.id)).await?.instances.saturating_sub(live);
+        let mut seen = BTreeSet::new();
+        let awaited = statuses.iter().filter(|BackupStatus { volume, history, .. }| {
+            let is_gone = state_of(&volume.name).map_or(history.is_foreign, |state| state == "lost");
+            let instance = volume.instance().filter(|(owner, _)| *owner == app.id);
+            is_gone
+                && !history.is_replaced
+                && !history.is_given_up
+                && instance.is_some_and(|(_, uuid)| seen.insert(uuid.to_owned()))
+        });
+        names.extend(awaited.take(usize::try_from(lacking)?).map(|status| status.volume.name.clone()));
+    }
+    Ok(names)
+}
+
+/// Restores the latest backups of all missing volumes at or below a path. A failure doesn't stop the others.
+pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandResult {
+    let as_json = flags.json()?;
+    let restored = with_session(flags, async |session| {
+        let names = Box::pin(find_missing(session, request.volume)).await?;
+        ensure!(
+            !names.is_empty(),
+            "no volume at {} is missing; remove lost agents first",
+            visible(request.volume)
+        );
+        session.destination(request.to, None).await?;
+        confirm(
+            &format!("This restores {} missing volumes, even if their hosts return.", names.len()),
+            request.is_confirmed,
+        )?;
+        let mut restored = Vec::new();
+        let mut has_failed = false;
+        for name in &names {
+            let one = Request { volume: name, backup: "latest", app: None, is_confirmed: true, ..*request };
+            match Box::pin(restore(session, &one)).await {
+                Ok(done) => restored.push(done),
+                Err(error) if error.is::<Interrupted>() => return Err(error),
+                Err(error) if error.is::<NoBackups>() => {
+                    print::note(format_args!(
+                        "warning: {error}, and stays missing until `tepui volume forget {name}`"
+                    ));
+                }
+                Err(error) => {
+                    print::note(format_args!("tepui: {error:#}"));
+                    has_failed = true;
+                }
+            }
+        }
+        if has_failed || restored.is_empty() {
+            restored.iter().for_each(|(volume, to, id)| print::note(describe(volume, to, id).1));
+            bail!("{} of {} volumes were restored", restored.len(), names.len());
+        }
+        Ok(restored)
+    })?;
+    let (results, lines): (Vec<_>, Vec<_>) =
+        restored.iter().map(|(volume, to, id)| describe(volume, to, id)).unzip();
+    finish(print::result(as_json, &json!({"restored": results}), &lines.join("\n")))
 }
 
 async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<(VolumeRef, Host, String)> {
@@ -100,15 +167,12 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
     let (volume, current) = session.resolve(&all, request.volume).await?;
     let is_persistent = volume.path().is_none() && request.copy.is_none();
     ensure!(is_persistent || request.app.is_none(), "a named volume belongs to no app; omit the app");
-    let is_open = is_persistent && current.is_none() && request.instance.is_none() && request.app.is_none();
-    if let Some((app, _)) = volume.instance().filter(|_| is_open) {
-        Box::pin(require_instance(session, &all, &app)).await?;
-    }
     let to = session.destination(request.to, current.as_ref()).await?;
-    let mut backups = session.list(&to.id, &volume).await?;
+    let (mut backups, names) = session.list_with_earlier(&to.id, &volume).await?;
     if let Some(current) = current.as_ref().filter(|_| request.backup.eq_ignore_ascii_case("latest")) {
         keep_own(&mut backups, &all, current)?;
     }
+    ensure!(!backups.is_empty(), NoBackups(volume));
     let backup = choose(backups, &volume, request.backup)?;
     let old = age(backup.time_ms / 1000);
     let size = print::bytes(backup.bytes);
@@ -119,8 +183,8 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
             None => session.named(name).await?,
         };
         ensure!(all.iter().all(|one| one.volume != copy.name), "{copy} exists; choose another name");
-        let staged = fetch(session, &to, &volume, &backup, &copy).await?;
-        Switch::plan(session, &all, Vec::new(), to.clone()).await?.run(&[staged]).await?;
+        let switch = Switch::plan(session, &all, Vec::new(), to.clone()).await?;
+        Box::pin(switch.run(vec![(copy.clone(), source(&names, &backup))])).await?;
         return Ok((copy, to, backup.id));
     }
     // An instance adopts all of its persistent volumes at once.
@@ -134,20 +198,17 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
         one.role == volume.role && one.instance().is_some() && one.instance() == volume.instance()
     };
     let siblings: BTreeSet<VolumeRef> = known.filter(|one| *one != volume && is_sibling(one)).collect_tree();
-    let mut parts = vec![(volume.clone(), backup.clone())];
+    let mut parts = vec![(volume.clone(), source(&names, &backup))];
     for sibling in &siblings {
-        let nearest = session
-            .list(&to.id, sibling)
-            .await?
-            .into_iter()
-            .min_by_key(|it| it.time_ms.abs_diff(backup.time_ms));
+        let (backups, names) = session.list_with_earlier(&to.id, sibling).await?;
+        let nearest = backups.into_iter().min_by_key(|it| it.time_ms.abs_diff(backup.time_ms));
         let nearest = nearest
             .with_context(|| format!("{sibling} of the same instance has no backup; use --as=NAME"))?;
         print::note(format_args!(
             "{sibling}: restored too, from a backup that is {} old",
             age(nearest.time_ms / 1000)
         ));
-        parts.push((sibling.clone(), nearest));
+        parts.push((sibling.clone(), source(&names, &nearest)));
     }
     let tied = current.iter().flat_map(|current| group_of(&all, current)).skip(1);
     let (along, apart): (Vec<Volume>, Vec<Volume>) =
@@ -162,13 +223,9 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
         Switch::plan(session, &all, current.into_iter().chain(along).collect(), to.clone()).await?;
     switch.app.clone_from(&request.app);
     switch.instance = request.instance.map(str::to_owned);
-    if is_persistent || !switch.old.is_empty() {
+    if is_persistent || switch.replaces_data() {
         confirm(&switch.consequence(), request.is_confirmed)?;
     }
-    let mut staged = Vec::new();
-    for (volume, backup) in &parts {
-        staged.push(fetch(session, &to, volume, backup, volume).await?);
-    }
-    switch.run(&staged).await?;
+    Box::pin(switch.run(parts)).await?;
     Ok((volume, to, backup.id))
 }

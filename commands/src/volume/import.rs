@@ -10,13 +10,14 @@ use command_line::connection::ChronosFlag;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, failed, finish, usage};
 use command_line::print::{self, visible};
+use model::volumes::operations::Source;
 use model::volumes::transfers::{CHUNK_BYTES, Step, VolumeRef};
 use serde_json::json;
 
 use super::delete::ChangeFlags;
 use super::lookup::{text_of, to_argument};
 use super::session::{Meter, Session, confirm, random, transfer, with_session};
-use super::switch::{Staged, Switch};
+use super::switch::Switch;
 use super::{volume_argument, volume_of};
 
 model::flags! {
@@ -61,11 +62,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let (volume, current) = session.resolve(&all, volume_of(matches)).await?;
         let to = session.destination(text_of(matches, "to"), current.as_ref()).await?;
         let switch = Switch::plan(session, &all, Vec::from_iter(current), to).await?;
-        if !switch.old.is_empty() || volume.path().is_none() {
+        if switch.replaces_data() || volume.path().is_none() {
             confirm(&switch.consequence(), is_confirmed)?;
         }
         let run = upload(session, &switch.to.id, &volume, &file).await?;
-        switch.run(&[Staged { volume: volume.clone(), run }]).await?;
+        Box::pin(switch.run(vec![(volume.clone(), Source::Upload { run })])).await?;
         Ok((volume, switch.to))
     })?;
     let result = json!({"imported": {"volume": volume.name, "agent_id": to.id, "host": to.name}});

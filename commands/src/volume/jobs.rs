@@ -1,10 +1,9 @@
-//! Makes the jobs that mount volumes follow them. Chronos delays their runs while a volume moves.
+//! Finds the jobs that mount volumes, and checks that they can follow them.
 
 use client::{Agent, Chronos};
 use command_line::connection::{ChronosFlag, Connection};
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
-use http::Method;
 use serde_json::Value;
 
 use super::users::{retry, workloads};
@@ -70,13 +69,10 @@ impl Jobs {
         self.fetch().await?.iter().try_for_each(|job| constraints::check(name_of(job), job, agent))
     }
 
-    pub async fn repin(&self, host: &str) -> anyhow::Result<()> {
-        for mut job in self.fetch().await? {
-            let Some(new) = constraints::repin(&job["constraints"], host) else { continue };
-            job["constraints"] = new;
-            retry(|| self.chronos.send(Method::POST, "/iso8601", Some(&job))).await?;
-            constraints::note_pin(name_of(&job), host);
-        }
-        Ok(())
+    /// Names the jobs whose pins will follow to a host.
+    pub async fn pinned_elsewhere(&self, host: &str) -> anyhow::Result<Vec<String>> {
+        let mut jobs = self.fetch().await?;
+        jobs.retain(|job| constraints::pinned(&job["constraints"]).is_some_and(|pin| pin != host));
+        Ok(jobs.iter().map(|job| name_of(job).to_owned()).collect())
     }
 }

@@ -1,5 +1,7 @@
 //! Finds the volume, agent and backup that a command means. A volume may be gone and still have backups.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context as _, bail, ensure};
 use clap::{Arg, ArgMatches};
 use command_line::print::visible;
@@ -10,6 +12,9 @@ use super::list::fetch_unreachable;
 use super::named::Records;
 use super::session::{Session, transfer};
 use super::{MISSING, TRASHED, UNREACHABLE, Volume, fetch_all, find, paths_for};
+
+/// How many names of one persistent volume are searched for backups.
+const MAX_NAMES: usize = 20;
 
 /// An agent that gets data.
 #[derive(Clone)]
@@ -119,6 +124,26 @@ impl Session<'_> {
     /// Oldest first.
     pub async fn list(&self, agent: &str, volume: &VolumeRef) -> anyhow::Result<Vec<Backup>> {
         Ok(self.complete(&transfer(agent, volume, "list", Step::List)?).await?.backups)
+    }
+
+    /// The same with the backups under a persistent volume's former names, and the name of each by its id.
+    pub async fn list_with_earlier(
+        &self,
+        agent: &str,
+        volume: &VolumeRef,
+    ) -> anyhow::Result<(Vec<Backup>, BTreeMap<String, VolumeRef>)> {
+        let predecessor = |volume: &&VolumeRef| {
+            let own = self.backups.statuses.iter().filter(|status| status.volume == **volume);
+            own.filter_map(|status| status.history.predecessor.as_ref()).next_back()
+        };
+        let mut backups = Vec::new();
+        let mut names = BTreeMap::new();
+        for name in std::iter::successors(Some(volume), predecessor).take(MAX_NAMES) {
+            let listed = self.list(agent, name).await?;
+            names.extend(listed.iter().map(|backup| (backup.id.clone(), name.clone())));
+            backups.splice(..0, listed);
+        }
+        Ok((backups, names))
     }
 }
 

@@ -10,14 +10,17 @@ mod create;
 mod delete;
 mod dependents;
 mod export;
+mod follow;
 mod forget;
 mod from_backup;
+mod handover;
 mod import;
 mod jobs;
 mod list;
 mod lookup;
 pub(crate) mod named;
 mod purge;
+pub(crate) mod quota;
 mod relocate;
 mod restore;
 mod room;
@@ -51,9 +54,11 @@ use wire::media;
 
 use super::reservation;
 use named::Records;
+pub use target::read_target;
 
 const COMMANDS: &[Member] = members![
-    list, create, delete, restore, purge, forget, export, import, relocate as "move", backup, backups, schedule, target
+    list, create, delete, restore, purge, forget, export, import, relocate as "move", backup, backups, schedule, target,
+    quota
 ];
 const ORPHANED: &str = "orphaned";
 const TRASHED: &str = "trashed";
@@ -249,6 +254,20 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
         let time = times.get(&(volume.volume.as_str(), volume.copy().as_str())).copied();
         volume.last_backup = time;
     }
+    for operation in list.operations.iter().flatten() {
+        let state = if operation.plan.is_move() { "moving" } else { "restoring" };
+        let is_old = |volume: &Volume| {
+            let mut old = operation.plan.parts.iter().filter_map(|part| Some((part, part.old.as_ref()?)));
+            old.any(|(part, old)| part.volume.name == volume.volume && old.agent_id == volume.agent_id)
+        };
+        for volume in
+            volumes.iter_mut().filter(|one| ["in use", "unused", "waiting"].contains(&one.state.as_str()))
+        {
+            if is_old(volume) {
+                state.clone_into(&mut volume.state);
+            }
+        }
+    }
     volumes.sort_by(|a, b| (&a.host, &a.volume, &a.id).cmp(&(&b.host, &b.volume, &b.id)));
     Ok(volumes)
 }
@@ -269,7 +288,7 @@ fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
         kind: Kind::Named,
         state: state.to_owned(),
         agent_id: record.agent_id.clone(),
-        host: record.host.clone(),
+        host: if record.is_only_backed_up() { "-".to_owned() } else { record.host.clone() },
         role: record.role().to_owned(),
         used_bytes: record.bytes,
         past_users: record.workloads.difference(&users).filter(|path| *path != "/").cloned().collect_tree(),

@@ -22,6 +22,10 @@ model::flags! {
     pub struct PurgeFlags {
         /// Delete all backups of the volume instead of its data.
         backups: bool,
+        /// Delete only the backup with this ID from `tepui volume backups`.
+        backup: Option<String>,
+        /// Cancel the deletions of the volume's backups that have not taken effect yet.
+        cancel: bool,
         /// Delete the backups without asking.
         yes: bool,
         change: super::delete::ChangeFlags,
@@ -31,13 +35,20 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<PurgeFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Permanently delete the data of a trashed or orphaned volume").arg(volume_argument())
+    command
+        .about("Permanently delete the data of a trashed or orphaned volume, or backups")
+        .arg(volume_argument())
+        .after_help("Unless you are an admin, backups are deleted only after a delay, by default 7 days.")
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: PurgeFlags = flags.typed();
-    if own.backups.get()? {
-        return super::backups::purge(flags, volume_of(matches), own.yes.get()?);
+    let one = own.backup.text().map(str::trim);
+    if own.cancel.get()? {
+        return super::backups::cancel_purge(flags, volume_of(matches));
+    } else if own.backups.get()? || own.backup.is_given() {
+        let one = own.backup.is_given().then(|| one.unwrap_or_default());
+        return super::backups::purge(flags, volume_of(matches), one, own.yes.get()?);
     }
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;

@@ -1,34 +1,33 @@
 //! `tepui volume move`: moves a volume to another agent, with the volumes and workloads that are tied to it.
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use clap::{ArgMatches, Command};
 use command_line::connection::ChronosFlag;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
-use hyper::body::Bytes;
-use model::volumes::transfers::{Step, Transfer};
+use model::volumes::operations::Source;
+use model::volumes::transfers::Step;
 use serde_json::json;
 
 use super::delete::ChangeFlags;
-use super::jobs::Jobs;
 use super::lookup::Host;
-use super::session::{Meter, Session, transfer, with_session};
-use super::switch::{Staged, Switch};
-use super::users::{Users, group_of};
-use super::{Kind, REPLACED, Volume, volume_argument, volume_of};
+use super::named::Records;
+use super::session::{Session, with_session};
+use super::switch::Switch;
+use super::users::group_of;
+use super::{Kind, REPLACED, Volume, follow, volume_argument, volume_of};
 use crate::agents;
 
 model::flags! {
     pub struct MoveFlags {
-        /// Send the data through this command even if the cluster has a backup target.
+        /// Has no effect: a move never goes through the backup target.
         direct: bool,
         chronos: ChronosFlag,
         change: ChangeFlags,
     }
 }
 
-const DIRECT_HINT: &str = " (with --direct, a move needs no backup target)";
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MoveFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
@@ -37,32 +36,27 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(volume_argument())
         .arg(agents::agent_argument())
         .after_help(
-            "Its apps are stopped meanwhile, and their other volumes move too. The old copy is kept until it is purged. \
-             Repeat an interrupted move to resume it, or name the volume's old agent to cancel it.",
+            "Its apps run while the data is copied, and stop for what has changed meanwhile. Their other volumes move \
+             too. The old copy is kept until it is purged. Ctrl-C cancels the move, and so does naming the old agent.",
         )
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let is_direct = flags.typed::<MoveFlags>().direct.get()?;
+    flags.typed::<MoveFlags>().direct.get()?;
     let agent = agents::agent_of(matches)?;
     let (names, to) = with_session(flags, async |session| {
         let to = session.destination(Some(agent), None).await?;
-        let names = Box::pin(relocate(session, volume_of(matches), &to, is_direct)).await?;
+        let names = Box::pin(relocate(session, volume_of(matches), &to)).await?;
         Ok((names, to))
     })?;
     let result = json!({"moved": {"volumes": names, "agent_id": to.id, "host": to.name}});
     finish(print::result(as_json, &result, &visible(&format!("{}: now on {}", names.join(", "), to.name))))
 }
 
-async fn relocate(
-    session: &Session<'_>,
-    wanted: &str,
-    to: &Host,
-    is_direct: bool,
-) -> anyhow::Result<Vec<String>> {
+async fn relocate(session: &Session<'_>, wanted: &str, to: &Host) -> anyhow::Result<Vec<String>> {
     let listed = session.volumes().await?;
-    // An interrupted move may have left a copy there.
+    // A failed move may have left a copy there.
     let is_leftover = |one: &Volume| {
         one.agent_id == to.id
             && !one.is_bound()
@@ -70,24 +64,27 @@ async fn relocate(
     };
     let all: Vec<Volume> = listed.iter().filter(|one| !is_leftover(one)).cloned().collect();
     let first = session.find(&all, wanted).await?;
-    let mut group = group_of(&all, &first);
-    group.iter().try_for_each(Volume::require_present)?;
+    let group = group_of(&all, &first);
     let names = group.iter().map(|one| one.volume.clone()).collect();
-    if first.state == REPLACED {
-        // An interrupted move has got this far. The app's named volumes may still have to follow.
-        let is_successor =
-            |one: &&Volume| one.app == first.app && one.agent_id == to.id && one.state != REPLACED;
-        let successor = all.iter().find(is_successor).with_context(|| {
-            format!("its app no longer uses {}; see `tepui volume list`", first.reference())
-        })?;
-        group = group_of(&all, group.get(1).unwrap_or(successor));
+    let mut running = Records::fetch(&session.master()).await?.list.operations.into_iter().flatten();
+    match running.find(|operation| operation.plan.is_move() && operation.concerns(&first.volume)) {
+        Some(running) if running.plan.agent_id == to.id && running.failure.is_none() => {
+            print::note(visible(&format!("following {running}")));
+            return follow::run(session, &running.plan, async || Ok(())).await.map(|()| names);
+        }
+        Some(running) if first.agent_id == to.id => {
+            print::note(visible(&format!("cancelling {running}")));
+            return follow::cancel(session, &running.plan).await.map(|()| names);
+        }
+        _ => {}
     }
-    if group[0].agent_id == to.id {
+    group.iter().try_for_each(Volume::require_present)?;
+    ensure!(first.state != REPLACED, "its app no longer uses {}; see `tepui volume list`", first.reference());
+    if first.agent_id == to.id {
+        // An earlier client may have left them sealed.
         for copy in &group {
             session.step(&copy.agent_id, &copy.reference(), Step::Unseal).await?;
         }
-        Users::of(&session.marathon, &group).await?.start(Some(to.name.as_str())).await?;
-        Jobs::of(session.flags, &group, &all).await?.repin(&to.name).await?;
         return Ok(names);
     }
     ensure!(
@@ -95,96 +92,11 @@ async fn relocate(
         "{} belongs to no app; use `tepui volume export`",
         first.reference()
     );
-    let uses_target = session.backups.target.is_some() && !is_direct;
+    let sources = group.iter().map(|one| (one.reference(), Source::OldCopy)).collect();
+    let bytes = group.iter().filter_map(|copy| copy.used_bytes).sum();
     let switch = Switch::plan(session, &all, group, to.clone()).await?;
-    // An old agent, a broken target or a full disk should show before anything stops.
-    for (agent, host) in [(&first.agent_id, &first.host), (&to.id, &to.name)] {
-        let probe = if uses_target { Step::List } else { Step::Cancel };
-        let hint = if uses_target { DIRECT_HINT } else { "" };
-        let probed = session.step(agent, &first.reference(), probe).await;
-        probed.map_err(|why| anyhow!("{}: {why:#}{hint}", visible(host)))?;
-    }
-    // The data that an interrupted move has staged would count twice.
-    if !first.record.as_ref().is_some_and(|record| record.is_sealed) {
-        let bytes = switch.old.iter().filter_map(|copy| copy.used_bytes).sum();
-        let checked = session.step(&to.id, &first.reference(), Step::CheckRoom { bytes }).await;
-        checked.with_context(|| format!("{} can't take the data", visible(&to.name)))?;
-    }
-    let staged = switch.or_undo(Box::pin(stage(&switch, uses_target)).await).await?;
-    Box::pin(switch.finish(&staged)).await?;
+    let checked = session.step(&to.id, &first.reference(), Step::CheckRoom { bytes }).await;
+    checked.with_context(|| format!("{} can't take the data", visible(&to.name)))?;
+    Box::pin(switch.run(sources)).await?;
     Ok(names)
-}
-
-async fn stage(switch: &Switch<'_>, uses_target: bool) -> anyhow::Result<Vec<Staged>> {
-    let session = switch.session;
-    // So a job is resumed only if nothing was written since it began.
-    let token = switch.stop().await?;
-    let job = format!("move-{token}-{uses_target}");
-    let mut staged = Vec::new();
-    for copy in &switch.old {
-        let volume = copy.reference();
-        let source = |step| transfer(&copy.agent_id, &volume, &job, step);
-        let destination = |step| transfer(&switch.to.id, &volume, &job, step);
-        let run = if uses_target {
-            let backup = Box::pin(last_backup(session, &source(Step::Backup)?)).await?;
-            session.complete(&destination(Step::Fetch { from: volume.clone(), backup })?).await?.run
-        } else {
-            let export = source(Step::Export)?;
-            let import = destination(Step::Import)?;
-            let piped = Box::pin(pipe(session, &export, &import)).await;
-            if piped.is_err() {
-                session.cancel(&export).await;
-                session.cancel(&import).await;
-            }
-            piped?
-        };
-        staged.push(Staged { volume, run });
-    }
-    ensure!(switch.seal().await? == token, "another command has cancelled the move");
-    Ok(staged)
-}
-
-/// The id of a backup of the sealed volume. An interrupted move may have made it already.
-async fn last_backup(session: &Session<'_>, backup: &Transfer) -> anyhow::Result<String> {
-    let find = async || {
-        let all = session.list(&backup.agent_id, &backup.volume).await?;
-        // The master adds a prefix to the names of clients' jobs.
-        anyhow::Ok(all.into_iter().find(|one| one.job.ends_with(&backup.job)).map(|one| one.id))
-    };
-    if let Some(id) = find().await? {
-        return Ok(id);
-    }
-    session.complete(backup).await.map_err(|why| anyhow!("{why:#}{DIRECT_HINT}"))?;
-    find().await?.context("the target doesn't list the new backup; repeat the command")
-}
-
-/// Feeds an export into an import, and returns the run of the latter.
-async fn pipe(session: &Session<'_>, export: &Transfer, import: &Transfer) -> anyhow::Result<String> {
-    let mut to = session.poll(import).await?;
-    if to.outcome.is_some() {
-        return Ok(to.run);
-    }
-    // Either both resume, or both start over.
-    if to.is_new {
-        session.cancel(export).await;
-    }
-    let from = session.poll(export).await?;
-    if from.is_new && !to.is_new {
-        session.cancel(import).await;
-        to = session.poll(import).await?;
-    }
-    let total = session.poll(export).await?.total;
-    let mut meter = Meter::new(&export.volume);
-    let mut offset = to.bytes;
-    loop {
-        let chunk = session.chunk(export, &from.run, offset, Bytes::new()).await?;
-        let length = chunk.len() as u64;
-        session.chunk(import, &to.run, offset, chunk).await?;
-        if length == 0 {
-            drop(meter);
-            return Ok(session.complete(import).await?.run);
-        }
-        offset += length;
-        meter.show(offset, total);
-    }
 }

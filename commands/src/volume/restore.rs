@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use api::{PathId, ReservationId, Uuid};
+use api::{PathId, ReservationId};
 use clap::{Arg, ArgMatches, Command};
 use client::{AgentClient, AppVolumes, Marathon, Master, Volumes, json_request};
 use command_line::connection::{self, Connection, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags};
-use command_line::invocation::{CommandResult, finish};
+use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use http::Method;
 use model::CollectTree as _;
@@ -35,6 +35,8 @@ model::flags! {
         json: connection::JsonFlag,
         /// The instance that gets the volume, if the app has several.
         instance: Option<String>,
+        /// Restore the latest backups of all missing volumes at or below the path that is given as VOLUME.
+        missing: bool,
         /// Replace the data by that of a backup without asking.
         yes: bool,
         connection: connection::ConnectionFlags,
@@ -50,6 +52,15 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<RestoreFlags>();
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Marathon gives a volume up sooner, unless its `--task_reservation_timeout` was raised.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Keeps a Marathon from an older backup off the volumes that an app has left. An older Marathon names none.
+pub(super) async fn seal_replaced(master: &Master, marathon: &Marathon, app: &PathId) -> anyhow::Result<()> {
+    let known: ReplacedList = retry(|| marathon.get("/v2/volumes")).await?;
+    for volume in known.apps.into_iter().filter(|one| one.id == app.as_str()).flat_map(|one| one.replaced) {
+        master.send(&json_request("/volumes", &json!({"seal": volume})), "seals").await?;
+    }
+    Ok(())
+}
 
 pub(super) fn describe(command: Command) -> Command {
     let app = "App to restore the volume to, along with the other volumes of the same instance. Without \
@@ -71,15 +82,22 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let app = matches.contains_id("app").then(|| app_of(matches)).transpose()?;
     let instance = own.instance.text().map(str::trim);
     let [backup, to, copy] = ["backup", "to", "as"].map(|name| text_of(matches, name));
-    if backup.or(to).or(copy).is_some() {
+    let is_for_missing = own.missing.get()?;
+    if is_for_missing && (backup.or(copy).or(instance).is_some() || app.is_some()) {
+        return Err(usage("--missing can be combined only with --to"));
+    }
+    if is_for_missing || backup.or(to).or(copy).is_some() {
         let volume = volume_of(matches);
         let backup = backup.unwrap_or("latest");
         let is_confirmed = own.yes.get()?;
-        return from_backup::run(flags, &Request { volume, backup, to, copy, app, instance, is_confirmed });
+        let run = if is_for_missing { from_backup::run_for_missing } else { from_backup::run };
+        return run(flags, &Request { volume, backup, to, copy, app, instance, is_confirmed });
     }
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
-        let volume = find(flags, &master, &all, volume_of(matches), |one| !is_live_named(one)).await?;
+        let volume = find(flags, &master, &all, volume_of(matches), |one| !is_live_named(one)).await;
+        let volume =
+            volume.map_err(|why| anyhow::anyhow!("{why:#}\nTo restore a backup, give --backup=latest."))?;
         match &app {
             _ if volume.kind == Kind::Named => {
                 let name = visible(&volume.volume);
@@ -108,7 +126,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 let restore = Restore { master: &master, marathon: &marathon, app, instance };
                 let restored = restore.run(&all, volume).await;
                 // After a failure this seals the same volume again.
-                let sealed = Box::pin(restore.seal_replaced()).await;
+                let sealed = Box::pin(seal_replaced(restore.master, restore.marathon, restore.app)).await;
                 restored?;
                 sealed.unwrap_or_else(|error| warn_unsealed(&error));
             }
@@ -131,7 +149,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))
 }
 
-pub(super) fn warn_unsealed(error: &anyhow::Error) {
+fn warn_unsealed(error: &anyhow::Error) {
     print::note(format_args!(
         "warning: failed to mark the old volumes as replaced, so take a new `tepui backup`: {error:#}"
     ));
@@ -155,15 +173,15 @@ async fn assign(agent: &AgentClient, entry: &Volume, role: &str, volume: &str) -
     change_trash(agent, &format!("action=restore&id={id}&role={role}&volume={volume}")).await
 }
 
-pub(super) struct Restore<'a> {
-    pub master: &'a Master,
-    pub marathon: &'a Marathon,
-    pub app: &'a PathId,
-    pub instance: Option<&'a str>,
+struct Restore<'a> {
+    master: &'a Master,
+    marathon: &'a Marathon,
+    app: &'a PathId,
+    instance: Option<&'a str>,
 }
 
 impl Restore<'_> {
-    pub async fn run(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<()> {
+    async fn run(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<()> {
         let reservation = match &volume.reservation {
             Some(reservation) => reservation.clone(),
             None if volume.state == TRASHED => self.recreate(all, volume).await?,
@@ -173,27 +191,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Keeps a Marathon from an older backup off the volumes that the app has left.
-    async fn seal_replaced(&self) -> anyhow::Result<()> {
-        for volume in self.fetch_replaced().await? {
-            self.master.send(&json_request("/volumes", &json!({"seal": volume})), "seals").await?;
-        }
-        Ok(())
-    }
-
     fn body(&self, reservation: &str, volume: &Volume) -> Value {
         json!({"app": self.app, "reservation": reservation, "agentId": volume.agent_id, "instance": self.instance})
-    }
-
-    /// The volumes that the app has left. An older Marathon names none.
-    pub async fn fetch_replaced(&self) -> anyhow::Result<BTreeSet<VolumeRef>> {
-        let known: ReplacedList = retry(|| self.marathon.get("/v2/volumes")).await?;
-        Ok(known
-            .apps
-            .into_iter()
-            .filter(|app| app.id == self.app.as_str())
-            .flat_map(|app| app.replaced)
-            .collect_tree())
     }
 
     async fn fetch_app(&self) -> anyhow::Result<AppVolumes> {
@@ -223,11 +222,7 @@ impl Restore<'_> {
             visible(&names.join(", ")),
             visible(&volume.volume)
         );
-        let mut bytes = [0; 16];
-        getrandom::fill(&mut bytes)
-            .map_err(|error| anyhow::anyhow!("failed to get random bytes: {error}"))?;
-        let id =
-            ReservationId { app: self.app.clone(), uuid: Uuid::from_bytes(model::random::uuid_v4(bytes)) };
+        let id = super::handover::new_reservation(self.app)?;
         let agent = self.master.agent(&volume.agent_id).await?;
         for (name, entry) in &entries {
             assign(&agent, entry, &app.role, &id.volume_id(name)).await?;

@@ -1,6 +1,6 @@
 //! `tepui volume schedule`: lists, sets and removes backup schedules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::delete::ChangeFlags;
 use super::lookup::text_of;
+use super::named::Records;
 use super::paths_for;
 use super::session::with_session;
 
@@ -30,6 +31,8 @@ model::flags! {
         keep_daily: Option<u32>,
         /// Fail if containers would pause for longer. Default for a new schedule: 10secs.
         max_pause: Option<Duration>,
+        /// Make no backups at this path, and give no advice about that.
+        never: bool,
         /// Remove the schedule. Its backups stay.
         remove: bool,
         change: ChangeFlags,
@@ -59,13 +62,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let removes = own.remove.get()?;
     let sets = every.or(max_pause).is_some() || keep.or(keep_daily).is_some();
     let path = text_of(matches, "path").filter(|path| !path.is_empty());
-    if path.is_some() != (sets || removes) || sets && removes {
+    let is_unneeded = own.never.get()?;
+    if usize::from(path.is_some()) != [sets, removes, is_unneeded].into_iter().filter(|given| *given).count()
+    {
         return Err(usage(
-            "give a PATH with either --every=DURATION or --remove, or nothing to list the schedules",
+            "give a PATH with one of --every=DURATION, --never and --remove, or nothing to list the schedules",
         ));
     }
+    let mut unneeded = BTreeSet::new();
     let schedules = with_session(flags, async |session| {
         let mut schedules = session.backups.schedules.clone();
+        unneeded.clone_from(&session.backups.unneeded);
         let Some(path) = path else { return Ok(schedules) };
         let paths = paths_for(&session.master(), path).await;
         ensure!(
@@ -82,7 +89,21 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             max_pause: max_pause.unwrap_or(old.max_pause),
             is_from_stack: false,
         };
-        session.post(change(path.as_str(), sets.then_some(new))).await?;
+        unneeded.remove(path.as_str());
+        if is_unneeded {
+            session.require_current_master()?;
+            session.post(json!({"unneeded": path.as_str()})).await?;
+            unneeded.insert(path.as_str().to_owned());
+        } else {
+            session.post(change(path.as_str(), sets.then_some(new))).await?;
+        }
+        let overview = Records::fetch(&session.master()).await?.list.backups.unwrap_or_default();
+        if let Some(due) = overview.weakened.get(path.as_str()) {
+            print::note(format_args!(
+                "the former schedule keeps more, so it counts until {}; only an admin ends it sooner",
+                print::utc(*due)
+            ));
+        }
         if sets {
             schedules.insert(path.as_str().to_owned(), new);
             let all = session.volumes().await?;
@@ -95,15 +116,22 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         Ok(schedules)
     })?;
-    finish(if as_json { print::json(&json!({"schedules": schedules})) } else { table(schedules).print() })
+    finish(if as_json {
+        print::json(&json!({"schedules": schedules, "never": unneeded}))
+    } else {
+        table(schedules, unneeded).print()
+    })
 }
 
-fn table(schedules: BTreeMap<String, Schedule>) -> TextTable {
+fn table(schedules: BTreeMap<String, Schedule>, unneeded: BTreeSet<String>) -> TextTable {
     let mut table =
         TextTable::new(&["EVERY", "KEEP", "KEEP DAILY", "MAX PAUSE", "PATH"]).with_whole_last_column();
     for (path, one) in schedules {
         let [every, pause] = [Duration::from_secs(one.every_secs), one.max_pause].map(format_duration);
         table.row([every, one.keep.to_string(), one.keep_daily.to_string(), pause, path]);
+    }
+    for path in unneeded {
+        table.row(["never", "-", "-", "-", &path].map(str::to_owned));
     }
     table
 }

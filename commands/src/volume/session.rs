@@ -23,16 +23,22 @@ use wire::query::encode;
 use super::named::Records;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(180);
+/// A leader that has lost its power never answers.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the leader or the agent may be away.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 /// Interval between lines of progress without a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
+const OLDER_MASTER: &str = "the leading master is older than this command; upgrade it";
+
 pub(super) struct Session<'a> {
     pub flags: &'a Flags,
     pub marathon: Marathon,
     pub backups: BackupOverview,
+    /// Whether the leader carries out moves and restores.
+    has_operations: bool,
     masters: Masters,
     leader: RefCell<Master>,
 }
@@ -45,10 +51,11 @@ pub(super) fn with_session<T>(
     let masters = Connection::new(flags).masters()?;
     block_on(async {
         let master = masters.leader().await.map_err(failed)?;
-        let backups = Records::fetch_complete(&master).await.map_err(failed)?.list.backups;
-        let backups =
-            backups.context("the leading master is older than this command; upgrade it").map_err(failed)?;
-        let session = Session { flags, marathon, backups, masters, leader: RefCell::new(master) };
+        let list = Records::fetch_complete(&master).await.map_err(failed)?.list;
+        let has_operations = list.operations.is_some();
+        let backups = list.backups.context(OLDER_MASTER).map_err(failed)?;
+        let session =
+            Session { flags, marathon, backups, has_operations, masters, leader: RefCell::new(master) };
         Box::pin(work(&session)).await.map_err(failed)
     })
 }
@@ -121,16 +128,28 @@ impl Session<'_> {
         self.leader.borrow().clone()
     }
 
+    pub fn require_current_master(&self) -> anyhow::Result<()> {
+        self.has_operations.then_some(()).context(OLDER_MASTER)
+    }
+
+    pub async fn read(&self, path: String) -> anyhow::Result<Bytes> {
+        self.exchange(&HttpRequest { timeout: READ_TIMEOUT, ..HttpRequest::get(path) }).await
+    }
+
     async fn send(&self, path: String, content_type: &'static str, body: Bytes) -> anyhow::Result<Bytes> {
         let request = HttpRequest {
             timeout: REQUEST_TIMEOUT,
             limit: 4 * CHUNK_BYTES,
             ..HttpRequest::post(path, content_type, body)
         };
+        self.exchange(&request).await
+    }
+
+    async fn exchange(&self, request: &HttpRequest) -> anyhow::Result<Bytes> {
         let mut outage = None;
         loop {
             let master = self.master();
-            let error = match Box::pin(master.request(&request)).await {
+            let error = match Box::pin(master.request(request)).await {
                 Ok(reply) => match reply.status.as_u16() {
                     200 => return Ok(reply.body),
                     202 | 429 => None,

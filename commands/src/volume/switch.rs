@@ -1,33 +1,23 @@
-//! Switches workloads to data that an agent has staged: the last steps of a restore, an import and a move.
-//!
-//! Until the master replaces its records, a failure leaves the workloads on their old data.
+//! Plans a restore, an import or a move: finds its users, and checks that they can run on the destination. The master
+//! then carries it out.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use api::PathId;
-use client::{Error, Volumes};
-use command_line::print::{self, visible};
-use model::volumes::transfers::{Replacement, Step, VolumeRef};
-use serde_json::json;
+use command_line::print::visible;
+use model::volumes::operations::{OldCopy, Part, Plan, Source};
+use model::volumes::transfers::{Step, VolumeRef};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::jobs::Jobs;
 use super::lookup::Host;
-use super::restore::{Restore, warn_unsealed};
-use super::session::{RETRY_INTERVAL, Session};
-use super::users::{Users, group_of, retry, workloads};
-use super::{MISSING, TRASHED, UNREACHABLE, Volume, constraints, named, room};
+use super::session::{RETRY_INTERVAL, Session, random, transfer};
+use super::users::{Users, group_of, workloads};
+use super::{MISSING, REPLACED, UNREACHABLE, Volume, constraints, follow, handover, room};
 
-/// How long the agents' reports to the master may take.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Data on the destination.
-pub(super) struct Staged {
-    pub volume: VolumeRef,
-    pub run: String,
-}
+/// How long an agent may take to answer, and Marathon to adopt volumes.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Switch<'a> {
     pub session: &'a Session<'a>,
@@ -43,21 +33,12 @@ pub(super) struct Switch<'a> {
 
 fn silence(copy: &Volume) -> String {
     format!(
-        "{} doesn't respond, and may still write to {}; wait for it, or run `tepui agents remove {} --force`",
+        "{} doesn't respond, and may still write to {}; wait for it, or power it off and run `tepui agents \
+         remove {} --force --powered_off`",
         visible(&copy.host),
         copy.reference(),
         visible(&copy.agent_id)
     )
-}
-
-/// The servers have answered before, so the usual advice to log in would mislead.
-fn explain_outage(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast_ref::<Error>() {
-        Some(Error::NoServer { server, .. } | Error::NoResponse { server, .. }) => {
-            anyhow!("lost the connection to {server}; repeat the command once `tepui status` shows a leader")
-        }
-        _ => error,
-    }
 }
 
 impl<'a> Switch<'a> {
@@ -68,6 +49,7 @@ impl<'a> Switch<'a> {
         old: Vec<Volume>,
         to: Host,
     ) -> anyhow::Result<Switch<'a>> {
+        session.require_current_master()?;
         for copy in old.iter().filter(|copy| copy.agent_id != to.id) {
             let name = copy.reference();
             ensure!(copy.state != UNREACHABLE, "{}", silence(copy));
@@ -103,7 +85,7 @@ impl<'a> Switch<'a> {
         if let Some(copy) = self.sources().next() {
             let name = copy.reference();
             let probe = Box::pin(self.session.step(&copy.agent_id, &name, Step::Cancel));
-            timeout(REPORT_TIMEOUT, probe).await.ok().with_context(|| silence(copy))??;
+            timeout(ANSWER_TIMEOUT, probe).await.ok().with_context(|| silence(copy))??;
         }
         let agent = master.agents().await?.into_iter().find(|agent| agent.id == self.to.id);
         let agent = agent.with_context(|| format!("{} has left the cluster", visible(&self.to.name)))?;
@@ -111,6 +93,11 @@ impl<'a> Switch<'a> {
         room::check(&agent, &moved, &apps)?;
         apps.iter().try_for_each(|app| constraints::check(&app.id, &app.json, &agent))?;
         self.jobs.check(&agent).await
+    }
+
+    /// Whether any data is replaced, even data that is missing now.
+    pub fn replaces_data(&self) -> bool {
+        self.old.iter().any(|copy| copy.record.as_ref().is_none_or(|record| !record.is_only_backed_up()))
     }
 
     /// What the user has to confirm.
@@ -121,152 +108,108 @@ impl<'a> Switch<'a> {
         if !self.old.is_empty() && self.old.iter().all(|copy| copy.state == MISSING) {
             return format!("This takes the place of the missing volume, even if that returns.{users}");
         }
-        format!("This replaces the current data, which is kept until `tepui volume purge`.{users}")
+        let to = &self.to.name;
+        format!(
+            "This replaces the current data with a copy on {to}. The old one stays, listed as `replaced`.{users}"
+        )
     }
 
     fn sources(&self) -> impl Iterator<Item = &Volume> {
         self.old.iter().filter(|copy| copy.agent_id != self.to.id && copy.state != MISSING)
     }
 
-    /// Stops the users, and seals the copies on other agents. Returns a token for their unchanged data.
-    pub async fn stop(&self) -> anyhow::Result<String> {
-        Box::pin(self.users.await_others(&self.session.master(), &self.old)).await?;
-        self.users.stop(self.old.iter().any(|copy| copy.record.is_none())).await?;
-        self.seal().await
+    fn part(&self, (volume, source): (VolumeRef, Source)) -> Part {
+        let old =
+            self.old.iter().find(|copy| copy.volume == volume.name).and_then(|copy| match &copy.record {
+                Some(record) => Some(OldCopy { agent_id: record.agent_id.clone(), id: record.id.clone() }),
+                None if source == Source::OldCopy => {
+                    Some(OldCopy { agent_id: copy.agent_id.clone(), id: copy.volume.clone() })
+                }
+                None => None,
+            });
+        Part { volume, source, old, successor: None }
     }
 
-    /// Fails if a copy is in use. The token changes if they were unsealed meanwhile.
-    pub async fn seal(&self) -> anyhow::Result<String> {
-        let mut tokens = String::new();
-        for copy in self.sources() {
-            tokens += &self.session.step(&copy.agent_id, &copy.reference(), Step::Seal).await?;
+    /// Has the master give the volumes this data, and waits for the result.
+    pub async fn run(&self, sources: Vec<(VolumeRef, Source)>) -> anyhow::Result<()> {
+        let mut parts: Vec<Part> = sources.into_iter().map(|one| self.part(one)).collect();
+        let mut handover = None;
+        if let Some(first) = parts.iter().find(|part| part.volume.path().is_none()).cloned() {
+            let owner = self
+                .old
+                .iter()
+                .find(|copy| copy.volume == first.volume.name)
+                .and_then(|copy| copy.app.clone());
+            let owner = owner.or_else(|| first.volume.instance().map(|(app, _)| app));
+            let Some(app) = self.app.clone().or_else(|| owner.as_deref().map(PathId::new)) else {
+                return Box::pin(self.put_in_trash(&first)).await;
+            };
+            // The master seals only those that this operation replaces.
+            Box::pin(super::restore::seal_replaced(&self.session.master(), &self.session.marathon, &app))
+                .await?;
+            handover = Some(
+                Box::pin(handover::plan(self.session, &app, self.instance.as_deref(), &mut parts)).await?,
+            );
         }
-        Ok(named::id_of(&self.to.id, &tokens))
-    }
-
-    /// After a failure, lets the users go on with their old data.
-    pub async fn or_undo<T>(&self, result: anyhow::Result<T>) -> anyhow::Result<T> {
-        if result.is_err() {
-            let mut undone = Ok(());
-            for copy in self.sources() {
-                let unsealed = self.session.step(&copy.agent_id, &copy.reference(), Step::Unseal).await;
-                undone = undone.and(unsealed.map(drop));
+        let plan = Plan { id: format!("{:016x}", random()?), agent_id: self.to.id.clone(), parts, handover };
+        let mut pinned = self.jobs.pinned_elsewhere(&self.to.name).await?;
+        for app in self.users.fetch().await? {
+            pinned.extend(
+                constraints::pinned(&app.json["constraints"])
+                    .filter(|pin| *pin != self.to.name)
+                    .map(|_| app.id.clone()),
+            );
+        }
+        follow::run(self.session, &plan, async || {
+            for workload in pinned.iter().filter(|_| self.old.iter().any(|copy| copy.agent_id != self.to.id))
+            {
+                constraints::note_pin(workload, &self.to.name);
             }
-            if let Err(error) = undone.and(self.users.start(None).await).map_err(explain_outage) {
-                print::note(format_args!(
-                    "tepui: the volume's users can't run until you repeat the command: {error:#}"
-                ));
+            self.await_adoption(&plan).await?;
+            self.users.await_start().await.context("the data is in place, but its apps can't be watched")
+        })
+        .await
+    }
+
+    async fn await_adoption(&self, plan: &Plan) -> anyhow::Result<()> {
+        let Some(app) = plan.handover.as_ref().map(|handover| PathId::new(&handover.app)) else {
+            return Ok(());
+        };
+        let is_new = |id: &str| {
+            plan.parts.iter().any(|part| part.successor.as_ref().is_some_and(|new| new.name == id))
+        };
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        loop {
+            let rows = handover::fetch_app(self.session, &app).await?.volumes;
+            if rows.iter().any(|row| {
+                is_new(&row.persistence_id) && ![REPLACED, "being created"].contains(&row.state.as_str())
+            }) {
+                return Ok(());
             }
-        }
-        result.map_err(explain_outage)
-    }
-
-    /// Stops the users as late as possible, and then [finishes](Switch::finish).
-    pub async fn run(&self, staged: &[Staged]) -> anyhow::Result<()> {
-        // Marathon restarts an instance itself when that adopts persistent volumes.
-        if self.old.iter().any(|copy| copy.record.is_some()) {
-            self.or_undo(self.stop().await).await?;
-        }
-        Box::pin(self.finish(staged)).await
-    }
-
-    /// Puts the data in place, and starts the users there.
-    pub async fn finish(&self, staged: &[Staged]) -> anyhow::Result<()> {
-        let replacements = self.or_undo(Box::pin(self.install(staged)).await).await?;
-        let deadline = Instant::now() + REPORT_TIMEOUT;
-        // A failed request may have had its effect, so from here on nothing is undone.
-        while !replacements.is_empty()
-            && let Err(error) = self.session.post(json!({"replace": replacements})).await
-        {
             ensure!(
                 Instant::now() < deadline,
-                "{error:#}; the volume's users wait until you repeat the command"
+                "the data is in place, but Marathon has not given it to {app}; see its log"
             );
             sleep(RETRY_INTERVAL).await;
         }
-        let started = self.users.start(Some(self.to.name.as_str())).await.map_err(explain_outage);
-        started.context("the data is in place, but its apps are still stopped; repeat the command")?;
-        let repinned = self.jobs.repin(&self.to.name).await;
-        repinned.context(
-            "the data is in place, but its jobs are still pinned to the old host; repeat the command",
-        )
     }
 
-    async fn install(&self, staged: &[Staged]) -> anyhow::Result<Vec<Replacement>> {
-        let mut replacements = Vec::new();
-        let mut instances: BTreeMap<_, Vec<Volume>> = BTreeMap::new();
-        for Staged { volume, run } in staged {
-            let old =
-                self.old.iter().find(|copy| copy.volume == volume.name).and_then(|copy| copy.record.as_ref());
-            let step = Step::Install { staged: run.clone(), may_replace: old.is_some() };
-            let id = self.session.step(&self.to.id, volume, step).await?;
-            if volume.path().is_none() {
-                instances.entry(volume.instance()).or_default().push(Volume {
-                    id,
-                    volume: volume.name.clone(),
-                    role: volume.role.clone(),
-                    state: TRASHED.to_owned(),
-                    agent_id: self.to.id.clone(),
-                    host: self.to.name.clone(),
-                    ..Volume::default()
-                });
-            } else if let Some(old) = old.filter(|old| old.id != id) {
-                replacements.push(Replacement { path: volume.name.clone(), old: old.id.clone(), new: id });
-            } else {
-                named::await_report(&self.session.master(), &self.to.id, &volume.name, true).await?;
+    /// Only its framework can create a persistent volume, which then gets the data from the trash.
+    async fn put_in_trash(&self, Part { volume, source, .. }: &Part) -> anyhow::Result<()> {
+        let staged = match source.clone() {
+            Source::Backup { from, id } => {
+                let fetch = transfer(&self.to.id, volume, "restore", Step::Fetch { from, backup: id })?;
+                self.session.complete(&fetch).await?.run
             }
-        }
-        for entries in instances.values() {
-            let first = &entries[0];
-            Box::pin(self.adopt(entries, first)).await.with_context(|| {
-                format!(
-                    "the data waits in the trash for `tepui volume restore {}` or `purge`",
-                    visible(&first.id)
-                )
-            })?;
-        }
-        Ok(replacements)
-    }
-
-    /// Gives persistent volumes in the trash to their app.
-    async fn adopt(&self, entries: &[Volume], first: &Volume) -> anyhow::Result<()> {
-        let owner =
-            self.old.iter().find(|copy| copy.volume == first.volume).and_then(|copy| copy.app.clone());
-        let owner = owner.or_else(|| first.reference().instance().map(|(app, _)| app));
-        let app = self.app.clone().or_else(|| owner.as_deref().map(PathId::new));
-        let app = app.context("the volume belongs to another framework, which has to create it again")?;
-        let marathon = &self.session.marathon;
-        let known: Volumes = retry(|| marathon.get("/v2/volumes")).await?;
-        let own = known.apps.iter().find(|one| one.id == app.as_str());
-        ensure!(
-            own.is_none_or(|own| own.names.len() <= entries.len()),
-            "{app} has further volumes, which would start empty"
-        );
-        let row = own.and_then(|own| own.volumes.iter().find(|row| row.persistence_id == first.volume));
-        let is_lost = row.is_some_and(|row| row.state == "lost");
-        let row = row.filter(|row| !["lost", "replaced"].contains(&row.state.as_str()));
-        let down = named::Records::fetch(&self.session.master()).await?.list.down;
-        if let Some(row) = row.filter(|row| down.contains(&row.agent_id)) {
-            bail!(
-                "{} doesn't respond, and may still run {app}; wait for it, or remove it",
-                visible(&row.host)
-            );
-        }
-        let instance = self.instance.as_deref().or(row.map(|row| row.instance.as_str()));
-        let restore = Restore { master: &self.session.master(), marathon, app: &app, instance };
-        restore.run(entries, first).await?;
-        let sealed = Box::pin(self.seal_replaced(&restore, if is_lost { entries } else { &[] })).await;
-        sealed.unwrap_or_else(|error| warn_unsealed(&error));
-        Ok(())
-    }
-
-    /// Marathon counts `lost` volumes as replaced only once another instance has started.
-    async fn seal_replaced(&self, restore: &Restore<'_>, lost: &[Volume]) -> anyhow::Result<()> {
-        let mut replaced = restore.fetch_replaced().await?;
-        replaced.extend(lost.iter().map(Volume::reference));
-        for volume in replaced {
-            self.session.post(json!({"seal": volume})).await?;
-        }
-        Ok(())
+            Source::Upload { run } => run,
+            Source::OldCopy => bail!("{volume} belongs to no app; use `tepui volume export`"),
+        };
+        let entry =
+            self.session.step(&self.to.id, volume, Step::Install { staged, may_replace: false }).await?;
+        bail!(
+            "the data waits in the trash for `tepui volume restore {}` or `purge`: the volume belongs to another \
+             framework, which has to create it again",
+            visible(&entry)
+        )
     }
 }

@@ -9,6 +9,7 @@ use command_line::flags::{FlagSet, Flags, clean, unquoted};
 use command_line::input::read_up_to;
 use command_line::invocation::{CommandError, CommandResult, finish, usage};
 use command_line::print::{self, visible};
+use model::flags::Setting;
 use model::volumes::backups::Target;
 use serde_json::json;
 
@@ -24,6 +25,9 @@ model::flags! {
         /// File with NAME=VALUE lines for restic, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
         env_file: Option<PathBuf>,
         passphrase: PassphraseFlag,
+        /// File with another passphrase, with which the servers save the cluster's state in the target. No agent
+        /// learns it. Default: the one that was given last.
+        cluster_passphrase_file: Option<PathBuf>,
         change: ChangeFlags,
     }
 }
@@ -34,7 +38,7 @@ pub(super) fn describe(command: Command) -> Command {
     let action =
         Arg::new("action").value_name("ACTION").value_parser(["show", "set", "remove"]).default_value("show");
     command
-        .about("Show, set or remove the target for backups of volumes")
+        .about("Show, set or remove the target for backups of volumes and of the cluster")
         .arg(action.help("What to do"))
         .arg(
             Arg::new("url")
@@ -57,11 +61,15 @@ fn parse_env(text: &str) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(env)
 }
 
-fn read_target(own: &TargetFlags, url: &str) -> Result<Target, CommandError> {
+/// A target from its URL, its passphrase and the flag `--env_file`.
+pub fn read_target(
+    url: &str,
+    passphrase: &Passphrase,
+    env_file: &Setting<Option<PathBuf>>,
+) -> Result<Target, CommandError> {
     let read =
         |path: PathBuf| parse_env(&String::from_utf8(read_up_to(&path.to_string_lossy(), MAX_ENV_FILE)?)?);
-    let env = own.env_file.path().map(read).transpose().map_err(|why| own.env_file.invalid(why))?;
-    let passphrase = Passphrase::obtain(&own.passphrase, Purpose::Encrypt)?;
+    let env = env_file.path().map(read).transpose().map_err(|why| env_file.invalid(why))?;
     let passphrase = String::from_utf8_lossy(passphrase.as_bytes()).into_owned();
     let target =
         Target { url: url.trim_end_matches('/').to_owned(), passphrase, env: env.unwrap_or_default() };
@@ -69,11 +77,21 @@ fn read_target(own: &TargetFlags, url: &str) -> Result<Target, CommandError> {
     Ok(target)
 }
 
+fn read_cluster_passphrase(flag: &Setting<Option<PathBuf>>) -> Result<Option<String>, CommandError> {
+    let read = flag.path().map(|path| Passphrase::read(&path, Purpose::Encrypt)).transpose();
+    let passphrase = read.map_err(|why| flag.invalid(why))?;
+    Ok(passphrase.map(|passphrase| String::from_utf8_lossy(passphrase.as_bytes()).into_owned()))
+}
+
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let action = text_of(matches, "action");
+    let own: TargetFlags = flags.typed();
+    let cluster_passphrase = read_cluster_passphrase(&own.cluster_passphrase_file)?;
     let target = match (action, text_of(matches, "url")) {
-        (Some("set"), Some(url)) => Some(read_target(&flags.typed(), url)?),
+        (Some("set"), Some(url)) => {
+            Some(read_target(url, &Passphrase::obtain(&own.passphrase, Purpose::Encrypt)?, &own.env_file)?)
+        }
         (Some("set"), None) | (_, Some(_)) => return Err(usage("write `tepui volume target set URL`")),
         _ => None,
     };
@@ -81,7 +99,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if action == Some("show") {
             return Ok(session.backups.target.clone());
         }
-        session.post(json!({"target": target})).await?;
+        let mut change = json!({"target": target});
+        if let Some(passphrase) = cluster_passphrase.as_ref().filter(|_| target.is_some()) {
+            session.require_current_master()?;
+            change["target"]["cluster_passphrase"] = json!(passphrase);
+        }
+        let lacks_keys = target.as_ref().is_some_and(|new| new.url.starts_with("s3:") && new.env.is_empty());
+        let hint = if lacks_keys { "\nNo --env_file with S3 credentials was given." } else { "" };
+        session.post(change).await.map_err(|why| anyhow::anyhow!("{why:#}{hint}"))?;
         let new = target.as_ref().map(Target::shown);
         if let Some(old) = session.backups.target.as_ref().filter(|old| Some(*old) != new.as_ref()) {
             print::note(visible(&format!(

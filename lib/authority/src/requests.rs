@@ -80,11 +80,16 @@ pub struct RenewRequest {
 impl RenewRequest {
     /// The request of the host with this `--ssl_dir`.
     pub fn signed(dir: &Path, name: &str) -> Result<RenewRequest, CaError> {
+        RenewRequest::with_message(dir, name, &renew_message(name))
+    }
+
+    /// The same proof of identity for another purpose. Unlike a TLS handshake, it still works after a revocation.
+    pub fn with_message(dir: &Path, name: &str, message: &str) -> Result<RenewRequest, CaError> {
         let chain = files::read(&dir.join(CERT_FILE)).unwrap_or_default();
         let own = chain.split_inclusive("-----END CERTIFICATE-----\n").next();
         Ok(RenewRequest {
             name: name.to_owned(),
-            signature: HostKey::read(dir)?.sign(&renew_message(name))?,
+            signature: HostKey::read(dir)?.sign(message)?,
             certificate: own.filter(|pem| pem.len() <= MAX_CERTIFICATE).map(str::to_owned),
         })
     }

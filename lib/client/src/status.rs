@@ -29,6 +29,9 @@ pub struct Status {
     /// All problems that the user may see, critical ones first.
     #[serde(default)]
     pub problems: Vec<Problem>,
+    /// What is not protected, although nothing has failed.
+    #[serde(default)]
+    pub advice: Vec<Problem>,
     /// Whether the status is limited to the user's own workloads.
     #[serde(default)]
     pub is_restricted: bool,

@@ -15,7 +15,9 @@ pub const PROBLEMS_PATH: &str = "/overview/problems";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// The failure of a single workload, or advice. `tepui status` fails only with `--strict`.
+    /// Nothing has failed, but something is not protected. It changes no exit code and no metric.
+    Advice,
+    /// The failure of a single workload. `tepui status` fails only with `--strict`.
     Warning,
     /// An outage of the cluster or of a host, or a risk to data. `tepui status` always fails.
     #[serde(other)]
@@ -26,6 +28,7 @@ impl Severity {
     /// Its name in JSON and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
+            Severity::Advice => "advice",
             Severity::Warning => "warning",
             Severity::Critical => "critical",
         }
@@ -106,6 +109,11 @@ impl Problem {
         }
     }
 
+    /// An entry of [`Severity::Advice`].
+    pub fn advice(kind: &str, subject: Subject, cause: impl Display, remedy: impl Display) -> Problem {
+        Problem { severity: Severity::Advice, ..Problem::warning(kind, subject, cause, remedy) }
+    }
+
     /// A problem of [`Severity::Critical`].
     pub fn critical(kind: &str, subject: Subject, cause: impl Display, remedy: impl Display) -> Problem {
         Problem { severity: Severity::Critical, ..Problem::warning(kind, subject, cause, remedy) }
@@ -138,6 +146,11 @@ impl Problem {
     /// Whether `tepui status` fails without `--strict`.
     pub fn is_critical(&self) -> bool {
         self.severity == Severity::Critical
+    }
+
+    /// Whether `tepui status` succeeds even with `--strict`.
+    pub fn is_advice(&self) -> bool {
+        self.severity == Severity::Advice
     }
 
     /// Cause, hosts and remedy, without the subject.
@@ -173,9 +186,31 @@ impl Display for Problem {
 
 /// Response of [`PROBLEMS_PATH`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(from = "SplitList", into = "SplitList")]
 pub struct ProblemList {
-    /// Critical problems first, then by kind and subject.
+    /// Critical problems first and advice last, then by kind and subject.
     pub problems: Vec<Problem>,
+}
+
+/// The JSON of a list. Advice has its own key, since earlier versions take an unknown severity for critical.
+#[derive(Deserialize, Serialize)]
+struct SplitList {
+    problems: Vec<Problem>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    advice: Vec<Problem>,
+}
+
+impl From<ProblemList> for SplitList {
+    fn from(list: ProblemList) -> SplitList {
+        let (advice, problems) = list.problems.into_iter().partition(Problem::is_advice);
+        SplitList { problems, advice }
+    }
+}
+
+impl From<SplitList> for ProblemList {
+    fn from(list: SplitList) -> ProblemList {
+        ProblemList { problems: [list.problems, list.advice].concat() }
+    }
 }
 
 /// Sorts the problems, and merges those that several hosts report.
@@ -215,6 +250,16 @@ mod tests {
             "app /web: no port (on a, b); add one",
         ];
         assert_eq!(lines, expected);
+    }
+
+    #[test]
+    fn advice_is_hidden_from_earlier_versions() {
+        let all = [Problem::advice, Problem::warning].map(|new| new("kind", Subject::cluster(), "cause", ""));
+        let list = ProblemList::from_iter(all);
+        let json = serde_json::to_value(&list).unwrap();
+        assert_eq!(json["problems"].as_array().unwrap().len(), 1);
+        assert_eq!(json["problems"][0]["severity"], "warning");
+        assert_eq!(serde_json::from_value::<ProblemList>(json).unwrap(), list);
     }
 
     #[test]

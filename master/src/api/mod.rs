@@ -115,6 +115,7 @@ pub struct Api {
     standby_grants: StandbyGrants,
     followers: followers::Followers,
     pub tunnels: Tunnels,
+    pub operations: crate::service::OperationBoard,
     challenges: watch::Sender<acme::Challenges>,
     pub gateways: crate::service::Gateways,
 }
@@ -153,6 +154,7 @@ impl Api {
             standby_grants: StandbyGrants::default(),
             followers: followers::Followers::default(),
             tunnels: Tunnels::default(),
+            operations: Default::default(),
             challenges: watch::Sender::default(),
             gateways: Default::default(),
         })

@@ -1,22 +1,28 @@
 //! The requests of `POST /volumes` that concern backups, restores and moves, with their permissions.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use http::StatusCode;
 use model::Timestamp;
-use model::volumes::backups::{BackupOverview, Schedule, Target};
-use model::volumes::transfers::{Replacement, Step, Transfer, VolumeRef};
+use model::volumes::backups::{BackupOverview, Target};
+use model::volumes::operations::{MAX_PARTS, Plan, Source};
+use model::volumes::transfers::{Progress, Replacement, Step, Transfer, VolumeRef};
 use security::Caller;
-use security::access::{Action, Object, Path};
+use security::access::{AccessRecord, Action, Object, Path};
 use serde_json::json;
 use serving::audit;
 
 use super::{Api, ErrorResponse, HttpResult, bad_request, json_response, operator};
-use crate::logic::{BackupChange, BackupEntry, OperatorAction};
+use crate::logic::{BackupChange, BackupEntry, Coverage, OperatorAction};
 use crate::service::{TransferError, Transfers};
 use crate::view::ClientView;
 
 const MAX_NAME: usize = 256;
+/// The length of restic's ids.
+const BACKUP_ID: usize = 64;
+/// As for `--backup_passphrase_file`.
+const PASSPHRASE_BYTES: RangeInclusive<usize> = 12..=1024;
 
 fn service(api: &Api) -> Transfers {
     Transfers { handle: api.handle.clone(), tunnels: api.tunnels.clone() }
@@ -25,7 +31,7 @@ fn service(api: &Api) -> Transfers {
 fn refusal(error: TransferError) -> ErrorResponse {
     let status = match error {
         TransferError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
-        TransferError::Refused(_) => StatusCode::CONFLICT,
+        TransferError::TooOld | TransferError::Refused(_) => StatusCode::CONFLICT,
     };
     ErrorResponse::new(status, &error.to_string())
 }
@@ -44,13 +50,28 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     audit::set_target([format!("{} {volume}", json!(transfer.step))]);
     // Clients can't cancel the master's jobs, and viewers can't take the names of others.
     let is_list = transfer.step == Step::List;
-    transfer.job = if is_list { "list".to_owned() } else { format!("client-{}", transfer.job) };
+    transfer.job = match transfer.step {
+        Step::List => "list".to_owned(),
+        // A job that is still uploading has an earlier copy, so each command gets its own.
+        Step::Backup if transfer.job == "backup" => format!("client-backup-{}", transfer.request),
+        _ => format!("client-{}", transfer.job),
+    };
     let needs = match &transfer.step {
         Step::List => vec![(Action::ViewRole, Object::role(&volume.role))],
-        Step::Scan => vec![(Action::ManageServers, Object::cluster())],
+        Step::Scan | Step::Verify => vec![(Action::ManageServers, Object::cluster())],
         Step::Fetch { from, .. } if !from.is_valid() => return Err(bad_request("The source is invalid")),
         Step::Fetch { from, .. } => to_edit(from).into_iter().chain(to_edit(&volume)).collect(),
-        Step::Retire { .. } | Step::Succeed { .. } | Step::Prepare { .. } | Step::Maintain => {
+        Step::Forget { id: Some(id), .. }
+            if id.len() != BACKUP_ID || !id.bytes().all(|it| it.is_ascii_hexdigit()) =>
+        {
+            return Err(bad_request("The id of the backup is invalid"));
+        }
+        Step::Send
+        | Step::Receive
+        | Step::Retire { .. }
+        | Step::Succeed { .. }
+        | Step::Prepare { .. }
+        | Step::Maintain => {
             return Err(bad_request("Only the master takes this step"));
         }
         _ => Vec::from(to_edit(&volume)),
@@ -59,6 +80,12 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     let rights = policy.rights(caller.subject());
     needs.iter().try_for_each(|(action, object)| rights.require(*action, object))?;
     let service = service(api);
+    let is_admin = rights.may(Action::ChangeGrants, &Object::role(&volume.role));
+    match transfer.step {
+        Step::Purge if !is_admin => return delay_purge(&service, volume, None, caller.name).await,
+        Step::Forget { id, .. } if !is_admin => return delay_purge(&service, volume, id, caller.name).await,
+        _ => {}
+    }
     let mut members = Vec::new();
     if transfer.step == Step::Backup {
         members = service.members(&transfer).await.map_err(refusal)?;
@@ -67,7 +94,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         });
     }
     let mut progress = Box::pin(service.advance(transfer.clone(), members.clone())).await.map_err(refusal)?;
-    if transfer.step == Step::Backup && progress.is_new && progress.outcome.is_none() {
+    if matches!(transfer.step, Step::Backup | Step::Verify) && progress.is_new && progress.outcome.is_none() {
         // The client may not wait for the result.
         background::spawn(service.follow(transfer, members));
     }
@@ -81,6 +108,81 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     Ok(json_response(&json!(progress)))
 }
 
+async fn delay_purge(
+    service: &Transfers,
+    volume: VolumeRef,
+    id: Option<String>,
+    author: String,
+) -> HttpResult {
+    let change = BackupChange::DelayPurge { volume: volume.clone(), id: id.clone(), author };
+    service.record(change).await.map_err(refusal)?;
+    let view = service.handle.view().await.map_err(|stopped| refusal(stopped.into()))?;
+    let due =
+        view.volumes.purges().find(|purge| purge.volume == volume && purge.id == id).map(|purge| purge.due);
+    Ok(json_response(&json!(Progress { due, outcome: Some(Ok(String::new())), ..Progress::default() })))
+}
+
+fn require_edit(api: &Api, caller: &Caller, volume: &VolumeRef) -> Result<(), ErrorResponse> {
+    for (action, object) in to_edit(volume) {
+        api.policy().require(&caller.subject(), action, &object)?;
+    }
+    Ok(())
+}
+
+/// Records a change that the caller is allowed to make.
+async fn record(api: &Api, change: BackupChange) -> HttpResult {
+    service(api).record(change).await.map_err(refusal)?;
+    Ok(json_response(&json!({})))
+}
+
+pub(super) async fn cancel_purge(api: &Api, volume: VolumeRef, caller: Caller) -> HttpResult {
+    audit::set_target([format!("cancel the purge of {volume}")]);
+    require_edit(api, &caller, &volume)?;
+    record(api, BackupChange::CancelPurges(volume)).await
+}
+
+pub(super) async fn give_up(api: &Api, volume: VolumeRef, caller: Caller) -> HttpResult {
+    audit::set_target([format!("forget {volume}")]);
+    require_edit(api, &caller, &volume)?;
+    record(api, BackupChange::GiveUp(volume)).await
+}
+
+fn require_plan(api: &Api, caller: &Caller, plan: &Plan) -> Result<(), ErrorResponse> {
+    for part in &plan.parts {
+        let from = if let Source::Backup { from, .. } = &part.source { Some(from) } else { None };
+        [&part.volume]
+            .into_iter()
+            .chain(from)
+            .chain(&part.successor)
+            .try_for_each(|one| require_edit(api, caller, one))?;
+    }
+    if let Some(handover) = &plan.handover {
+        api.policy().require(&caller.subject(), Action::EditApp, &Object::at(Path::of(&handover.app)))?;
+        handover.replaces.iter().try_for_each(|old| require_edit(api, caller, old))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn begin(api: &Api, plan: Plan, caller: Caller) -> HttpResult {
+    let names = plan.parts.iter().take(MAX_PARTS).map(|part| format!("{} {}", plan.noun(), part.volume));
+    audit::set_target(names);
+    require_plan(api, &caller, &plan)?;
+    let response = record(api, BackupChange::Begin { plan, author: caller.name }).await;
+    api.operations.begun.notify_one();
+    response
+}
+
+pub(super) async fn cancel(api: &Api, id: String, caller: Caller) -> HttpResult {
+    let view = api.handle.view().await.map_err(|stopped| refusal(stopped.into()))?;
+    let unknown = || ErrorResponse::new(StatusCode::NOT_FOUND, "There is no such operation");
+    let plan = view.volumes.operation(&id).map(|operation| operation.plan.clone()).ok_or_else(unknown)?;
+    drop(view);
+    audit::set_target(plan.parts.iter().map(|part| format!("cancel the {} of {}", plan.noun(), part.volume)));
+    require_plan(api, &caller, &plan)?;
+    record(api, BackupChange::Cancel { operation: id, author: caller.name }).await
+}
+
+/// Earlier clients drive moves and restores themselves, and end them with this.
 pub(super) async fn replace(api: &Api, all: Vec<Replacement>, caller: Caller) -> HttpResult {
     audit::set_target(all.iter().map(|one| format!("replace {}", one.path)));
     let response = operator::operate(api, OperatorAction::ReplaceVolumes(all.clone()), caller).await?;
@@ -96,48 +198,63 @@ pub(super) async fn seal(api: &Api, volume: VolumeRef, caller: Caller) -> HttpRe
         return Err(bad_request("This is not a persistent volume"));
     }
     audit::set_target([format!("seal {volume}")]);
-    for (action, object) in to_edit(&volume) {
-        api.policy().require(&caller.subject(), action, &object)?;
-    }
+    require_edit(api, &caller, &volume)?;
     service(api).seal(volume).await.map_err(refusal)?;
     Ok(json_response(&json!({})))
 }
 
+/// A target, as a client sets it.
+#[derive(serde::Deserialize)]
+pub(super) struct NewTarget {
+    #[serde(flatten)]
+    target: Target,
+    cluster_passphrase: Option<String>,
+}
+
 /// Only for admins, since restic runs as root on every agent.
-pub(super) async fn set_target(api: &Api, target: Option<Target>, caller: Caller) -> HttpResult {
+pub(super) async fn set_target(api: &Api, target: Option<NewTarget>, caller: Caller) -> HttpResult {
     audit::set_target([format!(
         "backup target {}",
-        target.as_ref().map_or_else(|| "none".to_owned(), Target::shown)
+        target.as_ref().map_or_else(|| "none".to_owned(), |new| new.target.shown())
     )]);
     api.policy().require(&caller.subject(), Action::ManageServers, &Object::cluster())?;
     let stored = match target {
-        Some(target) => Some(service(api).test_target(&target).await.map_err(refusal)?),
+        Some(NewTarget { cluster_passphrase: Some(text), .. }) if !PASSPHRASE_BYTES.contains(&text.len()) => {
+            return Err(bad_request("The cluster's passphrase must have 12 to 1024 bytes"));
+        }
+        Some(new) => {
+            Some(service(api).test_target(&new.target, new.cluster_passphrase).await.map_err(refusal)?)
+        }
         None => None,
     };
     operator::operate(api, OperatorAction::Backups(BackupChange::Target(stored).into()), caller).await
 }
 
-pub(super) async fn set_schedule(
-    api: &Api,
-    path: &str,
-    schedule: Option<Schedule>,
-    caller: Caller,
-) -> HttpResult {
+pub(super) async fn set_schedule(api: &Api, path: &str, coverage: Coverage, caller: Caller) -> HttpResult {
     if path.len() > MAX_NAME {
         return Err(bad_request("The path is too long"));
     }
     let path = Path::parse(path).map_err(bad_request)?;
     audit::set_target([format!("backup schedule {path}")]);
-    operator::operate(api, OperatorAction::Backups(BackupChange::Schedule(path, schedule).into()), caller)
+    operator::operate(api, OperatorAction::Backups(BackupChange::Schedule(path, coverage).into()), caller)
         .await
 }
 
-pub(super) fn overview(view: &ClientView<'_>) -> BackupOverview {
+pub(super) fn overview(view: &ClientView<'_>, grants: &AccessRecord) -> BackupOverview {
     let sees = |role: &str| view.rights.may(Action::ViewRole, &Object::role(role));
     let mut overview = BackupOverview::default();
     for entry in view.whole.volumes.backups.values() {
         match &**entry {
             BackupEntry::Target(target) => overview.target = Some(target.url.clone()),
+            BackupEntry::FormerSchedule { path, due, .. }
+                if path == "/" || sees(path.trim_start_matches('/')) =>
+            {
+                overview.weakened.insert(path.clone(), *due);
+            }
+            BackupEntry::Unneeded { path } if path == "/" || sees(path.trim_start_matches('/')) => {
+                overview.unneeded.insert(path.clone());
+            }
+            BackupEntry::Purge(purge) if sees(&purge.volume.role) => overview.purges.push(purge.clone()),
             BackupEntry::Schedule { path, schedule, .. }
                 if path == "/" || sees(path.trim_start_matches('/')) =>
             {
@@ -149,5 +266,7 @@ pub(super) fn overview(view: &ClientView<'_>) -> BackupOverview {
             _ => {}
         }
     }
+    let teams = grants.team_records.keys().filter(|team| sees(team));
+    overview.shares = view.whole.volumes.shares(&view.whole.roles, teams);
     overview
 }

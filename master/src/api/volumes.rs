@@ -1,21 +1,24 @@
 //! `/volumes`: lists the named volumes of all agents, forgets one whose data is out of reach, and copies their data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use model::volumes::backups::{Schedule, Target};
+use model::volumes::backups::{Schedule, ShareLimit};
+use model::volumes::operations::{Operation, OperationStatus, Plan};
 use model::volumes::transfers::{Replacement, Transfer, VolumeRef};
 use model::volumes::{ListedVolume, VolumeList, VolumeRecord};
 use model::{CollectTree as _, Timestamp};
 use security::Caller;
-use security::access::{Action, Object, PATH_LABEL};
+use security::access::{AccessRecord, Action, Object, PATH_LABEL};
 use serde::Deserialize;
+use serde_json::json;
 
 use super::{
     Api, HttpRequest, HttpResult, is_read, not_allowed, operator, query_of, routes, transfers, with_type,
 };
-use crate::logic::{ForgottenVolume, OperatorAction, demand_of};
+use crate::logic::{BackupChange, Coverage, ForgottenVolume, OperatorAction, demand_of};
 use crate::view::ClientView;
 
 /// Time after an election within which running agents register and report their volumes.
@@ -28,20 +31,42 @@ enum Change {
     Transfer(Box<Transfer>),
     Replace(Vec<Replacement>),
     Seal(VolumeRef),
-    Target(Option<Target>),
-    Schedule { path: String, schedule: Option<Schedule> },
+    Target(Option<transfers::NewTarget>),
+    Schedule {
+        path: String,
+        schedule: Option<Schedule>,
+    },
+    /// The volumes at this path need no backups.
+    Unneeded(String),
+    Share {
+        team: String,
+        limit: ShareLimit,
+    },
+    CancelPurge(VolumeRef),
+    GiveUp(VolumeRef),
+    Operation(Box<Plan>),
+    /// The id of an operation.
+    Cancel(String),
+    /// The name or address of a removed host whose tasks no longer run.
+    HostStopped(String),
+    ServerAlive(IpAddr),
 }
 
 pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
     routes::need_exact_path(request.uri().path())?;
     if is_read(request.method()) {
-        let path = query_of(request.uri()).get("path").map(str::to_owned);
+        let query = query_of(request.uri());
+        if query.get("operation").or(query.get("fence")).is_some() {
+            return read_part(api, query.get("operation").map(str::to_owned), caller).await;
+        }
+        let path = query.get("path").map(str::to_owned);
+        let grants = api.policy().grants;
         let now = api.handle.clock().now();
         return api
             .encode(&api.encoders, caller, move |_, view| {
-                let json =
-                    serde_json::to_string(&list(view, path.as_deref(), now)).expect("all keys are strings");
+                let json = serde_json::to_string(&list(view, &grants, path.as_deref(), now))
+                    .expect("all keys are strings");
                 with_type(StatusCode::OK, wire::media::JSON, json.into())
             })
             .await;
@@ -59,12 +84,70 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         Change::Replace(all) => Box::pin(transfers::replace(api, all, caller)).await,
         Change::Seal(volume) => Box::pin(transfers::seal(api, volume, caller)).await,
         Change::Target(target) => Box::pin(transfers::set_target(api, target, caller)).await,
-        Change::Schedule { path, schedule } => transfers::set_schedule(api, &path, schedule, caller).await,
+        Change::Schedule { path, schedule } => {
+            transfers::set_schedule(
+                api,
+                &path,
+                schedule.map_or(Coverage::Inherited, Coverage::Schedule),
+                caller,
+            )
+            .await
+        }
+        Change::Unneeded(path) => transfers::set_schedule(api, &path, Coverage::Unneeded, caller).await,
+        Change::CancelPurge(volume) => Box::pin(transfers::cancel_purge(api, volume, caller)).await,
+        Change::GiveUp(volume) => Box::pin(transfers::give_up(api, volume, caller)).await,
+        Change::Operation(plan) => Box::pin(transfers::begin(api, *plan, caller)).await,
+        Change::Cancel(id) => Box::pin(transfers::cancel(api, id, caller)).await,
+        Change::Share { team, limit } => {
+            serving::audit::set_target([format!("backup quota {team}")]);
+            change_as_admin(api, BackupChange::Share(team, limit), caller).await
+        }
+        Change::HostStopped(name) => {
+            serving::audit::set_target([format!("stopped host {name}")]);
+            change_as_admin(api, BackupChange::HostStopped(name), caller).await
+        }
+        Change::ServerAlive(address) => {
+            change_as_admin(api, BackupChange::ServerAlive(address), caller).await
+        }
     }
 }
 
+async fn change_as_admin(api: &Api, change: BackupChange, caller: Caller) -> HttpResult {
+    operator::operate(api, OperatorAction::Backups(change.into()), caller).await
+}
+
+fn is_visible(view: &ClientView<'_>, operation: &Operation) -> bool {
+    operation
+        .plan
+        .parts
+        .iter()
+        .all(|part| view.rights.may(Action::ViewRole, &Object::role(&part.volume.role)))
+}
+
+/// `?operation=ID` or `?fence`, which are polled.
+async fn read_part(api: &Api, operation: Option<String>, caller: Caller) -> HttpResult {
+    let board = api.operations.clone();
+    let open_ports = api.about.config.settings.server_ports.clone().unwrap_or_default();
+    api.encode(&api.encoders, caller, move |_, view| {
+        let table = &view.whole.volumes;
+        let found = match &operation {
+            Some(id) => table.operation(id).filter(|found| is_visible(view, found)).map(|found| {
+                let (bytes, total) = board.progress(id);
+                json!(OperationStatus { operation: found.clone(), bytes, total })
+            }),
+            None => view
+                .rights
+                .may(Action::ViewServers, &Object::cluster())
+                .then(|| json!(table.fence(&open_ports))),
+        };
+        let status = if found.is_some() { StatusCode::OK } else { StatusCode::NOT_FOUND };
+        with_type(status, wire::media::JSON, found.unwrap_or_default().to_string().into())
+    })
+    .await
+}
+
 /// All volumes that the client may see, or the copies of one.
-fn list(view: &ClientView<'_>, path: Option<&str>, now: Timestamp) -> VolumeList {
+fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: Timestamp) -> VolumeList {
     let table = &view.whole.volumes;
     let users = users(view);
     let is_shown = |record: &&VolumeRecord| {
@@ -87,7 +170,14 @@ fn list(view: &ClientView<'_>, path: Option<&str>, now: Timestamp) -> VolumeList
             .map(|(id, host)| (id.to_string(), String::clone(host)))
             .chain(new)
             .collect_tree(),
-        backups: Some(transfers::overview(view)),
+        backups: Some(transfers::overview(view, grants)),
+        operations: Some(
+            table.operations().filter(|one| one.is_running() && is_visible(view, one)).cloned().collect(),
+        ),
+        removed_writers: match view.rights.may(Action::ViewServers, &Object::cluster()) {
+            true => table.removed_writers().cloned().collect(),
+            false => Vec::new(),
+        },
         expects_reports: now < view.elected + REPORT_TIME,
         down: down.map(ToString::to_string).collect_tree(),
         with_trash: table

@@ -123,7 +123,7 @@ pub struct Config {
     /// The image registry of `tepui dev`, whose commands know no other address than the master's.
     pub image_registry: Option<Pages>,
     /// Gets the backup target while this master leads.
-    pub backup_target: tokio::sync::watch::Sender<Option<model::volumes::backups::Target>>,
+    pub backup_target: tokio::sync::watch::Sender<Option<model::volumes::backups::ClusterTarget>>,
     /// All flags with a value, as `/flags` and `/state` show them.
     pub flags: Vec<(String, String)>,
 }
@@ -214,6 +214,8 @@ fn settings(flags: &Flags) -> Result<Settings, BadFlag> {
         registry_max_agent_age: flags.registry_max_agent_age.get()?,
         registry_max_agent_count: flags.registry_max_agent_count.get()?,
         virtual_addresses: virtual_addresses(flags)?,
+        backup_purge_delay: flags.backup_purge_delay.get()?,
+        server_ports: None,
         image_sharing: image_sharing(flags)?,
     })
 }

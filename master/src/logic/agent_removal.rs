@@ -102,6 +102,7 @@ pub(super) fn mark_gone(state: &mut State, call: OperatorCall<'_>, agent: AgentI
 /// Starts the write that marks an agent gone. No other change of the agent may be under way.
 pub(super) fn persist_gone(state: &mut State, agent: &AgentId, call: Option<CallId>) {
     offers::rescind_of_agent(state, agent);
+    super::volumes::before_removal(state, agent);
     let write = AgentWrite::new(agent, AgentChange::Gone { at: state.now, call });
     state.persist_agent(RegistryOperation::MarkGone(agent.clone(), state.now), write);
 }

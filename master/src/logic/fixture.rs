@@ -33,6 +33,8 @@ pub fn settings() -> Settings {
         registry_gc_interval: Duration::from_secs(900),
         registry_max_agent_age: Duration::from_secs(14 * 24 * 3600),
         registry_max_agent_count: 102_400,
+        backup_purge_delay: Duration::from_secs(3600),
+        server_ports: None,
         virtual_addresses: Some(Subnet::around([11, 0, 0, 0].into(), 8)),
         image_sharing: super::ImageSharing::All,
     }

@@ -80,6 +80,11 @@ pub struct Settings {
     pub registry_max_agent_count: usize,
     /// Range of the VIPs that the master chooses; none turns VIPs off.
     pub virtual_addresses: Option<Subnet>,
+    /// How long a deletion of backups waits if no admin has asked for it.
+    pub backup_purge_delay: Duration,
+    /// The TCP ports of the servers. Only `tepui server` sets them, and so has removed hosts fenced and volumes with
+    /// backups awaited.
+    pub server_ports: Option<std::collections::BTreeSet<u16>>,
     /// Whether agents get images from each other.
     pub image_sharing: ImageSharing,
 }

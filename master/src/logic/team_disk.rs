@@ -64,7 +64,7 @@ pub(super) fn on_usage(state: &mut State, link: LinkId, usage: TeamDiskUsage) {
     }
     let elsewhere = state.team_disk.replace(&agent, usage.bytes.into_iter().take(MAX_TEAMS).collect_tree());
     let teams = elsewhere.into_iter().map(|(team, used_elsewhere)| {
-        let limit = limit_of(state, &team);
+        let limit = limit_of(&state.roles.stored, &team);
         (team, TeamDiskQuota { limit, used_elsewhere })
     });
     let quotas = TeamDiskQuotas { teams: teams.collect_tree() };
@@ -72,8 +72,8 @@ pub(super) fn on_usage(state: &mut State, link: LinkId, usage: TeamDiskUsage) {
 }
 
 /// The disk limit of a role in bytes.
-fn limit_of(state: &State, role: &str) -> Option<u64> {
-    let quota = state.roles.stored.get(&Role::new(role).ok()?)?.quota.as_ref()?;
+pub(super) fn limit_of(roles: &model::CowMap<Role, super::RoleConfig>, role: &str) -> Option<u64> {
+    let quota = roles.get(&Role::new(role).ok()?)?.quota.as_ref()?;
     // An unlimited amount overflows.
     u64::try_from(i128::from(quota.quantities().limit.get("disk").millis()) * (1 << 20) / 1000).ok()
 }

@@ -1,29 +1,33 @@
-//! Starts the backups of volumes that are due, and the daily maintenance of repositories, one at a time on each agent.
-//! A new leader finds the same ones due, and so joins the jobs that still run.
+//! Starts the backups of volumes that are due, the daily maintenance of repositories and delayed purges, one at a
+//! time on each agent. A new leader finds the same ones due, and so joins the jobs that still run.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use background::JoinSet;
-use model::volumes::backups::Target;
-use model::volumes::transfers::{Member, SCHEDULED_JOB, Step, Transfer};
+use model::volumes::backups::{ClusterTarget, DuePurge};
+use model::volumes::transfers::{Member, SCHEDULED_JOB, Step, Transfer, VolumeRef};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::transfers::{Transfers, agents_up, open_target};
-use crate::logic::{BackupEntry, unix_secs};
+use super::transfers::{Transfers, agents_up, open_cluster_passphrase, open_target};
+use crate::logic::{BackupChange, BackupEntry, unix_secs};
 use crate::view::View;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 const MAINTENANCE_INTERVAL: u64 = 86_400;
+/// The pause after a delayed purge or a scan has failed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Never returns.
-pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Target>>) {
+pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<ClusterTarget>>) {
     let mut running: JoinSet<Vec<String>> = JoinSet::new();
     // The agents with a job, and the repositories under maintenance.
     let mut busy = BTreeSet::new();
     let mut retiring = JoinSet::new();
     let mut sealing = JoinSet::new();
+    let mut tidying = JoinSet::new();
+    let mut round = 0;
     loop {
         sleep(INTERVAL).await;
         while let Some(ended) = running.try_join_next() {
@@ -33,12 +37,28 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Targe
         }
         retiring.try_join_next();
         sealing.try_join_next();
+        tidying.try_join_next();
         if transfers.handle.epoch().is_none() {
             target.send_replace(None);
             continue;
         }
         let Ok(view) = transfers.handle.view().await else { continue };
-        target.send_replace(open_target(&view).ok());
+        target.send_replace(cluster_target(&view));
+        let now = unix_secs(transfers.handle.clock().now());
+        if view.volumes.has_expired(now) {
+            // A failure means that this master no longer leads.
+            let _ = transfers.record(BackupChange::Expire).await;
+        }
+        let purges: Vec<DuePurge> = view.volumes.purges().filter(|purge| purge.due <= now).cloned().collect();
+        let needs_scan = view.volumes.needs_scan && view.volumes.target().is_some();
+        if tidying.is_empty() && (needs_scan || !purges.is_empty()) {
+            // After a failure it is another agent's turn.
+            let up = agents_up(&view);
+            round += 1;
+            if let Some(agent) = up.get(round % up.len().max(1)) {
+                tidying.spawn(tidy(transfers.clone(), agent.clone(), needs_scan, purges));
+            }
+        }
         if retiring.is_empty() && !view.volumes.outdated.is_empty() {
             let transfers = transfers.clone();
             retiring.spawn(async move { transfers.retire(None).await });
@@ -53,10 +73,42 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Targe
     }
 }
 
+fn cluster_target(view: &View) -> Option<ClusterTarget> {
+    let last = view.volumes.statuses().filter_map(|status| status.history.succeeded).max();
+    let target = open_target(view).ok()?;
+    Some(ClusterTarget {
+        target,
+        passphrase: open_cluster_passphrase(view),
+        last_volume_backup: last.unwrap_or(0),
+    })
+}
+
+/// Finds the backups that are newer than a restored registry, and carries out purges.
+async fn tidy(transfers: Transfers, agent: String, needs_scan: bool, purges: Vec<DuePurge>) {
+    let run = async |volume: VolumeRef, step: Step| {
+        transfers.clone().follow(transfers.own(&agent, volume, "tidy", step), Vec::new()).await
+    };
+    let mut has_failed = needs_scan && !run(VolumeRef::default(), Step::Scan).await;
+    for purge in purges {
+        // It may have been cancelled while the others ran.
+        let Ok(view) = transfers.handle.view().await else { return };
+        if view.volumes.purges().any(|current| *current == purge) {
+            drop(view);
+            let step = Step::Forget { id: purge.id.clone(), before_ms: purge.before_ms };
+            has_failed |= !run(purge.volume.clone(), step).await
+                || transfers.record(BackupChange::PurgeDone(purge)).await.is_err();
+        }
+    }
+    if has_failed {
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
 /// Waits for a transfer, and returns the agent and the repository that it has occupied.
 async fn follow(transfers: Transfers, transfer: Transfer, members: Vec<Member>) -> Vec<String> {
     transfers.follow(transfer.clone(), members).await;
-    let repository = (transfer.step == Step::Maintain).then(|| transfer.volume.repository());
+    let repository =
+        matches!(transfer.step, Step::Maintain | Step::Verify).then(|| transfer.volume.repository());
     repository.into_iter().chain([transfer.agent_id]).collect()
 }
 
@@ -71,14 +123,19 @@ fn due(transfers: &Transfers, view: &View, busy: &mut BTreeSet<String>) -> Vec<(
     let up = BTreeSet::from_iter(agents_up(view));
     for entry in table.backups.values() {
         if let BackupEntry::Repository { volume, history } = &**entry
-            && history.due(MAINTENANCE_INTERVAL) <= now
+            // A damaged one is read whole, which is too costly for retries. It isn't pruned meanwhile.
+            && let (step, due) = match table.is_damaged(volume) {
+                true => (Step::Verify, history.ended + MAINTENANCE_INTERVAL),
+                false => (Step::Maintain, history.due(MAINTENANCE_INTERVAL)),
+            }
+            && due <= now
             && !busy.contains(&volume.repository())
             // After a failure it is another agent's turn.
             && let Some(agent) = up.iter().nth(history.failures as usize % up.len().max(1))
             && busy.insert(agent.clone())
         {
             busy.insert(volume.repository());
-            jobs.push((transfers.own(agent, volume.clone(), "maintain", Step::Maintain), Vec::new()));
+            jobs.push((transfers.own(agent, volume.clone(), "maintain", step), Vec::new()));
         }
     }
     let sources = table.sources(view.agents.values().map(|row| &**row));

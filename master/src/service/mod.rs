@@ -11,6 +11,7 @@ mod leader_election;
 mod link_watch;
 mod links;
 mod older_volumes;
+mod operations;
 mod operator_stream;
 mod outbox;
 mod registrar;
@@ -52,6 +53,7 @@ use tokio::sync::{oneshot, watch};
 
 pub use cluster_servers::Gateways;
 pub use handle::{Handle, LINK_LIMITS, STREAM_LIMITS, Stopped, StreamReceiver, WATCH_LIMITS};
+pub use operations::OperationBoard;
 pub use operator_stream::OperatorStreamItem;
 pub use outbox::Limits;
 pub use server::limits as server_limits;
@@ -125,6 +127,7 @@ pub fn start(
         let drivers = Arc::new(Drivers::load(api.clone())?);
         files.spawn(drivers.watch_files());
         let transfers = Transfers { handle: handle.clone(), tunnels: api.tunnels.clone() };
+        files.spawn(operations::run(transfers.clone(), api.operations.clone()));
         files.spawn(backup_timer::run(transfers, config.backup_target.clone()));
         files.spawn(older_volumes::run(handle.clone(), api.tunnels.clone()));
         let (stop, stopped) = oneshot::channel();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::StatusCode;
-use model::volumes::backups::{LONGEST_PAUSE, Target};
+use model::volumes::backups::{LONGEST_PAUSE, Share, Target};
 use model::volumes::transfers::{Member, Order, Progress, Replacement, Step, Transfer, VolumeRef};
 use model::{AgentId, CollectTree as _};
 use security::Sealed;
@@ -20,6 +20,7 @@ use crate::view::View;
 
 /// What the target is sealed for. No secret can have this path.
 const PURPOSE: &str = "volume backup target";
+const PASSPHRASE_PURPOSE: &str = "cluster backup passphrase";
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_PARALLEL: usize = 256;
@@ -34,8 +35,21 @@ pub enum TransferError {
     /// The same request may work later.
     #[error(transparent)]
     Unavailable(#[from] TunnelError),
+    #[error("the agent is too old for this; upgrade it")]
+    TooOld,
     #[error("{0}")]
     Refused(String),
+}
+
+impl TransferError {
+    /// Its text, short enough for the registry.
+    pub(super) fn summary(&self) -> String {
+        shorten(&self.to_string())
+    }
+}
+
+fn shorten(error: &str) -> String {
+    error.chars().take(MAX_ERROR).collect()
 }
 
 impl From<Stopped> for TransferError {
@@ -44,9 +58,9 @@ impl From<Stopped> for TransferError {
     }
 }
 
-type Result<T> = std::result::Result<T, TransferError>;
+pub(super) type Result<T> = std::result::Result<T, TransferError>;
 
-fn refused(why: impl ToString) -> TransferError {
+pub(super) fn refused(why: impl ToString) -> TransferError {
     TransferError::Refused(why.to_string())
 }
 
@@ -68,6 +82,13 @@ pub(super) fn open_target(view: &View) -> Result<Target> {
     })
 }
 
+/// The passphrase with which the cluster's state is saved in the target.
+pub(super) fn open_cluster_passphrase(view: &View) -> Option<String> {
+    let stored = view.volumes.target()?;
+    let sealed = Sealed { key_id: stored.key_id.clone(), bytes: stored.cluster_passphrase.clone()? };
+    String::from_utf8(view.secrets.keys.as_deref().ok()?.open(PASSPHRASE_PURPOSE, &sealed)?.to_vec()).ok()
+}
+
 #[derive(Clone)]
 pub struct Transfers {
     pub handle: Handle,
@@ -83,22 +104,20 @@ impl Transfers {
 
     async fn send(&self, order: &Order) -> Result<Progress> {
         let agent = AgentId::from(order.transfer.agent_id.as_str());
-        let body = json!(order).to_string();
+        let body = json!(order).to_string().into();
         let sent = Box::pin(self.tunnels.post(&self.handle, agent, "/api/volumes?action=order", body));
         let (status, body) = timeout(ORDER_TIMEOUT, sent).await.map_err(|_| TunnelError::Late)??;
         match status {
             StatusCode::OK => serde_json::from_slice(&body).map_err(refused),
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => Err(TunnelError::Away.into()),
-            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => {
-                Err(refused("the agent is too old to copy volumes; upgrade it"))
-            }
+            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => Err(TransferError::TooOld),
             _ => Err(refused(String::from_utf8_lossy(&body).trim())),
         }
     }
 
     /// Follows a job to its end. The agent delays its answers meanwhile.
     async fn complete(&self, transfer: Transfer, target: Option<Target>) -> Result<()> {
-        let order = Order { transfer, target, members: Vec::new() };
+        let order = Order { transfer, target, members: Vec::new(), share: Share::default() };
         loop {
             if let Some(outcome) = self.send(&order).await?.outcome {
                 return outcome.map(drop).map_err(refused);
@@ -106,7 +125,7 @@ impl Transfers {
         }
     }
 
-    async fn record(&self, change: BackupChange) -> Result<()> {
+    pub async fn record(&self, change: BackupChange) -> Result<()> {
         let action = OperatorAction::Backups(Box::new(change));
         let caller = own_caller();
         self.handle.call(|call| Event::Operator { call, caller, action }).await?.map_err(refused)?;
@@ -126,11 +145,19 @@ impl Transfers {
         self.complete(transfer, Some(target.clone())).await
     }
 
-    /// Tests a target from every agent, and encrypts it.
-    pub async fn test_target(&self, target: &Target) -> Result<StoredTarget> {
+    /// Tests a target from every agent, and encrypts it. Without a new passphrase for the cluster, the stored one stays.
+    pub async fn test_target(&self, target: &Target, passphrase: Option<String>) -> Result<StoredTarget> {
         target.check().map_err(refused)?;
         let view = self.handle.view().await?;
         let keys = view.secrets.keys.as_deref().map_err(refused)?;
+        let passphrase = passphrase.or_else(|| open_cluster_passphrase(&view));
+        if passphrase.as_ref() == Some(&target.passphrase) {
+            return Err(refused(
+                "the cluster's state needs a passphrase of its own, since agents learn the target's",
+            ));
+        }
+        let passphrase = passphrase.map(|text| keys.seal(PASSPHRASE_PURPOSE, text.as_bytes())).transpose();
+        let cluster_passphrase = passphrase.map_err(refused)?.map(|sealed| sealed.bytes);
         let Sealed { key_id, bytes } =
             keys.seal(PURPOSE, json!(target).to_string().as_bytes()).map_err(refused)?;
         let agents = agents_up(&view);
@@ -149,7 +176,7 @@ impl Transfers {
                 result.map_err(|why| refused(format!("{host}: {why}")))?;
             }
         }
-        Ok(StoredTarget { url: target.shown(), key_id, sealed: bytes })
+        Ok(StoredTarget { url: target.shown(), key_id, sealed: bytes, cluster_passphrase })
     }
 
     /// The target, in which the volume's repository then exists.
@@ -184,7 +211,7 @@ impl Transfers {
                 let view = self.handle.view().await?;
                 Some(open_target(&view)?)
             }
-            Step::Backup | Step::List | Step::Purge | Step::Maintain => {
+            Step::Backup | Step::List | Step::Purge | Step::Forget { .. } | Step::Verify | Step::Maintain => {
                 Some(self.target_for(agent_id, volume).await?)
             }
             _ => None,
@@ -192,7 +219,29 @@ impl Transfers {
         self.send(order).await
     }
 
-    /// Starts or follows an authorized transfer.
+    /// Starts or follows a job, and records what it has found out about its repository.
+    pub(super) async fn poll(&self, transfer: Transfer) -> Result<Progress> {
+        self.poll_order(&mut Order { transfer, target: None, members: Vec::new(), share: Share::default() })
+            .await
+    }
+
+    async fn poll_order(&self, order: &mut Order) -> Result<Progress> {
+        let progress = self.dispatch(order).await?;
+        let Some(outcome) = &progress.outcome else { return Ok(progress) };
+        let Transfer { volume, step, .. } = &order.transfer;
+        let volume = if let Step::Fetch { from, .. } = step { from } else { volume };
+        if progress.has_found_damage || *step == Step::Verify && outcome.is_ok() {
+            let cause = outcome.as_ref().err().map(|why| shorten(why));
+            self.record(BackupChange::Verified(volume.clone(), cause)).await?;
+        }
+        if let Some(bytes) = progress.stored {
+            let may_shrink = *step != Step::Backup;
+            self.record(BackupChange::Measured { volume: volume.clone(), bytes, may_shrink }).await?;
+        }
+        Ok(progress)
+    }
+
+    /// Starts or follows an authorized transfer, and records its result.
     pub async fn advance(&self, mut transfer: Transfer, members: Vec<Member>) -> Result<Progress> {
         let scheduled = members.iter().filter_map(|member| Some(member.schedule?.max_pause)).max();
         transfer.max_pause = transfer.max_pause.or(scheduled).map(|limit| limit.min(LONGEST_PAUSE));
@@ -206,15 +255,15 @@ impl Transfers {
         if transfer.step == Step::Unseal && view.volumes.due_seals().any(|(_, due)| *due == transfer.volume) {
             self.record(BackupChange::SealSettled(transfer.volume.clone())).await?;
         }
+        let share = view.volumes.share(&view.roles, &transfer.volume);
         drop(view);
-        let mut order = Order { transfer, target: None, members };
-        let result = self.dispatch(&mut order).await;
+        let mut order = Order { transfer, target: None, members, share };
+        let result = self.poll_order(&mut order).await;
         let error = match &result {
-            Ok(Progress { outcome: Some(outcome), .. }) => outcome.as_ref().err(),
-            Err(TransferError::Refused(why)) => Some(why),
+            Ok(Progress { outcome: Some(outcome), .. }) => outcome.as_ref().err().map(|why| shorten(why)),
+            Err(error @ (TransferError::Refused(_) | TransferError::TooOld)) => Some(error.summary()),
             _ => return result,
         };
-        let error: Option<String> = error.map(|why| why.chars().take(MAX_ERROR).collect());
         let Order { transfer, mut members, .. } = order;
         let change = match (transfer.step, &result) {
             (Step::Backup, Ok(progress)) if error.is_none() => {
@@ -232,7 +281,7 @@ impl Transfers {
             (Step::Install { .. }, _) if error.is_none() && transfer.volume.path().is_none() => {
                 BackupChange::Replaced(transfer.volume)
             }
-            (Step::Maintain, _) => BackupChange::Checked(transfer.volume, error),
+            (Step::Maintain | Step::Verify, _) => BackupChange::Checked(transfer.volume, error),
             (Step::Purge, _) if error.is_none() => BackupChange::Purged(transfer.volume),
             _ => return result,
         };
@@ -240,12 +289,15 @@ impl Transfers {
         result
     }
 
-    /// Follows a transfer until its result is recorded. The agent delays its answers meanwhile.
-    pub async fn follow(self, transfer: Transfer, members: Vec<Member>) {
-        while Box::pin(self.advance(transfer.clone(), members.clone()))
-            .await
-            .is_ok_and(|now| now.outcome.is_none())
-        {}
+    /// Follows a transfer until its result is recorded, and returns whether it has succeeded. The agent delays its
+    /// answers meanwhile.
+    pub async fn follow(self, transfer: Transfer, members: Vec<Member>) -> bool {
+        loop {
+            match Box::pin(self.advance(transfer.clone(), members.clone())).await {
+                Ok(Progress { outcome: None, .. }) => {}
+                ended => return ended.is_ok_and(|progress| matches!(progress.outcome, Some(Ok(_)))),
+            }
+        }
     }
 
     /// Has the agent of a new copy store what that replaces. If this fails, the first launch does it.

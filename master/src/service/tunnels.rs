@@ -9,11 +9,12 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use bytes::BytesMut;
 use futures_util::Stream;
 use futures_util::stream::unfold;
 use http::{Method, StatusCode};
-use http_body_util::{BodyExt as _, Limited};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -140,8 +141,8 @@ impl Tunnels {
         let mut sender = self.open_own(handle, agent, false).await?;
         let mut pages = Vec::new();
         for path in paths {
-            pages.push(match request_page(&mut sender, Method::GET, path, String::new()).await? {
-                (StatusCode::OK, body) => Some(body),
+            pages.push(match request_page(&mut sender, Method::GET, path, Bytes::new()).await? {
+                (StatusCode::OK, body) => Some(body.to_vec()),
                 (StatusCode::NOT_FOUND, _) => None,
                 _ => return Err(TunnelError::Broken),
             });
@@ -155,8 +156,8 @@ impl Tunnels {
         handle: &Handle,
         agent: AgentId,
         path: &str,
-        body: String,
-    ) -> Result<(StatusCode, Vec<u8>), TunnelError> {
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), TunnelError> {
         let mut sender = self.open_own(handle, agent, true).await?;
         request_page(&mut sender, Method::POST, path, body).await
     }
@@ -166,11 +167,11 @@ impl Tunnels {
         handle: &Handle,
         agent: AgentId,
         may_write: bool,
-    ) -> Result<http1::SendRequest<String>, TunnelError> {
+    ) -> Result<http1::SendRequest<Full<Bytes>>, TunnelError> {
         let rights = ClientRights { authenticated: true, may_write, caller: own_caller() };
         let stream = TokioIo::new(self.open_stream(handle, agent, rights).await?);
         let (sender, exchange) =
-            http1::handshake::<_, String>(stream).await.map_err(|_| TunnelError::Broken)?;
+            http1::handshake::<_, Full<Bytes>>(stream).await.map_err(|_| TunnelError::Broken)?;
         background::spawn(exchange);
         Ok(sender)
     }
@@ -226,18 +227,21 @@ pub(super) fn own_caller() -> Caller {
 }
 
 async fn request_page(
-    sender: &mut http1::SendRequest<String>,
+    sender: &mut http1::SendRequest<Full<Bytes>>,
     method: Method,
     path: &str,
-    body: String,
-) -> Result<(StatusCode, Vec<u8>), TunnelError> {
-    let request =
-        http::Request::builder().method(method).uri(path).header(http::header::HOST, "agent").body(body);
+    body: Bytes,
+) -> Result<(StatusCode, Bytes), TunnelError> {
+    let request = http::Request::builder()
+        .method(method)
+        .uri(path)
+        .header(http::header::HOST, "agent")
+        .body(Full::new(body));
     sender.ready().await.map_err(|_| TunnelError::Broken)?;
     let response = sender.send_request(request.map_err(|_| TunnelError::Broken)?).await;
     let (head, body) = response.map_err(|_| TunnelError::Broken)?.into_parts();
     let body = Limited::new(body, MAX_PAGE).collect().await.map_err(|_| TunnelError::Broken)?;
-    Ok((head.status, body.to_bytes().to_vec()))
+    Ok((head.status, body.to_bytes()))
 }
 
 #[tonic::async_trait]

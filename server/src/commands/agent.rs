@@ -22,6 +22,7 @@ use super::install::{
     Former, InstallFlag, Installer, Settings, Unit, keep_work_dir, log_level, report_started,
 };
 use super::join::{self, JoinFlag};
+use super::removal::stop_tasks;
 use super::server::ports;
 use super::service::{LOGGING, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments};
 use crate::process::{self, AgentPart, Running};
@@ -98,7 +99,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let master = config.master.clone().ok_or_else(no_master)?;
     block_on(async {
         let detector = master.detector(config.zk_session_timeout);
-        Box::pin(serve(config, detector, std::future::pending())).await
+        Box::pin(serve(config, detector, None, std::future::pending())).await
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -121,7 +122,15 @@ async fn serve_joined(
     values.set(flags.work_dir.name(), layout.root().display().to_string());
     // A host that can't run containers must not claim its address in the cluster.
     runtime::Runtime::check_host().map_err(|why| failed(agent::AgentError::Host(why)))?;
-    let membership = Box::pin(cluster::open_agent(layout, ip, token)).await.map_err(join::not_opened)?;
+    let membership = match Box::pin(cluster::open_agent(layout, ip, token)).await {
+        // Tasks outlive their agent, which may have been down when the host was removed.
+        Err(error) if error.is_removal() => {
+            let former = Membership::read(layout).ok().flatten();
+            Box::pin(stop_tasks(Config::from_flags(&values)?, former.as_ref())).await;
+            return Err(failed(error));
+        }
+        opened => opened.map_err(join::not_opened)?,
+    };
     authority::keep_renewed(&layout.tls()).map_err(failed)?;
     let mut follower = Follower::start(&membership).map_err(failed)?;
     defaults::apply(membership.view.settings.defaults, agent::Flags::table(), &mut values);
@@ -139,7 +148,7 @@ async fn serve_joined(
         let former = Former { address: former.unwrap_or(address), stored_flags: Settings::new() };
         return Box::pin(installer.start(address, former, Some(&flags))).await.map_err(failed);
     }
-    Box::pin(serve(config, follower.detector(), follower.ended())).await
+    Box::pin(serve(config, follower.detector(), Some(&membership), follower.ended())).await
 }
 
 /// This is only logged, since an agent's problems reach `tepui status` through a master.
@@ -159,6 +168,7 @@ fn warn_of_blocked_masters(member: &Membership) {
 async fn serve(
     config: Config,
     detector: Arc<dyn LeaderDetector>,
+    membership: Option<&Membership>,
     removal: impl Future<Output = ClusterError>,
 ) -> Result<(), CommandError> {
     let mut removal = std::pin::pin!(removal);
@@ -169,22 +179,27 @@ async fn serve(
     // request.
     let mut is_done = config.recover == Recover::Cleanup;
     let mut running = Running::default();
-    let agent = Some(AgentPart { config, master: detector });
+    let agent = Some(AgentPart { config: config.clone(), master: detector });
     running.start(Box::new(process::Config { agent, ..process::Config::default() })).await.map_err(failed)?;
     report_started();
-    loop {
+    let error = loop {
         tokio::select! {
-            ended = running.ended() => return match ended {
-                Ok(()) if !is_done => Err(failed(anyhow!("the master has removed this agent; see the log above for the reason and the remedy"))),
-                ended => ended,
+            ended = running.ended() => match ended {
+                Ok(()) if !is_done => {
+                    running.agents.clear();
+                    break failed(anyhow!("the master has removed this agent; see the log above for the reason and the remedy"));
+                }
+                ended => return ended,
             },
             () = stop.received() => {
                 tracing::info!("shutting down; tasks of checkpointing frameworks keep running");
                 return running.stop().await;
             }
             error = &mut removal, if !is_done => {
-                running.stop().await?;
-                return Err(failed(error));
+                if let Err(error) = running.stop().await {
+                    tracing::warn!("the agent has failed to stop cleanly: {error:?}");
+                }
+                break failed(error);
             }
             _ = leave.recv() => {
                 tracing::info!("killing all tasks, then unregistering");
@@ -192,5 +207,10 @@ async fn serve(
                 running.agents.iter().for_each(agent::Running::shut_down);
             }
         }
+    };
+    // With separate daemons, the agent has killed its tasks on the master's order, and nobody waits for a report.
+    if membership.is_some() {
+        Box::pin(stop_tasks(config, membership)).await;
     }
+    Err(error)
 }

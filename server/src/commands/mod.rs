@@ -15,6 +15,7 @@ mod join;
 pub mod marathon;
 pub mod master;
 pub mod registry;
+mod removal;
 mod scheduler;
 pub mod server;
 mod service;

@@ -127,7 +127,7 @@ pub const MASTER: Part = Part {
     heading: "Master (set these on all servers)",
     table: master::Flags::table,
     accepted: "acls agent_ping_timeout agent_removal_rate_limit agent_reregister_timeout allocation_interval audit_log
-        credentials domain external_log_file fair_sharing_excluded_resource_names firewall_rules image_sharing
+        backup_purge_delay credentials domain external_log_file fair_sharing_excluded_resource_names firewall_rules image_sharing
         max_agent_ping_timeouts max_completed_frameworks max_completed_tasks_per_framework
         max_operator_event_stream_subscribers max_unreachable_tasks_per_framework min_allocatable_resources
         offer_constraints_re2_max_program_size offer_timeout publish_per_framework_metrics quota_for_subroles

@@ -39,7 +39,8 @@ pub use authority::{
 };
 use authority::{DAY, host_port, messages, token};
 pub use host::{
-    Follower, HostOptions, change_settings, open_agent, open_server, replace_state, restore, state_entries,
+    Follower, HostOptions, change_settings, open_agent, open_server, replace_state, report_stopped, restore,
+    state_entries,
 };
 pub use logic::{record_own_backup, stored_view};
 pub use service::{Backend, Handle, Service, ServiceConfig};

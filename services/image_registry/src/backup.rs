@@ -11,7 +11,7 @@ use std::time::Duration;
 use images::Digest;
 use model::CollectTree as _;
 use model::cluster_images::Repository;
-use model::volumes::backups::{ROOT_REPOSITORY, Target};
+use model::volumes::backups::{ClusterTarget, ROOT_REPOSITORY, Target};
 use serde::Deserialize;
 use serving::problems::{self, Problem, Subject};
 use tokio::sync::{oneshot, watch};
@@ -72,13 +72,13 @@ impl Registry {
     pub async fn keep_backups(
         self: Arc<Self>,
         cluster_id: String,
-        targets: watch::Receiver<Option<Target>>,
+        targets: watch::Receiver<Option<ClusterTarget>>,
         restic: Restic,
     ) {
         let mut current: Option<Backups> = None;
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let target = targets.borrow().clone();
+            let target = targets.borrow().as_ref().map(|current| current.target.clone());
             if target.as_ref() != current.as_ref().map(|backups| &backups.target) {
                 problems::clear(PROBLEM_SOURCE);
                 current = target.map(|target| Backups {

@@ -1,4 +1,5 @@
-//! A host with a disk of named volumes. Its tasks append a line and finish at once.
+//! A host with a disk of named volumes. Its tasks append a line and finish at once, except for writers, which run until
+//! they are killed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,11 +9,15 @@ use model::{AgentId, Role, resources};
 use wire::link::{self, from_agent, from_master};
 use wire::v1;
 
+/// The start of a writer's task id.
+pub(super) const WRITER: &str = "writer";
+
 #[derive(Default)]
 struct Directory {
     id: String,
     replaces: Vec<String>,
-    is_sealed: bool,
+    /// The token of its seal.
+    seal: Option<String>,
     lines: u64,
 }
 
@@ -24,6 +29,10 @@ pub(super) struct Host {
     pub outbox: VecDeque<from_agent::Body>,
     /// Whether it doesn't connect.
     pub is_down: bool,
+    /// The number of hosts whose traffic it drops.
+    pub fenced: usize,
+    writers: Vec<v1::Task>,
+    frameworks: Vec<v1::FrameworkInfo>,
     name: String,
     address: String,
     incarnation: u64,
@@ -71,7 +80,20 @@ impl Host {
         let address = self.address.clone();
         let incarnation = self.incarnation.to_string();
         self.outbox.push_back(match self.id {
-            Some(_) => link::Reregister { version, agent, address, incarnation, ..Default::default() }.into(),
+            Some(_) => {
+                let tasks = self.writers.clone();
+                let frameworks = if tasks.is_empty() { Vec::new() } else { self.frameworks.clone() };
+                link::Reregister {
+                    version,
+                    agent,
+                    address,
+                    incarnation,
+                    tasks,
+                    frameworks,
+                    ..Default::default()
+                }
+                .into()
+            }
             None => link::Register { version, agent, address, incarnation, ..Default::default() }.into(),
         });
     }
@@ -122,8 +144,52 @@ impl Host {
     }
 
     pub fn seal(&mut self, is_sealed: bool) {
-        self.volumes.values_mut().for_each(|directory| directory.is_sealed = is_sealed);
+        self.volumes.values_mut().for_each(|directory| directory.seal = is_sealed.then(String::new));
         self.report();
+    }
+
+    /// Returns the token, which an existing seal keeps.
+    pub fn set_seal(&mut self, path: &str, number: u64) -> Option<String> {
+        let token = self.volumes.get_mut(path)?.seal.get_or_insert(number.to_string()).clone();
+        self.report();
+        Some(token)
+    }
+
+    /// A volume's lines and seal.
+    pub fn read(&self, path: &str) -> Option<(u64, Option<String>)> {
+        self.volumes.get(path).map(|directory| (directory.lines, directory.seal.clone()))
+    }
+
+    /// Returns the id, which an existing volume keeps.
+    pub fn replace_data(&mut self, path: &str, number: u64, lines: u64) -> String {
+        let id = self.volumes.get(path).map_or_else(|| format!("{number:012x}"), |old| old.id.clone());
+        self.install(path, &id, lines);
+        id
+    }
+
+    pub fn retire(&mut self, path: &str, id: &str) {
+        if self.volumes.get(path).is_some_and(|directory| directory.id == id) {
+            self.delete_volume();
+        }
+    }
+
+    pub fn writers(&self) -> &[v1::Task] {
+        &self.writers
+    }
+
+    pub fn stop_writers(&mut self) {
+        self.writers.clear();
+    }
+
+    /// Fails unless the volume has all lines that were written.
+    pub fn add_line(&mut self, path: &str, written: &mut u64) -> Result<(), String> {
+        let directory = self.volumes.get_mut(path).ok_or("the volume is gone")?;
+        if directory.lines != *written {
+            return Err(format!("{path} at {} has {} of {written} lines", self.address, directory.lines));
+        }
+        directory.lines += 1;
+        *written += 1;
+        Ok(())
     }
 
     fn report(&mut self) {
@@ -131,7 +197,8 @@ impl Host {
             path: path.clone(),
             id: directory.id.clone(),
             replaces: directory.replaces.clone(),
-            is_sealed: directory.is_sealed,
+            is_sealed: directory.seal.is_some(),
+            containers: u32::from(!self.writers.is_empty()),
             ..Default::default()
         });
         let report =
@@ -151,9 +218,23 @@ impl Host {
             }
             Some(from_master::Body::RunTask(launch)) => {
                 let task = launch.task.as_ref().expect("a launch has a task");
-                self.append(task, lines)?;
+                let has_started = self.append(task, lines)?;
+                if has_started && task.task_id.value.starts_with(WRITER) {
+                    self.frameworks = Vec::from_iter(launch.framework.clone());
+                    self.keep_running(task);
+                    self.report();
+                } else {
+                    self.report();
+                    self.finish(&task.task_id.value);
+                }
+            }
+            Some(from_master::Body::KillTask(kill)) => {
+                self.writers.retain(|task| task.task_id.value != kill.task_id);
+                self.finish(&kill.task_id);
                 self.report();
-                self.finish(&task.task_id.value);
+            }
+            Some(from_master::Body::Isolation(message)) => {
+                self.fenced = message.fence.as_ref().map_or(self.fenced, |fence| fence.hosts.len());
             }
             Some(from_master::Body::ReconcileTasks(lost)) => {
                 lost.task_ids.iter().for_each(|task| self.finish(task));
@@ -163,25 +244,44 @@ impl Host {
         Ok(())
     }
 
-    fn append(&mut self, task: &v1::TaskInfo, lines: &mut BTreeMap<String, u64>) -> Result<(), String> {
+    /// Returns whether the task has started.
+    fn append(&mut self, task: &v1::TaskInfo, lines: &mut BTreeMap<String, u64>) -> Result<bool, String> {
         let path = &task.name;
         let expected = &read_label::<ExpectedVolumes>(task.labels.as_ref(), IDS_LABEL)[path];
         let id = expected.id.clone().expect("all volumes have ids");
-        if self.checks_ids && !expected.is_new && self.volumes.get(path).is_none_or(|found| found.id != id) {
-            return Ok(());
+        let found = self.volumes.get(path);
+        if self.checks_ids
+            && !expected.is_new
+            && found.is_none_or(|found| found.id != id || found.seal.is_some())
+        {
+            return Ok(false);
         }
         let directory = self.volumes.entry(path.clone()).or_insert(Directory { id, ..Directory::default() });
         directory.replaces.clone_from(&expected.replaces);
-        let written = lines.entry(path.clone()).or_default();
-        if directory.lines != *written {
-            return Err(format!(
-                "{path} at {} has {} of {written} lines: {expected:?}",
-                self.address, directory.lines
-            ));
+        // A writer's lines are added by its test.
+        if !task.task_id.value.starts_with(WRITER) {
+            self.add_line(path, lines.entry(path.clone()).or_default())
+                .map_err(|why| format!("{why}: {expected:?}"))?;
         }
-        directory.lines += 1;
-        *written += 1;
-        Ok(())
+        Ok(true)
+    }
+
+    fn keep_running(&mut self, task: &v1::TaskInfo) {
+        let v1::TaskInfo { name, task_id, agent_id, resources, labels, container, .. } = task.clone();
+        let framework_id = v1::FrameworkId { value: super::FRAMEWORK.to_owned() };
+        let state = v1::TaskState::TaskRunning.into();
+        let task = v1::Task {
+            name,
+            task_id,
+            framework_id,
+            agent_id,
+            state,
+            resources,
+            labels,
+            container: container.map(Box::new),
+            ..Default::default()
+        };
+        self.writers.push(task);
     }
 
     fn finish(&mut self, task: &str) {

@@ -6,6 +6,8 @@
 //! volume must be usable again. `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
 
 mod host;
+mod operations;
+mod protection;
 mod replacements;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use master::logic::{
-    CallId, Effect, Event, ForgottenVolume, LinkId, OperatorAction, RegistryOperation, RegistryState,
-    SchedulerAction, SchedulerEvent, Settings, State, StreamId, Subscription, WriteId,
+    CallId, Effect, Event, ForgottenVolume, LinkId, MOVES_TASKS_LABEL, OperatorAction, RegistryOperation,
+    RegistryState, SchedulerAction, SchedulerEvent, Settings, State, StreamId, Subscription, WriteId,
 };
 use model::named_volumes::NamedVolume;
 use model::random::SeededRng;
@@ -46,6 +48,8 @@ struct Cluster {
     hosts: Vec<Host>,
     /// The number of lines that were written to each volume.
     lines: BTreeMap<String, u64>,
+    /// Whether the next leader is one of `tepui server`.
+    is_server: bool,
 }
 
 impl Cluster {
@@ -61,6 +65,7 @@ impl Cluster {
             known: KnownVolumes::default(),
             hosts: (0..HOSTS).map(|index| Host::new(index, checks_ids)).collect(),
             lines: BTreeMap::new(),
+            is_server: false,
         }
     }
 
@@ -103,8 +108,11 @@ impl Cluster {
         self.writes.clear();
         let term = self.next();
         // The hosts answer no pings.
-        let settings =
-            Settings { agent_ping_timeout: Duration::from_secs(86_400), ..master_node::settings(term, term) };
+        let settings = Settings {
+            agent_ping_timeout: Duration::from_secs(86_400),
+            server_ports: self.is_server.then(Default::default),
+            ..master_node::settings(term, term)
+        };
         self.master = State::new(settings, self.random.next_u64(), self.now);
         self.known = KnownVolumes::default();
         self.step(Event::Elected(self.registry.clone().into()));
@@ -113,7 +121,7 @@ impl Cluster {
             name: FRAMEWORK.to_owned(),
             user: "u".to_owned(),
             checkpoint: Some(true),
-            labels: sdk::launch::labels([(WATCH_LABEL, "*")]),
+            labels: sdk::launch::labels([(WATCH_LABEL, "*"), (MOVES_TASKS_LABEL, "true")]),
             ..Default::default()
         };
         let subscription =
@@ -180,6 +188,10 @@ impl Cluster {
     }
 
     fn launch(&mut self, volume: usize, follows_rule: bool) {
+        self.launch_task(volume, follows_rule, false);
+    }
+
+    fn launch_task(&mut self, volume: usize, follows_rule: bool, keeps_running: bool) {
         self.pass(1);
         let named = NamedVolume::new(&format!("v{volume}")).expect("a valid name");
         let workload = format!("/app{}", self.pick(2));
@@ -196,7 +208,9 @@ impl Cluster {
         }
         let task = v1::TaskInfo {
             name: format!("/v{volume}"),
-            task_id: v1::TaskId { value: format!("t{}", self.next()) },
+            task_id: v1::TaskId {
+                value: format!("{}{}", if keeps_running { host::WRITER } else { "t" }, self.next()),
+            },
             agent_id: (&agent).into(),
             resources: resources::parse("cpus:0.1;mem:32", &Role::star()).expect("valid resources").to_wire(),
             command: Some(v1::CommandInfo { value: Some("true".to_owned()), ..Default::default() }),
@@ -315,11 +329,14 @@ impl Cluster {
     }
 }
 
+fn seeds() -> std::ops::Range<u64> {
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(DEFAULT_SEEDS), |one| one..one + 1)
+}
+
 #[test]
 fn no_task_starts_on_an_empty_or_stale_volume() {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    for seed in number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(DEFAULT_SEEDS), |one| one..one + 1)
-    {
+    for seed in seeds() {
         assert_eq!(Cluster::new(seed, true).run(), Ok(()), "SIM_SEED={seed}");
     }
 }

@@ -1,4 +1,4 @@
-//! Moves and restores of a volume. The old host keeps its copy in place, as if it had been away.
+//! Moves and restores of a volume, as earlier clients make them. The old host keeps its copy in place, as if it had been away.
 
 use master::logic::{BackupChange, OperatorAction, StoredTarget};
 use model::volumes::transfers::{Member, Replacement, VolumeRef};
@@ -8,17 +8,22 @@ use super::{Cluster, HOSTS, can_write, with_volume};
 const PATH: &str = "/v0";
 
 impl Cluster {
-    fn holder(&self) -> usize {
+    pub(super) fn holder(&self) -> usize {
         self.hosts.iter().position(|host| host.has(PATH)).unwrap()
     }
 
-    fn change_backups(&mut self, change: BackupChange) {
+    pub(super) fn change_backups(&mut self, change: BackupChange) {
         self.operate(OperatorAction::Backups(change.into()));
         self.settle().unwrap();
     }
 
-    fn set_target(&mut self, url: &str) {
-        let target = StoredTarget { url: url.to_owned(), key_id: String::new(), sealed: Vec::new() };
+    pub(super) fn set_target(&mut self, url: &str) {
+        let target = StoredTarget {
+            url: url.to_owned(),
+            key_id: String::new(),
+            sealed: Vec::new(),
+            cluster_passphrase: None,
+        };
         self.change_backups(BackupChange::Target(Some(target)));
     }
 

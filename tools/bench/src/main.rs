@@ -34,6 +34,7 @@ mod stalls;
 mod throughput;
 mod update;
 mod volume_backups;
+mod volume_pauses;
 mod volumes;
 
 use std::process::ExitCode;
@@ -67,6 +68,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("build", build::run),
     ("volumes", volumes::run),
     ("volume_backups", volume_backups::run),
+    ("volume_pauses", volume_pauses::run),
     ("names", names::run),
     ("gateway", gateway::run),
     ("console", console::run),

@@ -1,4 +1,4 @@
-//! Benchmark of a volume's backup against plain `cp -a` and restic, and of the agent's memory for a larger volume.
+//! Benchmark of a volume's backup against plain restic, and of the agent's memory for a larger volume.
 //!
 //! Each round has new random data, so that restic can't deduplicate it.
 
@@ -6,10 +6,9 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use serde_json::Value;
+use anyhow::{Context, Result};
 
 use crate::cluster::{Cluster, Process, busybox_layout, run_command, sibling, timed, wait_until};
 use crate::figures::{Figures, percentile};
@@ -82,24 +81,15 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         MAX_GROWTH_MB,
     );
 
-    let [mut pauses, mut copies, mut backups, mut plain]: [Vec<Duration>; 4] = Default::default();
+    let [mut backups, mut plain]: [Vec<Duration>; 2] = Default::default();
     for _ in 0..ROUNDS {
         fill(&data, MEGABYTES)?;
-        copies.push(timed(Command::new("cp").arg("-a").arg(&data).arg(dir.join("copy")))?);
-        fs::remove_dir_all(dir.join("copy"))?;
-        let began = Instant::now();
-        let output = tepui("volume backup", "data --json --max_pause=1mins").output()?;
-        backups.push(began.elapsed());
-        ensure!(output.status.success(), "the backup has failed: {output:?}");
-        let pause = serde_json::from_slice::<Value>(&output.stdout)?["pause_secs"].as_f64();
-        pauses
-            .push(Duration::from_secs_f64(pause.filter(|pause| *pause > 0.0).context("nothing was paused")?));
+        backups.push(timed(&mut tepui("volume backup", "data --max_pause=1mins"))?);
         plain.push(timed(restic("backup --force").arg(&data))?);
     }
     let ratio = |ours: &[Duration], theirs: &[Duration]| {
         percentile(ours, 50).div_duration_f64(percentile(theirs, 50))
     };
-    figures.at_most("pause for a backup of 500 MB, against cp -a", ratio(&pauses, &copies), " times", 1.5);
     figures.at_most("backup of 500 MB, against restic alone", ratio(&backups, &plain), " times", 1.5);
     fs::remove_file(data.join("running"))?;
     user.0.wait()?;

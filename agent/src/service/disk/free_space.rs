@@ -35,7 +35,11 @@ struct SpaceCheck {
 }
 
 /// Starts the monitor. The receiver contains the result of the first check: a message if there is too little space.
-pub(crate) fn watch_free_space(config: &Config) -> (watch::Receiver<Option<String>>, Background) {
+/// It also passes on the `failure` of a disk.
+pub(crate) fn watch_free_space(
+    config: &Config,
+    failure: watch::Receiver<Option<String>>,
+) -> (watch::Receiver<Option<String>>, Background) {
     let directories = vec![
         ("work_dir", config.work_dir.clone()),
         ("docker_store_dir", config.image_dir()),
@@ -54,6 +58,7 @@ pub(crate) fn watch_free_space(config: &Config) -> (watch::Receiver<Option<Strin
             });
             let Ok((same, found)) = checked.await else { return };
             check = same;
+            let found = failure.borrow().clone().or(found);
             problem.send_if_modified(|problem| std::mem::replace(problem, found) != *problem);
         }
     });

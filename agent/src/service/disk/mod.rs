@@ -8,6 +8,7 @@ mod free_space;
 mod measure;
 mod missing_volumes;
 mod teams;
+mod volume_probe;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,6 +30,7 @@ pub(crate) use free_space::{is_short_of_space, pull_reserve, spare_bytes, watch_
 pub(crate) use measure::{measure, measure_with_inodes};
 pub(crate) use missing_volumes::watch_persistent_volumes;
 pub(crate) use teams::{DISK_REMEDY, TeamDisks, bounded_team};
+pub(crate) use volume_probe::probe_volumes;
 
 /// The latest disk usage of each running container, in bytes.
 #[derive(Clone, Debug, Default)]

@@ -79,7 +79,7 @@ pub(crate) enum NamedVolumeError {
     Exists(VolumePath),
     #[error("The volume {0} is in use; stop its tasks first")]
     InUse(VolumePath),
-    #[error("The volume {0} is being moved; if that was interrupted, repeat the command")]
+    #[error("The volume {0} is sealed for a move")]
     Sealed(VolumePath),
     #[error(
         "The volume {0} can't be created: this agent has the maximum of {MAX_VOLUMES} named volumes for its top-level \

@@ -46,11 +46,11 @@ impl NamedVolumes {
         self.directory(path).join(SEAL).is_symlink()
     }
 
-    /// Lists the sealed volumes as problems. Nothing else shows why the apps of an interrupted move are stopped.
+    /// Lists the sealed volumes as problems. Nothing else shows why apps wait after an earlier client's move was
+    /// interrupted.
     pub(super) fn report_seals<'a>(&self, all: impl Iterator<Item = &'a VolumePath>) {
         let problem = |path: &VolumePath| {
-            let remedy =
-                "if no `tepui volume move` is running, repeat it, or cancel it by naming the old agent";
+            let remedy = "if no move is running, `tepui volume move` to this same agent opens it again";
             Problem::warning(
                 "volume_moving",
                 Subject::new("volume", path),

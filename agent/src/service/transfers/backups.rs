@@ -10,16 +10,16 @@ use model::volumes::transfers::{Backup, Member, Order, SCHEDULED_JOB, VolumeRef}
 
 use super::catalogue::Snapshot;
 use super::job::Job;
-use super::restic::{PROGRAM, Restic, snapshot_id};
+use super::restic::{PROGRAM, Restic, summary};
 use super::restic_errors::{Cause, ResticError};
-use super::snapshot::size_of_tree;
+use super::snapshot::{Reading, size_of_tree};
 use super::staging::Staging;
 use super::{Result, TransferError, Transfers, holes, refused};
 use crate::service::named_volumes::project_records;
 use crate::sync::lock;
 
-const SHORT_PATIENCE: Duration = Duration::from_secs(20);
-const LONG_PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const LONG_PATIENCE: Duration = Duration::from_secs(120);
 /// How long a backup may take to begin before the target is tested.
 const PROBE_DELAY: Duration = Duration::from_secs(10);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(300);
@@ -34,6 +34,20 @@ fn tag(key: &str, value: &str) -> String {
 
 fn tags_of(volume: &VolumeRef) -> String {
     format!("{},{}", tag("volume", &volume.name), tag("role", &volume.role))
+}
+
+fn tags_of_copy(member: &Member) -> String {
+    format!("{},{}", tags_of(&member.volume), tag("copy", &member.copy))
+}
+
+fn share_exceeded(added: u64, used: u64, limit: u64) -> TransferError {
+    refused(format!(
+        "the backup needs {} MB in the target, where the team uses {} of its {} MB; delete backups with `tepui volume \
+         purge`, or ask an admin for more with `tepui volume quota`",
+        added.div_ceil(1 << 20),
+        used >> 20,
+        limit >> 20
+    ))
 }
 
 /// On a full disk, `restic init` can leave a key without a config. The next one adds another key, and restic then opens
@@ -52,7 +66,7 @@ fn remove_stray_keys(repository: &Path) -> io::Result<()> {
 }
 
 impl Restic<'_> {
-    fn list(&self, volume: &VolumeRef) -> Result<Vec<Backup>> {
+    pub(super) fn list(&self, volume: &VolumeRef) -> Result<Vec<Backup>> {
         let snapshots = self.snapshots(&format!("--tag={}", tags_of(volume)))?;
         let describe = |one: Snapshot| Backup {
             time_ms: one.number("time="),
@@ -81,12 +95,14 @@ impl Restic<'_> {
         }
     }
 
-    /// Applies the retention. Another agent's upload prevents that, and then the next backup catches up.
+    /// Applies the retention to scheduled backups. Another agent's upload prevents that, and then the next backup
+    /// catches up.
     fn expire(&self, member: &Member, tags: &str) {
         let Some(schedule) = member.schedule else { return };
         let keep = format!("--keep-last={}", schedule.keep);
         let daily = format!("--keep-daily={}", schedule.keep_daily);
-        let arguments = ["forget", "--group-by=host", "--tag", tags, &keep, &daily];
+        let tags = format!("{tags},{}", tag("job", SCHEDULED_JOB));
+        let arguments = ["forget", "--group-by=host", "--tag", &tags, &keep, &daily];
         if let Err(error) = self.run(&arguments) {
             tracing::warn!(volume = %member.volume, "keeping expired backups for now: {error}");
         }
@@ -94,7 +110,7 @@ impl Restic<'_> {
 }
 
 impl Transfers {
-    fn restic<'a>(
+    pub(super) fn restic<'a>(
         &'a self,
         order: &'a Order,
         job: &'a Job,
@@ -111,6 +127,8 @@ impl Transfers {
             patience,
             runtime: Some(&self.runtime),
             lock_timeout: LOCK_TIMEOUT,
+            owner: &order.transfer.agent_id,
+            data: None,
         })
     }
 
@@ -156,46 +174,84 @@ impl Transfers {
         }
         // Without restic, no app needs to pause.
         super::snapshot::program(PROGRAM)?;
-        let expires = members.first().is_some_and(|member| member.schedule.is_some());
-        if !expires
+        if order.transfer.job != SCHEDULED_JOB
             && self.team_of(volume).is_some()
-            && restic.list(volume)?.len() >= MAX_TEAM_BACKUPS as usize
+            && restic.list(volume)?.iter().filter(|one| !one.is_scheduled()).count()
+                >= MAX_TEAM_BACKUPS as usize
         {
             return Err(refused(format!(
-                "a team may keep {MAX_TEAM_BACKUPS} backups of a volume; let old ones expire with `tepui volume schedule`"
+                "a team may keep {MAX_TEAM_BACKUPS} manual backups of a volume; delete some with `tepui volume purge \
+                 {volume} --backup=ID`"
             )));
         }
         let _turn = lock(&self.restic_turn);
+        // Only root can show restic the data under the name that a backup has.
+        let reading = if rustix::process::geteuid().is_root() { Reading::InPlace } else { Reading::Copy };
+        match self.upload(order, &restic, &members, reading) {
+            Err(TransferError::Awaited) => self.upload(order, &restic, &members, Reading::Copy)?,
+            uploaded => uploaded?,
+        }
+        let restic = Restic { lock_timeout: RETENTION_LOCK_TIMEOUT, ..restic };
+        for member in members {
+            restic.expire(member, &tags_of_copy(member));
+        }
+        Ok(())
+    }
+
+    fn upload(
+        &self,
+        order: &Order,
+        restic: &Restic<'_>,
+        members: &[&Member],
+        reading: Reading,
+    ) -> Result<()> {
+        let job = restic.job;
         let volumes: Vec<&VolumeRef> = members.iter().map(|member| &member.volume).collect();
-        let copies = self.snapshot(job, &volumes, order.transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE))?;
+        let max_pause = order.transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE);
+        let snapshots = self.snapshot(job, &volumes, max_pause, reading)?;
         let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let probe_at = Cell::new(Some(Instant::now() + PROBE_DELAY));
-        // An upload outlasts an outage of minutes, but a target that never answers is reported sooner.
-        let check_target = || -> Result<()> {
+        let check = || -> Result<()> {
+            snapshots.iter().try_for_each(|one| one.check())?;
+            // An upload outlasts an outage of minutes, but a target that never answers is reported sooner.
             if probe_at.get().is_some_and(|at| at < Instant::now()) && job.progress.borrow().bytes == 0 {
                 probe_at.set(None);
-                self.restic(order, job, volume, SHORT_PATIENCE)?.open(false)?;
+                self.restic(order, job, &order.transfer.volume, SHORT_PATIENCE)?.open(false)?;
             }
             Ok(())
         };
-        let own_tags = |member: &Member| format!("{},{}", tags_of(&member.volume), tag("copy", &member.copy));
-        for (member, (staging, bytes)) in members.iter().copied().zip(copies) {
+        for (member, snapshot) in members.iter().zip(&snapshots) {
             let tags = format!(
-                "{},time={time},bytes={bytes},idle={},{}",
-                own_tags(member),
+                "{},time={time},bytes={},idle={},{}",
+                tags_of_copy(member),
+                snapshot.bytes,
                 member.is_idle,
                 tag("job", &order.transfer.job)
             );
             // Without --force restic trusts timestamps, which writes through mmap don't always change.
             let mut arguments = vec!["backup", "--force", "--json", "--host=tepui", "--tag", &tags, "data"];
-            arguments.extend(project_records(&staging.0));
-            let id = snapshot_id(&restic.run_in(&staging.0, &arguments, &check_target)?);
-            let id = id.ok_or_else(|| ResticError::other("it has saved no snapshot"))?;
-            job.progress.send_modify(|now| drop(now.saved.insert(member.volume.name.clone(), id)));
-        }
-        let restic = Restic { lock_timeout: RETENTION_LOCK_TIMEOUT, ..restic };
-        for member in members {
-            restic.expire(member, &own_tags(member));
+            arguments.extend(project_records(&snapshot.staging.0));
+            let restic = Restic { data: snapshot.in_place(), ..restic.clone() };
+            let run = |arguments: &[&str]| {
+                restic.run_in(&snapshot.staging.0, arguments, &check).map(|it| summary(&it))
+            };
+            let used = job.progress.borrow().stored.unwrap_or(order.share.used);
+            // Most of it is usually in the repository already, which only a dry run can tell.
+            if let Some(limit) = order.share.limit.filter(|limit| used + snapshot.bytes > *limit) {
+                let added =
+                    run(&[arguments.as_slice(), &["--dry-run"]].concat())?.unwrap_or_default().added();
+                if used + added > limit {
+                    return Err(share_exceeded(added, used, limit));
+                }
+            }
+            let saved = run(&arguments)?.ok_or_else(|| ResticError::other("it has saved no snapshot"))?;
+            if let Err(error @ TransferError::Refused(_)) = snapshot.check() {
+                return restic.run(&["forget", &saved.snapshot_id]).and(Err(error));
+            }
+            job.progress.send_modify(|now| {
+                now.stored = Some(used + saved.added());
+                now.saved.insert(member.volume.name.clone(), saved.snapshot_id);
+            });
         }
         Ok(())
     }
@@ -237,27 +293,6 @@ impl Transfers {
             return Err(refused("the backup has no directory /data"));
         }
         Ok(staging)
-    }
-
-    pub(super) fn purge(&self, order: &Order, job: &Job) -> Result<()> {
-        let volume = &order.transfer.volume;
-        let restic = self.restic(order, job, volume, LONG_PATIENCE)?;
-        let _turn = lock(&self.restic_turn);
-        for backups in restic.list(volume)?.chunks(1000) {
-            let mut arguments = vec!["forget", "--prune"];
-            arguments.extend(backups.iter().map(|backup| backup.id.as_str()));
-            restic.run(&arguments)?;
-        }
-        Ok(())
-    }
-
-    pub(super) fn maintain(&self, order: &Order, job: &Job) -> Result<()> {
-        let restic = self.restic(order, job, &order.transfer.volume, LONG_PATIENCE)?;
-        let _turn = lock(&self.restic_turn);
-        if restic.repository != ROOT_REPOSITORY {
-            self.restic(order, job, &VolumeRef::default(), SHORT_PATIENCE)?.register(&restic.repository)?;
-        }
-        ["check", "prune"].into_iter().try_for_each(|command| restic.run(&[command]).map(drop))
     }
 }
 

@@ -9,6 +9,8 @@ use crate::sync::lock;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Launch,
+    /// A launch that waits for a copy.
+    Waiting,
     Copy,
 }
 
@@ -20,7 +22,8 @@ pub(crate) struct Guard(Vec<String>, Purpose);
 
 fn try_enter(volumes: &[String], purpose: Purpose) -> Option<Guard> {
     let mut uses = lock(&USES);
-    if uses.iter().any(|(volume, other)| *other != purpose && volumes.contains(volume)) {
+    let excludes = |other: Purpose| other != purpose && ![other, purpose].contains(&Purpose::Waiting);
+    if uses.iter().any(|(volume, other)| excludes(*other) && volumes.contains(volume)) {
         return None;
     }
     uses.extend(volumes.iter().map(|volume| (volume.clone(), purpose)));
@@ -30,6 +33,7 @@ fn try_enter(volumes: &[String], purpose: Purpose) -> Option<Guard> {
 /// Waits until none of the volumes is being copied.
 pub(crate) async fn launch(volumes: Vec<String>) -> Guard {
     let mut releases = RELEASES.subscribe();
+    let _waiting = try_enter(&volumes, Purpose::Waiting);
     loop {
         if let Some(guard) = try_enter(&volumes, Purpose::Launch) {
             return guard;
@@ -42,6 +46,13 @@ pub(crate) async fn launch(volumes: Vec<String>) -> Guard {
 /// `None` while a container with one of the volumes is starting.
 pub(super) fn try_copy(volumes: &[String]) -> Option<Guard> {
     try_enter(volumes, Purpose::Copy)
+}
+
+impl Guard {
+    /// Whether a launch waits for any of its volumes.
+    pub(super) fn is_awaited(&self) -> bool {
+        lock(&USES).iter().any(|(volume, purpose)| *purpose == Purpose::Waiting && self.0.contains(volume))
+    }
 }
 
 impl Drop for Guard {

@@ -1,4 +1,4 @@
-//! The state of one job, and the client's end of its tar stream. The stream is never stored: chunks have offsets, and
+//! The state of one job, and the client's end of its stream. The stream is never stored: chunks have offsets, and
 //! the last one can be repeated.
 
 use std::collections::VecDeque;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use model::volumes::transfers::{CHUNK_BYTES, Progress, Step, Transfer};
 use tokio::sync::watch;
 
+use super::moves::MOVE_TIME;
 use super::staging::Staging;
 use super::{Result, TICK, refused};
 use crate::service::random::random;
@@ -24,6 +25,8 @@ const RESUME_TIME: Duration = Duration::from_secs(15 * 60);
 const RESULT_TIME: Duration = Duration::from_secs(180);
 /// How long a request for a chunk waits for the job.
 const CHUNK_TIME: Duration = Duration::from_secs(10);
+/// The same for a move, whose stream pauses until the volume is sealed.
+const MOVE_CHUNK_TIME: Duration = Duration::from_millis(200);
 const MAX_FOLLOWERS: usize = 16;
 
 pub(crate) struct Job {
@@ -34,6 +37,7 @@ pub(crate) struct Job {
     requests: Mutex<VecDeque<u64>>,
     touched: Mutex<Instant>,
     is_cancelled: AtomicBool,
+    has_whole_input: AtomicBool,
     stream: Option<UnixStream>,
     /// The last chunk that was read. Its lock serializes the requests.
     last: Mutex<Bytes>,
@@ -47,7 +51,9 @@ impl Job {
     /// Also returns the job's end of the stream.
     pub(super) fn open(transfer: &Transfer) -> io::Result<(Job, UnixStream)> {
         let (near, far) = UnixStream::pair()?;
-        for (end, limit) in [(&near, CHUNK_TIME), (&far, RESUME_TIME)] {
+        let is_move = matches!(transfer.step, Step::Send | Step::Receive);
+        let near_limit = if transfer.step == Step::Send { MOVE_CHUNK_TIME } else { CHUNK_TIME };
+        for (end, limit) in [(&near, near_limit), (&far, if is_move { MOVE_TIME } else { RESUME_TIME })] {
             end.set_read_timeout(Some(limit))?;
             end.set_write_timeout(Some(limit))?;
         }
@@ -58,14 +64,20 @@ impl Job {
             requests: Mutex::new(VecDeque::from([transfer.request])),
             touched: Mutex::new(Instant::now()),
             is_cancelled: AtomicBool::new(false),
-            stream: matches!(transfer.step, Step::Export | Step::Import).then_some(near),
+            has_whole_input: AtomicBool::new(false),
+            stream: (is_move || matches!(transfer.step, Step::Export | Step::Import)).then_some(near),
             last: Mutex::default(),
         };
         Ok((job, far))
     }
 
-    pub(super) fn has_stream(&self) -> bool {
-        self.stream.is_some()
+    /// Whether a request waits a moment for the job's end. That of a stream can't come before its client continues.
+    pub(super) fn delays_answers(&self, is_new: bool) -> bool {
+        match self.step {
+            Step::Send => false,
+            Step::Receive => self.has_whole_input.load(Ordering::Relaxed),
+            _ => !is_new || self.stream.is_none(),
+        }
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -113,13 +125,20 @@ impl Job {
         }
     }
 
+    /// Fails once the job is cancelled.
+    pub(super) fn require_wanted(&self) -> Result<()> {
+        if self.is_cancelled.load(Ordering::Relaxed) {
+            Err(refused("the transfer was cancelled"))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Polls a condition. Returns false if it doesn't hold in time.
     pub(super) fn wait(&self, limit: Duration, mut holds: impl FnMut() -> Result<bool>) -> Result<bool> {
         let began = Instant::now();
         loop {
-            if self.is_cancelled.load(Ordering::Relaxed) {
-                return Err(refused("the transfer was cancelled"));
-            }
+            self.require_wanted()?;
             let is_done = holds()?;
             if is_done || began.elapsed() >= limit {
                 return Ok(is_done);
@@ -133,21 +152,20 @@ impl Job {
         self.progress.borrow().outcome.clone().transpose().map(drop).map_err(refused)
     }
 
-    fn stream_for(&self, step: &Step) -> Result<&UnixStream> {
+    fn stream_for(&self, steps: &[Step]) -> Result<&UnixStream> {
         self.stream
             .as_ref()
-            .filter(|_| self.step == *step)
+            .filter(|_| steps.contains(&self.step))
             .ok_or_else(|| refused("this job has no such stream"))
     }
 
     /// The chunk of an export at an offset: empty at the end, `None` if it isn't ready yet. Blocks.
     pub(crate) fn read(&self, offset: u64) -> Result<Option<Bytes>> {
-        let stream = self.stream_for(&Step::Export)?;
+        let stream = self.stream_for(&[Step::Export, Step::Send])?;
         let Ok(mut last) = self.last.try_lock() else { return Ok(None) };
         let behind = self.progress.borrow().bytes.checked_sub(offset);
         let start = behind.and_then(|behind| last.len().checked_sub(usize::try_from(behind).ok()?));
-        let start =
-            start.ok_or_else(|| refused("the export can't be resumed; repeat the command to start over"))?;
+        let start = start.ok_or_else(|| refused("the copy can't be resumed; start it again"))?;
         if start < last.len() {
             return Ok(Some(last.slice(start..)));
         }
@@ -172,12 +190,13 @@ impl Job {
 
     /// Adds a chunk to an import; an empty one ends it. Returns false if it has to be sent again. Blocks.
     pub(crate) fn write(&self, offset: u64, chunk: &[u8]) -> Result<bool> {
-        let mut stream = self.stream_for(&Step::Import)?;
+        let mut stream = self.stream_for(&[Step::Import, Step::Receive])?;
         let Ok(_turn) = self.last.try_lock() else { return Ok(false) };
         self.check_outcome()?;
         let known = self.progress.borrow().bytes.checked_sub(offset).and_then(|it| usize::try_from(it).ok());
         let known = known.ok_or_else(|| refused("a part of the archive is missing; repeat the command"))?;
         if chunk.is_empty() {
+            self.has_whole_input.store(true, Ordering::Relaxed);
             stream.shutdown(Shutdown::Write)?;
         }
         let mut rest = chunk.get(known..).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Runs the jobs that copy the data of volumes: backups, restores, exports and imports. Each has a thread.
+//! Runs the jobs that copy the data of volumes: backups, restores, moves, exports and imports. Each has a thread.
 //!
 //! Jobs outlive their requests and the leading master, but not this process. Their data is staged in
 //! `volumes/destroyed`, which the next start empties, and reaches a volume only by a rename.
@@ -9,7 +9,10 @@ mod catalogue;
 pub(crate) mod gate;
 mod holes;
 mod job;
+mod mirror;
+mod moves;
 pub(crate) mod other_data;
+mod repository;
 mod restic;
 mod restic_errors;
 mod snapshot;
@@ -19,9 +22,12 @@ mod steps;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::config::Config;
+use model::volumes::operations::JOB_PREFIX;
 use model::volumes::transfers::{Order, Progress, Step, VolumeRef};
 use runtime::Runtime;
 
@@ -48,6 +54,9 @@ pub(crate) enum TransferError {
     /// With the cause and the remedy.
     #[error("{0}")]
     Refused(String),
+    /// A task waits for a volume that is read in place.
+    #[error("a task needs the volume, which was read in place; try again")]
+    Awaited,
     #[error(transparent)]
     Restic(#[from] restic_errors::ResticError),
     #[error(transparent)]
@@ -61,6 +70,10 @@ pub(crate) enum TransferError {
 }
 
 impl TransferError {
+    fn is_damage(&self) -> bool {
+        matches!(self, TransferError::Restic(error) if error.cause == restic_errors::Cause::Damaged)
+    }
+
     /// A full disk has the same message wherever it is noticed.
     fn describe(&self) -> String {
         let first: &(dyn Error + 'static) = match self {
@@ -82,6 +95,7 @@ fn refused(why: impl Into<String>) -> TransferError {
 
 pub(crate) struct Transfers {
     paths: Paths,
+    runtime_dir: PathBuf,
     reader: Handle,
     policy: AgentPolicy,
     disks: Arc<TeamDisks>,
@@ -97,13 +111,14 @@ pub(crate) struct Transfers {
 
 impl Transfers {
     pub(crate) fn start(
-        paths: &Paths,
+        config: &Config,
         reader: &Handle,
         policy: &AgentPolicy,
         disks: Arc<TeamDisks>,
     ) -> Arc<Transfers> {
         let transfers = Arc::new(Transfers {
-            paths: paths.clone(),
+            paths: Paths::new(&config.work_dir),
+            runtime_dir: config.runtime_dir.clone(),
             reader: reader.clone(),
             policy: policy.clone(),
             runtime: disks.runtime.clone(),
@@ -137,8 +152,7 @@ impl Transfers {
         }
         let (job, is_new) = self.find_or_start(order)?;
         let mut progress = job.progress.subscribe();
-        // A new stream waits for its client.
-        if !is_new || !job.has_stream() {
+        if job.delays_answers(is_new) {
             let _ = tokio::time::timeout(POLL_TIME, progress.wait_for(|now| now.outcome.is_some())).await;
         }
         Ok(Progress { is_new, ..Progress::clone(&progress.borrow()) })
@@ -166,14 +180,19 @@ impl Transfers {
         let related = jobs.iter().filter(|((volume, _), _)| volume.repository() == repository);
         let is_full = related.clone().count() >= MAX_KEPT_JOBS
             || related.filter(|(_, job)| job.is_running()).count() >= MAX_JOBS;
-        if is_full && transfer.step != Step::Unseal {
+        // The master bounds its operations, and their users may be waiting.
+        if is_full && transfer.step != Step::Unseal && !transfer.job.starts_with(JOB_PREFIX) {
             return Err(refused("this agent has too many transfers for this path; try again later"));
         }
         let (job, stream) = Job::open(transfer)?;
         let job = Arc::new(job);
         let (transfers, own) = (self.clone(), job.clone());
         std::thread::Builder::new().name("transfer".to_owned()).spawn(move || {
-            let outcome = transfers.run(&order, &own, &stream).map_err(|error| error.describe());
+            let outcome = transfers.run(&order, &own, &stream);
+            own.progress.send_modify(|now| {
+                now.has_found_damage = outcome.as_ref().is_err_and(TransferError::is_damage);
+            });
+            let outcome = outcome.map_err(|error| error.describe());
             if let Err(why) = &outcome {
                 tracing::warn!(volume = %order.transfer.volume, "a transfer has failed: {why}");
             }
@@ -190,9 +209,8 @@ impl Transfers {
     pub(crate) fn find(&self, volume: &VolumeRef, run: &str) -> Result<Arc<Job>> {
         let jobs = lock(&self.jobs);
         let found = jobs.iter().find(|((own, _), job)| own == volume && job.progress.borrow().run == run);
-        let ((_, name), job) = found.ok_or_else(|| {
-            refused("the transfer has expired, or its agent has restarted; repeat the command")
-        })?;
+        let ((_, name), job) =
+            found.ok_or_else(|| refused("the transfer has expired, or its agent has restarted"))?;
         jobs.iter().filter(|((_, other), _)| other == name).for_each(|(_, job)| job.touch());
         Ok(job.clone())
     }

@@ -1,4 +1,4 @@
-//! Lends the supervision of restic to servers, which back up the cluster's images to the same target.
+//! Lends the supervision of restic to servers, which back up the cluster's state and images to the same target.
 
 use std::io;
 use std::path::Path;
@@ -30,7 +30,12 @@ pub fn run_restic(
         max_pause: None,
     })?;
     let cache = std::path::absolute(directory)?.join("restic-cache");
+    // A lock from before a reboot has to expire.
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+    let owner = format!("{boot} {}", std::fs::read_link("/proc/self/ns/pid")?.display());
     let restic = Restic {
+        owner: &owner,
+        data: None,
         job: &job,
         target,
         repository: repository.to_owned(),

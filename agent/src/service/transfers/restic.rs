@@ -1,16 +1,24 @@
 //! Runs restic, from version 0.14 on. It retries some errors for many minutes, so it is killed when it makes no progress.
+//!
+//! `restic unlock` removes a lock that has its own host name and a PID that it doesn't see. Hosts that were cloned from
+//! one image share their name, so restic gets one that is unique to its owner.
 
 use std::collections::VecDeque;
-use std::io::{BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStderr, ChildStdout, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use model::volumes::backups::Target;
+use nix::sched::{CloneFlags, unshare};
 use runtime::Runtime;
+use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
+use serde::Deserialize;
 use serde_json::Value;
+use serving::problems::{self, Problem, Subject};
 
 use super::job::Job;
 use super::restic_errors::{Cause, ResticError, is_futile_retry};
@@ -22,12 +30,18 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Less I/O than this is only retries and status lines.
 const MIN_PROGRESS: u64 = 256 << 10;
 const LOCK_RETRY: Duration = Duration::from_secs(3);
+/// A lock that tepui doesn't hold is reported after this time.
+const FOREIGN_LOCK_TIME: Duration = Duration::from_secs(5);
+/// The start of the host names in our locks.
+const HOST_PREFIX: &str = "tepui-";
+const UNLOCK: &str = "unlock";
 const MAX_OUTPUT: usize = 16 << 20;
 const MAX_ERROR_LINES: usize = 50;
 const MAX_FUTILE_RETRIES: usize = 3;
 /// The limit of the cgroup that all runs share.
 const MAX_MEMORY: u64 = 2 << 30;
 
+#[derive(Clone)]
 pub(super) struct Restic<'a> {
     pub(super) job: &'a Job,
     /// None on a server, which manages no cgroups.
@@ -39,6 +53,10 @@ pub(super) struct Restic<'a> {
     pub(super) patience: Duration,
     /// How long it waits for the lock of another agent.
     pub(super) lock_timeout: Duration,
+    /// Identifies the agent or server.
+    pub(super) owner: &'a str,
+    /// A directory that restic sees as `data` in its working directory.
+    pub(super) data: Option<&'a Path>,
 }
 
 /// The bytes that a process has read and written, sockets included.
@@ -61,11 +79,26 @@ fn read_errors(pipe: ChildStderr, futile: &AtomicUsize) -> String {
     Vec::from(lines).join("\n")
 }
 
-/// The id in the output of `restic backup --json`.
-pub(super) fn snapshot_id(output: &str) -> Option<String> {
-    output
-        .lines()
-        .find_map(|line| Some(serde_json::from_str::<Value>(line).ok()?["snapshot_id"].as_str()?.to_owned()))
+/// The last line of `restic backup --json`.
+#[derive(Default, Deserialize)]
+pub(super) struct Summary {
+    /// Empty after a dry run.
+    #[serde(default)]
+    pub(super) snapshot_id: String,
+    data_added: u64,
+    /// From version 0.17 on.
+    data_added_packed: Option<u64>,
+}
+
+impl Summary {
+    /// The bytes by which the repository has grown, or at most.
+    pub(super) fn added(&self) -> u64 {
+        self.data_added_packed.unwrap_or(self.data_added)
+    }
+}
+
+pub(super) fn summary(output: &str) -> Option<Summary> {
+    output.lines().find_map(|line| serde_json::from_str(line).ok())
 }
 
 impl Restic<'_> {
@@ -80,20 +113,50 @@ impl Restic<'_> {
         arguments: &[&str],
         check: &dyn Fn() -> Result<()>,
     ) -> Result<String> {
+        let source = format!("lock of the repository {}", self.repository);
         let mut locked = None;
-        loop {
-            match self.attempt(directory, arguments, check) {
-                Err(TransferError::Restic(error))
-                    if error.cause == Cause::Locked
-                        && locked.get_or_insert_with(Instant::now).elapsed() < self.lock_timeout =>
-                {
-                    self.job.wait(LOCK_RETRY, || Ok(false))?;
-                    // This removes only the locks of dead processes.
-                    self.attempt(directory, &["unlock"], check)?;
-                }
-                result => return result,
+        let result = loop {
+            let error = match self.attempt(directory, arguments, check) {
+                Err(TransferError::Restic(error)) if error.cause == Cause::Locked => error,
+                result => break result,
+            };
+            let waited = locked.get_or_insert_with(Instant::now).elapsed();
+            if waited >= self.lock_timeout {
+                break Err(error.into());
             }
+            if let Some(host) = error.lock_holder().filter(|host| !host.starts_with(HOST_PREFIX))
+                && waited >= FOREIGN_LOCK_TIME
+            {
+                problems::set(&source, Some(self.foreign_lock(host)));
+            }
+            // This removes only expired locks, and those of this owner's killed runs.
+            let waited = self.job.wait(LOCK_RETRY, || check().map(|()| false));
+            if let Err(error) = waited.and_then(|_| self.attempt(directory, &[UNLOCK], check)) {
+                break Err(error);
+            }
+        };
+        if locked.is_some() {
+            problems::clear(&source);
         }
+        result
+    }
+
+    fn foreign_lock(&self, host: &str) -> Problem {
+        let cause = format!("its backups wait for a lock that restic holds on {}", host.escape_debug());
+        let remedy = "let that run finish; if it was killed, run `restic unlock` there, or wait 30 minutes";
+        Problem::warning("backup_target_locked", Subject::new("repository", &self.repository), cause, remedy)
+    }
+
+    /// Gives this thread, and so its children, namespaces with restic's host name and data. Returns whether the name
+    /// is set, which needs root.
+    fn enter_namespaces(&self, directory: &Path) -> io::Result<bool> {
+        if let Some(data) = self.data {
+            unshare(CloneFlags::CLONE_NEWNS)?;
+            mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
+            mount_bind(data, directory.join("data"))?;
+        }
+        let name = format!("{HOST_PREFIX}{:.16}", blake3::hash(self.owner.as_bytes()).to_hex().as_str());
+        Ok(unshare(CloneFlags::CLONE_NEWUTS).is_ok() && rustix::system::sethostname(name.as_bytes()).is_ok())
     }
 
     /// Like [`Restic::run_in`], without waiting for locks.
@@ -118,7 +181,28 @@ impl Restic<'_> {
             .env("RESTIC_PROGRESS_FPS", "1")
             .env("GOMEMLIMIT", "1GiB")
             .stdout(Stdio::piped());
-        let mut process = Process(command.spawn()?);
+        // The thread of the job keeps its namespaces, in which deleting a staging directory can't reach a volume.
+        let mut run = move || {
+            let is_named = self.enter_namespaces(directory)?;
+            if !is_named && arguments == [UNLOCK] { Ok(None) } else { command.spawn().map(Some) }
+        };
+        std::thread::scope(|scope| {
+            let (sender, spawned) = mpsc::channel();
+            let (_running, ended) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                // The receiver waits. restic is killed when this thread exits.
+                let _ = sender.send(run());
+                let _ = ended.recv();
+            });
+            match spawned.recv().map_err(io::Error::other)?? {
+                Some(child) => self.follow(Process(child), check),
+                None => Ok(String::new()),
+            }
+        })
+    }
+
+    /// Returns the output of a run.
+    fn follow(&self, mut process: Process, check: &dyn Fn() -> Result<()>) -> Result<String> {
         // If the host runs out of memory, the kernel should kill restic rather than a task.
         let _ = fs::write(format!("/proc/{}/oom_score_adj", process.0.id()), "1000");
         let stdout = process.0.stdout.take();
@@ -140,8 +224,8 @@ impl Restic<'_> {
             _ => {}
         }
         // With exit code 3, restic has saved a snapshot that lacks files.
-        if let Some(id) = snapshot_id(&output) {
-            self.run(&["forget", &id])?;
+        if let Some(saved) = summary(&output).filter(|saved| !saved.snapshot_id.is_empty()) {
+            self.run(&["forget", &saved.snapshot_id])?;
         }
         let errors = self.target.login().iter().fold(errors, |errors, login| errors.replace(login, ""));
         Err(ResticError::explain(&errors, &self.target.shown()).into())

@@ -26,7 +26,16 @@ const SIGNS: [(Cause, &[&str]); 8] = [
         Cause::Denied,
         &["(401)", "(403)", "Access Denied", "Access Key Id", "request signature", "no credentials"],
     ),
-    (Cause::Damaged, &["ciphertext verification failed", "repository contains errors"]),
+    (
+        Cause::Damaged,
+        &[
+            "ciphertext verification failed",
+            "repository contains errors",
+            "wrong data returned",
+            "invalid data returned",
+            "not found in repository",
+        ],
+    ),
     (Cause::Certificate, &["x509:"]),
     (Cause::Unreachable, &["dial tcp", "connection reset", "i/o timeout", "handshake timeout"]),
     (
@@ -77,6 +86,11 @@ impl ResticError {
         ResticError { cause: Cause::Other, message: format!("restic has failed: {why}") }
     }
 
+    /// The host name in the lock that it has found.
+    pub(super) fn lock_holder(&self) -> Option<&str> {
+        Some(self.message.split_once("by PID ")?.1.split_once(" on ")?.1.split_once(" by ")?.0)
+    }
+
     /// Explains the error output of a run on the target `url`.
     pub(super) fn explain(errors: &str, url: &str) -> ResticError {
         let lines = || errors.lines().rev().filter(|line| !line.trim().is_empty());
@@ -88,7 +102,9 @@ impl ResticError {
         let detail = line.map_or_else(|| "no response".to_owned(), detail_of);
         let message = match cause {
             Cause::Passphrase => {
-                format!("the passphrase is wrong for {url}; give the right one to `tepui volume target set`")
+                format!(
+                    "the passphrase is wrong for {url}; give the one that `tepui volume target set` first got as --passphrase_file"
+                )
             }
             Cause::Locked => format!(
                 "the target {url} is busy: {detail}; try again later (the lock of a lost host expires in 30 minutes)"
@@ -108,9 +124,7 @@ impl ResticError {
             ),
             Cause::Unreachable => format!("the target {url} is unreachable: {detail}"),
             Cause::NoRepository => format!("the target {url} is not mounted, or has lost its data: {detail}"),
-            Cause::Damaged => format!(
-                "data in the target {url} is damaged: {detail}; use another backup, and run `restic check --read-data`"
-            ),
+            Cause::Damaged => format!("data in the target {url} is damaged: {detail}"),
             Cause::Other => format!("restic has failed on {url}: {detail}"),
         };
         ResticError { cause, message }
@@ -162,6 +176,9 @@ mod tests {
         ] {
             assert!(ResticError::explain(errors, "T").to_string().contains(expected), "{errors}");
         }
+        let locked = "unable to create lock in backend: repository is already locked exclusively by PID 7 on laptop by \
+                      anna (UID 1, GID 1)\nlock was created at 2026-01-01";
+        assert_eq!(ResticError::explain(locked, "T").lock_holder(), Some("laptop"));
         assert!(!is_futile_retry("Save(<data/9e5b>) returned error, retrying after 1s: connection reset"));
     }
 }

@@ -1,8 +1,12 @@
-//! Makes crash-consistent copies of volumes: freezes their containers, copies, and thaws. A copy counts only if every
-//! keeper confirms that its container was frozen until the end.
+//! Makes crash-consistent copies of volumes: copies while their containers run, freezes those, copies what has changed,
+//! and thaws. A copy counts only if every keeper confirms that its container was frozen until the end.
+//!
+//! A volume that nothing uses needs no copy. It is read in place, until a task wants to start on it.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -13,8 +17,10 @@ use model::time::format_duration;
 use model::volumes::transfers::VolumeRef;
 use model::{CollectTree as _, Resource};
 use runtime::ContainerId;
+use rustix::fs::{Mode, OFlags};
 
 use super::job::Job;
+use super::mirror::{Receiver, Sender, Writers};
 use super::staging::{DISK_FULL, Staging, describe_shortage};
 use super::{Result, TransferError, Transfers, gate, refused};
 use crate::logic::View;
@@ -26,6 +32,9 @@ use crate::sync::lock;
 /// How long a job waits for containers that are starting or stopping.
 pub(super) const SETTLE_TIME: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// A volume up to this size is copied during the pause, since a pass before that has to sync its whole disk.
+const SMALL_VOLUME: u64 = 4 << 20;
 /// How much of a program's error output is kept.
 const MAX_ERRORS: u64 = 64 << 10;
 
@@ -67,24 +76,17 @@ fn read_errors(pipe: Option<impl Read>) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Runs a program. Returns false if it was killed at the time limit.
-pub(super) fn run(
-    job: &Job,
-    command: &mut Command,
-    limit: Duration,
-    check: impl Fn() -> Result<()>,
-) -> Result<bool> {
+/// Runs a program. `check` can stop it.
+pub(super) fn run(job: &Job, command: &mut Command, check: impl Fn() -> Result<()>) -> Result<()> {
     std::thread::scope(|scope| {
         let mut process = Process(command.spawn()?);
         let pipe = process.0.stderr.take();
         let errors = scope.spawn(move || read_errors(pipe));
-        if !job.wait(limit, || check().and_then(|()| Ok(process.0.try_wait()?.is_some())))? {
-            return Ok(false);
-        }
+        job.wait(Duration::MAX, || check().and_then(|()| Ok(process.0.try_wait()?.is_some())))?;
         let status = process.0.wait()?;
         let errors = errors.join().unwrap_or_default();
         match errors.lines().next() {
-            _ if status.success() => Ok(true),
+            _ if status.success() => Ok(()),
             _ if errors.contains("No space left") => Err(refused(DISK_FULL)),
             line => Err(refused(format!("the copy has failed ({status}): {}", line.unwrap_or_default()))),
         }
@@ -95,15 +97,56 @@ pub(super) fn size_of_tree(directory: &Path) -> Result<u64> {
     measure_with_inodes(directory).map_err(|why| refused(format!("can't measure the volume: {why}")))
 }
 
-/// Whether copies in a directory may share blocks, and so take no space. These are XFS and btrfs.
-fn may_reflink(directory: &Path) -> bool {
-    rustix::fs::statfs(directory).is_ok_and(|found| matches!(found.f_type, 0x5846_5342 | 0x9123_683e))
+/// Whether copies in a directory share blocks, and so take neither space nor time, as on btrfs and most XFS.
+fn can_reflink(directory: &Path) -> bool {
+    let create = || rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR);
+    create().and_then(|file| rustix::fs::ioctl_ficlone(create()?, file)).is_ok()
+}
+
+/// How a volume that nothing uses is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    InPlace,
+    CopyIfRoom,
+    Copy,
+}
+
+/// A volume as of one moment.
+pub(super) struct Snapshot {
+    /// Has the records of a project, and the data unless that is read in place.
+    pub(super) staging: Staging,
+    pub(super) bytes: u64,
+    method: Method,
+    /// The root of its disk.
+    root: PathBuf,
+}
+
+enum Method {
+    /// The data, its inode, and the hold on launches.
+    InPlace(PathBuf, u64, gate::Guard),
+    Reflink,
+    Passes(Sender, Receiver),
+}
+
+impl Snapshot {
+    pub(super) fn in_place(&self) -> Option<&Path> {
+        if let Method::InPlace(data, ..) = &self.method { Some(data) } else { None }
+    }
+
+    /// Fails if data that is read in place is needed by a task, or was replaced or deleted.
+    pub(super) fn check(&self) -> Result<()> {
+        let Method::InPlace(data, inode, guard) = &self.method else { return Ok(()) };
+        if !data.metadata().is_ok_and(|about| about.ino() == *inode) {
+            return Err(refused("the volume was replaced or deleted while it was read"));
+        }
+        if guard.is_awaited() { Err(TransferError::Awaited) } else { Ok(()) }
+    }
 }
 
 fn pause_exceeded(limit: Duration) -> TransferError {
     refused(format!(
-        "the copy takes longer than the allowed pause of {}; raise --max_pause, or put the agent's work directory on \
-         XFS or btrfs",
+        "copying the changed files takes longer than the allowed pause of {}; raise --max_pause, or put the agent's \
+         work directory on XFS or btrfs",
         format_duration(limit)
     ))
 }
@@ -198,59 +241,134 @@ impl Transfers {
         }
     }
 
-    /// Copies volumes as of one moment. Returns each copy with its size.
+    /// Decides how a volume is read. `needs` has the room that the earlier ones take on each disk.
+    fn plan_snapshot(
+        &self,
+        job: &Job,
+        volume: &VolumeRef,
+        reading: Reading,
+        needs: &mut BTreeMap<PathBuf, u64>,
+    ) -> Result<Snapshot> {
+        let (data, root) = self.locate(volume)?;
+        let bytes = data.as_deref().map_or(Ok(0), size_of_tree)?;
+        job.progress.send_modify(|now| now.total += bytes);
+        let created = Staging::create(&root, None);
+        let is_writable = created.is_ok();
+        // An unused volume can still be saved from a disk that has turned read-only.
+        let staging = created.or_else(|_| Staging::create(&self.runtime_dir, None))?;
+        let is_reflinked = can_reflink(&staging.0);
+        let needed = needs.entry(root.clone()).or_default();
+        let spare = self.spare(&root);
+        let has_room = is_writable && (is_reflinked || *needed + bytes < spare);
+        if reading == Reading::InPlace || reading == Reading::CopyIfRoom && !has_room {
+            let guard = Transfers::hold(job, &[volume])?;
+            if let Some(data) = data
+                && self.users(&[volume])?.is_empty()
+            {
+                self.copy_records(volume, &staging)?;
+                let inode = data.metadata()?.ino();
+                return Ok(Snapshot { staging, bytes, method: Method::InPlace(data, inode, guard), root });
+            }
+        }
+        *needed += bytes;
+        if !has_room {
+            let why = match is_writable {
+                true => describe_shortage(*needed, spare),
+                false => "the agent's disk takes no copy of the volume; repair it".to_owned(),
+            };
+            return Err(refused(format!("{why}, or stop its users")));
+        }
+        let method = match is_reflinked {
+            true => Method::Reflink,
+            false => Method::Passes(Sender::default(), Receiver::new(&staging.0)?),
+        };
+        Ok(Snapshot { staging, bytes, method, root })
+    }
+
+    /// Only a launch changes them.
+    fn copy_records(&self, volume: &VolumeRef, staging: &Staging) -> Result<()> {
+        if let Some(directory) = self.named_directory(volume) {
+            for name in project_records(&directory) {
+                fs::copy(directory.join(name), staging.0.join(name))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies all of a volume that is in use, or else the rest of it. `check` can stop that.
+    fn copy(
+        &self,
+        job: &Job,
+        volume: &VolumeRef,
+        copy: &mut Snapshot,
+        writers: Writers,
+        check: &dyn Fn() -> Result<()>,
+    ) -> Result<()> {
+        let Some(data) = self.locate(volume)?.0 else { return Ok(()) };
+        let checked = Cell::new(Instant::now());
+        let check = || {
+            if checked.get().elapsed() > ROOM_CHECK_INTERVAL {
+                checked.set(Instant::now());
+                if self.spare(&copy.root) == 0 {
+                    return Err(refused(DISK_FULL));
+                }
+            }
+            job.require_wanted().and_then(|()| check())
+        };
+        match (&mut copy.method, writers) {
+            (Method::Passes(sender, receiver), Writers::Running) if copy.bytes > SMALL_VOLUME => {
+                sender.copy_ahead(&data, &mut |change| Ok(receiver.apply(change)?), &check)
+            }
+            (Method::Passes(sender, receiver), Writers::Stopped) => {
+                sender.pass(&data, writers, &mut |change| Ok(receiver.apply(change)?), &check).map(drop)
+            }
+            (Method::Reflink, Writers::Stopped) => {
+                let mut cp = program("cp")?;
+                cp.args(["-a", "-x", "-T", "--reflink=auto"]).arg(data).arg(copy.staging.data());
+                run(job, &mut cp, check)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Takes snapshots of volumes as of one moment.
     pub(super) fn snapshot(
         &self,
         job: &Job,
         volumes: &[&VolumeRef],
         max_pause: Duration,
-    ) -> Result<Vec<(Staging, u64)>> {
-        let _turn = lock(&self.pause_turn);
-        let _guard = Transfers::hold(job, volumes)?;
-        let mut copies = Vec::new();
-        let mut commands = Vec::new();
-        let mut needs = BTreeMap::<PathBuf, u64>::new();
-        for volume in volumes {
-            let (data, root) = self.locate(volume)?;
-            let bytes = data.as_deref().map_or(Ok(0), size_of_tree)?;
-            let needed = needs.entry(root.clone()).or_default();
-            *needed += bytes;
-            let spare = self.spare(&root);
-            if *needed >= spare && !may_reflink(&root) {
-                let hint =
-                    if self.is_sealed(volume) { ", or move it with --direct, which needs none" } else { "" };
-                return Err(refused(format!("{}{hint}", describe_shortage(*needed, spare))));
-            }
-            let staging = Staging::create(&root, None)?;
-            if let Some(directory) = self.named_directory(volume) {
-                // Only a launch changes them.
-                for name in project_records(&directory) {
-                    fs::copy(directory.join(name), staging.0.join(name))?;
-                }
-            }
-            if let Some(data) = data {
-                let mut cp = program("cp")?;
-                cp.args(["-a", "-x", "-T", "--reflink=auto"]).arg(data).arg(staging.data());
-                commands.push((cp, root));
-            }
-            job.progress.send_modify(|now| now.total += bytes);
-            copies.push((staging, bytes));
+        reading: Reading,
+    ) -> Result<Vec<Snapshot>> {
+        job.progress.send_modify(|now| now.total = 0);
+        let mut needs = BTreeMap::new();
+        let planned = volumes.iter().map(|volume| self.plan_snapshot(job, volume, reading, &mut needs));
+        let mut snapshots = planned.collect::<Result<Vec<Snapshot>>>()?;
+        let (held, mut copies): (Vec<_>, Vec<_>) =
+            volumes.iter().copied().zip(&mut snapshots).partition(|(_, one)| one.in_place().is_some());
+        let check_held = || held.iter().try_for_each(|(_, one)| one.check());
+        for (volume, copy) in &mut copies {
+            self.copy(job, volume, copy, Writers::Running, &check_held)?;
         }
-        let (frozen, began) = self.freeze(job, volumes, max_pause)?;
-        let limit = if frozen.is_empty() { Duration::MAX } else { max_pause };
-        let copied = commands.into_iter().try_fold(true, |is_in_time, (mut cp, root)| -> Result<bool> {
-            let check = || if self.spare(&root) == 0 { Err(refused(DISK_FULL)) } else { Ok(()) };
-            Ok(is_in_time && run(job, &mut cp, limit.saturating_sub(began.elapsed()), check)?)
-        });
+        let copied: Vec<&VolumeRef> = copies.iter().map(|(volume, _)| *volume).collect();
+        let _turn = lock(&self.pause_turn);
+        let _guard = Transfers::hold(job, &copied)?;
+        copies.iter().try_for_each(|(volume, copy)| self.copy_records(volume, &copy.staging))?;
+        let (frozen, began) = self.freeze(job, &copied, max_pause)?;
+        let check = || match !frozen.is_empty() && began.elapsed() >= max_pause {
+            true => Err(pause_exceeded(max_pause)),
+            false => Ok(()),
+        };
+        let result = copies
+            .into_iter()
+            .try_for_each(|(volume, copy)| self.copy(job, volume, copy, Writers::Stopped, &check));
         let was_frozen = self.thaw(&frozen);
         let pause = if frozen.is_empty() { Duration::ZERO } else { began.elapsed() };
         job.progress.send_modify(|now| now.pause_secs = pause.as_secs_f64());
-        if copied? && was_frozen {
-            return Ok(copies);
+        result?;
+        match was_frozen {
+            true => Ok(snapshots),
+            false if pause >= max_pause => Err(pause_exceeded(max_pause)),
+            false => Err(refused("a stop or an exec session has ended the pause during the copy; try again")),
         }
-        if pause < max_pause {
-            return Err(refused("a stop or an exec session has ended the pause during the copy; try again"));
-        }
-        Err(pause_exceeded(max_pause))
     }
 }

@@ -52,6 +52,11 @@ impl Staging {
         Ok(staging)
     }
 
+    /// Makes its content durable.
+    pub(super) fn sync(&self) -> std::io::Result<()> {
+        Ok(rustix::fs::syncfs(fs::File::open(&self.0)?)?)
+    }
+
     pub(super) fn data(&self) -> PathBuf {
         self.0.join("data")
     }

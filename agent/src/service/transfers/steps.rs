@@ -1,17 +1,15 @@
 //! Executes the step of a job, on its thread.
 
-use std::fs::File;
-use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
+use std::path::Path;
 
 use model::volumes::backups::DEFAULT_MAX_PAUSE;
 use model::volumes::transfers::{Order, Step, Transfer, VolumeRef};
 use security::access::{Object, TeamId};
 
 use super::job::Job;
-use super::snapshot::{self, SETTLE_TIME, size_of_tree};
+use super::snapshot::{self, Reading, SETTLE_TIME};
 use super::staging::Staging;
 use super::{Result, Transfers, archive, refused};
 use crate::service::named_volumes::NamedVolumes;
@@ -21,7 +19,7 @@ use crate::sync::lock;
 
 /// Makes complete data durable, and keeps it for [`Step::Install`].
 fn keep(job: &Job, staging: Staging) -> Result<()> {
-    rustix::fs::syncfs(File::open(&staging.0)?).map_err(io::Error::from)?;
+    staging.sync()?;
     *lock(&job.staged) = Some(staging);
     Ok(())
 }
@@ -37,7 +35,17 @@ impl Transfers {
                 job.progress.send_modify(|now| now.backups = backups);
             }
             (Step::Scan, _) => self.scan(order, job)?,
-            (Step::Purge, _) => self.purge(order, job)?,
+            (Step::Purge, _) => self.purge(order, job, |_| true)?,
+            (Step::Forget { id: Some(id), .. }, _) => self.purge(order, job, |backup| backup.id == *id)?,
+            (Step::Forget { before_ms, .. }, _) => {
+                self.purge(order, job, |backup| backup.time_ms <= *before_ms)?;
+            }
+            (Step::Verify, _) => self.verify(order, job)?,
+            (Step::Send, _) => self.send(job, volume, stream)?,
+            (Step::Receive, _) => {
+                let (staging, token) = self.receive(job, volume, stream)?;
+                return keep(job, staging).map(|()| token);
+            }
             (Step::Prepare { creates_root }, _) => self.prepare(order, job, *creates_root)?,
             (Step::Maintain, _) => self.maintain(order, job)?,
             (Step::Fetch { from, backup }, _) => keep(job, self.fetch(order, job, from, backup)?)?,
@@ -52,16 +60,7 @@ impl Transfers {
             (Step::Install { staged, may_replace }, _) => {
                 return self.install(job, volume, staged, *may_replace);
             }
-            (Step::Seal, Some(path)) => {
-                self.await_unused(job, volume)?;
-                return Ok(named.seal(&path)?);
-            }
-            (Step::Seal, None) => {
-                self.locate(volume)?;
-                // First, so that no launch follows the check.
-                let token = self.persistent_seal(volume).set()?;
-                return self.await_unused(job, volume).map(|()| token);
-            }
+            (Step::Seal, _) => return self.seal(job, volume),
             (Step::CheckRoom { bytes }, _) => self.reserve(job, volume)?.1.check(*bytes)?,
             (Step::Succeed { id, replaces }, Some(path)) => named.succeed(&path, id, replaces)?,
             (Step::Unseal, None) => self.persistent_seal(volume).remove()?,
@@ -70,6 +69,18 @@ impl Transfers {
             (Step::Succeed { .. } | Step::Retire { .. }, None) | (Step::Cancel, _) => {}
         }
         Ok(String::new())
+    }
+
+    /// Returns the token, which an existing seal keeps.
+    pub(super) fn seal(&self, job: &Job, volume: &VolumeRef) -> Result<String> {
+        if let Some(path) = volume.path() {
+            self.await_unused(job, volume)?;
+            return Ok(NamedVolumes::new(&self.paths).seal(&path)?);
+        }
+        self.locate(volume)?;
+        // First, so that no launch follows the check.
+        let token = self.persistent_seal(volume).set()?;
+        self.await_unused(job, volume).map(|()| token)
     }
 
     fn persistent_seal(&self, volume: &VolumeRef) -> PersistentSeal {
@@ -99,38 +110,29 @@ impl Transfers {
 
     fn export(&self, transfer: &Transfer, job: &Job, stream: &UnixStream) -> Result<()> {
         let volume = &transfer.volume;
-        let is_sealed = || self.is_sealed(volume);
-        // A sealed volume needs no copy, so it can move away from a full disk.
-        let in_place = self.locate(volume)?.0.filter(|_| is_sealed());
-        let is_in_place = in_place.is_some();
-        let (data, copies, _guard) = match in_place {
-            Some(data) => {
-                let guard = Transfers::hold(job, &[volume])?;
-                let bytes = size_of_tree(&data)?;
-                job.progress.send_modify(|now| now.total = bytes);
-                (data, Vec::<(Staging, u64)>::new(), Some(guard))
-            }
-            None => {
-                let copies =
-                    self.snapshot(job, &[volume], transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE))?;
-                (copies[0].0.data(), copies, None)
-            }
+        let was_sealed = self.is_sealed(volume);
+        // A stream can't start over, so it gives way to a launch only if there is no room for a copy.
+        let reading = if was_sealed { Reading::InPlace } else { Reading::CopyIfRoom };
+        let copies =
+            self.snapshot(job, &[volume], transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE), reading)?;
+        let copy = &copies[0];
+        let check = || match was_sealed && !self.is_sealed(volume) {
+            true => Err(refused("the move was cancelled")),
+            false => copy.check(),
         };
-        let check =
-            || if is_in_place && !is_sealed() { Err(refused("the move was cancelled")) } else { Ok(()) };
         check()?;
-        let records = copies.first().map(|(copy, _)| copy.0.clone()).or_else(|| self.named_directory(volume));
-        let mut tar = archive::pack(&data, records.as_deref())?;
+        let data = copy.in_place().map_or_else(|| copy.staging.data(), Path::to_owned);
+        let mut tar = archive::pack(&data, Some(&copy.staging.0))?;
         tar.stdout(OwnedFd::from(stream.try_clone()?));
-        snapshot::run(job, &mut tar, Duration::MAX, check).map(drop)
+        snapshot::run(job, &mut tar, check)
     }
 
     fn install(&self, job: &Job, volume: &VolumeRef, run: &str, may_replace: bool) -> Result<String> {
         let source = self.find(volume, run)?;
         let take = || {
-            lock(&source.staged).take().ok_or_else(|| {
-                refused("no data is staged; repeat the command, unless another one has just done the same")
-            })
+            lock(&source.staged)
+                .take()
+                .ok_or_else(|| refused("no data is staged; another command may just have installed it"))
         };
         let Some(path) = volume.path() else {
             let staging = take()?;

@@ -86,6 +86,7 @@ impl State {
                     self.dirty.extend(self.jobs.keys().cloned());
                 }
                 self.volumes.apply(*update);
+                self.follow_volumes(now, out);
                 if self.waiting.values().any(|waiting| waiting.mismatch == Some(offers::Mismatch::Volumes)) {
                     self.offer_demand.increase();
                 }

@@ -2,12 +2,14 @@
 
 use api::JobName;
 use model::AgentId;
+use model::volumes::operations::is_host_pin;
 use model::volumes::{Demand, Terms, VolumeMap, named_in_parameters};
 use scheduling::Agent;
 use scheduling::container::Parameter;
 
-use super::spec::Spec;
-use super::state::View;
+use super::spec::{Constraint, Spec};
+use super::state::{State, View};
+use super::{Definition, Effect, Time};
 
 pub(super) fn demand(map: &VolumeMap, role: &str, name: &JobName, spec: &Spec) -> Demand {
     let Some(container) = &spec.task.container else { return Demand::default() };
@@ -22,6 +24,34 @@ pub(super) fn demand(map: &VolumeMap, role: &str, name: &JobName, spec: &Spec) -
             .any(|one| one.items()[0].trim_start_matches('@') == "hostname" && !one.allows(&agent))
     });
     demand
+}
+
+impl State {
+    /// Pins the jobs whose volumes the master has moved to their new host.
+    pub(super) fn follow_volumes(&mut self, now: Time, out: &mut Vec<Effect>) {
+        if self.volumes.map.context.arrivals.is_empty() {
+            return;
+        }
+        for (name, job) in self.jobs.clone().iter() {
+            let demand = demand(&self.volumes.map, self.settings.role_of(&job.spec), name, &job.spec);
+            let Some(host) = self.volumes.map.destination(&demand) else { continue };
+            let mut spec = Spec::clone(&job.spec);
+            for constraint in &mut spec.task.constraints {
+                let [field, operator, value] = constraint.items();
+                if let Some(pin) = Constraint::new(field, operator, host)
+                    .ok()
+                    .filter(|_| is_host_pin(field, operator, value))
+                {
+                    *constraint = pin;
+                }
+            }
+            if spec != *job.spec {
+                let definition =
+                    Definition { spec, disabled: job.record.disabled, counters: Default::default() };
+                self.put_job(now, name, definition, out);
+            }
+        }
+    }
 }
 
 impl View {

@@ -62,7 +62,13 @@ impl State {
         self.save(now, name, job, out);
     }
 
-    fn put_job(&mut self, now: Time, name: &JobName, definition: Definition, out: &mut Vec<Effect>) {
+    pub(super) fn put_job(
+        &mut self,
+        now: Time,
+        name: &JobName,
+        definition: Definition,
+        out: &mut Vec<Effect>,
+    ) {
         let Definition { mut spec, disabled, counters } = definition;
         let previous = self.jobs.get(name).map(|job| (**job).clone());
         let old_spec = previous.as_ref().map(|job| job.spec.clone());

@@ -6,6 +6,7 @@ mod answers;
 mod definitions;
 mod dependencies;
 mod failures;
+mod named_volumes;
 mod runs;
 mod scheduler;
 mod teams;

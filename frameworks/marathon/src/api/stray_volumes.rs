@@ -24,8 +24,10 @@ impl Api {
         let listed: Reservations = self.context.master.get(page, MASTER_TIMEOUT).await.unwrap_or_default();
         // Read afterwards, since a record exists before its volume does.
         let view = request.leader.event_loop.view();
-        let is_lost: BTreeMap<String, bool> = (view.reservations.iter())
-            .map(|(id, one)| (one.record.label(id).name(), one.record.lost && one.record.released.is_none()))
+        let records: BTreeMap<String, _> = view
+            .reservations
+            .iter()
+            .map(|(id, one)| (one.record.label(id).name(), &one.record))
             .collect_tree();
         let problem = |row: &Reservation| {
             let volume = row.volume.as_ref().filter(|_| row.used_by.is_empty())?;
@@ -35,9 +37,18 @@ impl Api {
             let Reservation { id, hostname, .. } = row;
             let restore = format!("attach it with `tepui volume restore {id} APP`");
             let subject = Subject::new("volume", volume);
-            let problem = match is_lost.get(label(row, RESERVATION_LABEL)?) {
-                Some(false) => return None,
-                Some(true) => {
+            let problem = match records.get(label(row, RESERVATION_LABEL)?) {
+                Some(record) if !record.lost || record.released.is_some() => return None,
+                Some(record) if record.replaced => {
+                    let cause =
+                        format!("it is back on {hostname}, but its app now writes to a restored copy");
+                    let remedy = format!(
+                        "`tepui volume export {id} FILE` saves what it got after its last backup, and `tepui volume \
+                         purge {id}` deletes it"
+                    );
+                    Problem::warning("volume_orphaned", subject, cause, remedy)
+                }
+                Some(_) => {
                     let cause = format!("it is back on {hostname}, but its app has given it up");
                     Problem::warning("volume_orphaned", subject, cause, restore)
                 }

@@ -59,6 +59,7 @@ impl Api {
         let labels = whole.reservations.iter().map(|(id, one)| one.record.label(id).name());
         ok(&json!({
             "frameworkId": view.framework.as_ref().map(|id| id.as_str()),
+            "takesHandovers": true,
             "apps": resident.collect::<Vec<Value>>(),
             "reservations": request.rights.may_all(&[ViewApp]).then(|| labels.collect::<Vec<_>>()),
         }))

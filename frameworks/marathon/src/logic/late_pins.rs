@@ -48,7 +48,7 @@ impl State {
         let PullOrder { app: id, config, image: wanted, .. } = order;
         let spec = self.apps.get(id).and_then(|app| app.specs.get(config));
         if spec.is_some_and(|spec| spec.lacks_digest(&wanted.name)) {
-            self.pin_in_place(id, *config, &wanted.name, image, out);
+            self.edit_in_place(id, *config, out, |spec| spec.set_image(wanted.name.clone(), image));
         }
     }
 
@@ -66,24 +66,23 @@ impl State {
             if let Some(digest) = running.filter(|digest| *digest != old.digest) {
                 // Without a platform, the next `apply` looks up what the image declares.
                 let image = ImageInfo { digest: digest.to_owned(), platform: String::new(), ..old };
-                self.pin_in_place(id, goal.config, name, image, out);
+                self.edit_in_place(id, goal.config, out, |spec| spec.set_image(name.to_owned(), image));
             }
         }
     }
 
     /// Changes a definition without replacing its instances.
-    fn pin_in_place(
+    pub(super) fn edit_in_place(
         &mut self,
         id: &PathId,
         config: ConfigId,
-        name: &str,
-        image: ImageInfo,
         out: &mut Vec<Effect>,
+        edit: impl FnOnce(&mut Spec),
     ) {
         let Some(app) = self.apps.get_mut(id) else { return };
         let Some(old) = app.specs.get(&config).cloned() else { return };
         let mut spec = Spec::clone(&old);
-        spec.set_image(name.to_owned(), image);
+        edit(&mut spec);
         let spec = SharedSpec::new(spec);
         app.specs.insert(config, spec.clone());
         let record = &mut app.record;

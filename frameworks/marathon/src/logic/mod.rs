@@ -11,7 +11,8 @@ mod addresses;
 mod adoption;
 mod agents;
 mod amounts;
-pub(crate) mod constraints;
+pub(crate) mod arrivals;
+mod constraints;
 mod demand;
 mod dependencies;
 mod deploy;
@@ -156,7 +157,7 @@ impl State {
                 self.volumes.known = Default::default();
                 self.on_subscribed(now, framework, out);
             }
-            Event::Volumes(update) => self.on_volumes(*update, out),
+            Event::Volumes(update) => self.on_volumes(now, *update, out),
             Event::Connected(master) => {
                 // The first session has the number 2.
                 let (framework, again) = (self.framework.clone(), self.session > 2);
@@ -166,7 +167,10 @@ impl State {
             Event::Offers(offers) => self.on_offers(now, offers, out),
             Event::InverseOffers(offers) => self.on_inverse_offers(now, offers),
             Event::InverseOfferRescinded(id) => self.end_inverse_offers(now, Some(&id)),
-            Event::AgentLost(agent) => self.on_agent_lost(&agent),
+            Event::AgentLost(agent) => {
+                self.on_agent_lost(&agent);
+                self.reconcile_on(&agent, out);
+            }
             Event::Status(status) => self.on_status(now, status, out),
             Event::Check(CheckEvent::Health { instance, check, result }) => {
                 self.on_health_check(now, &instance, check, result, out);

@@ -106,7 +106,7 @@ fn hosts_needed(spec: &Spec, count: u32) -> usize {
 }
 
 impl NamedVolumes {
-    fn resolve(&self, settings: &Settings, id: &PathId, spec: &Spec) -> Demand {
+    pub(super) fn resolve(&self, settings: &Settings, id: &PathId, spec: &Spec) -> Demand {
         let parameters = spec.docker().into_iter().flat_map(|docker| &docker.parameters);
         let mut volumes = named_in_parameters(parameters.map(Parameter::as_pair));
         volumes.extend(spec.external_volumes().filter_map(ExternalVolume::named));
@@ -210,7 +210,7 @@ impl State {
         self.volumes.resolve(&self.settings, id, spec).mounts.into_keys().collect_tree()
     }
 
-    pub(super) fn on_volumes(&mut self, update: VolumeUpdate, out: &mut Vec<Effect>) {
+    pub(super) fn on_volumes(&mut self, now: Timestamp, update: VolumeUpdate, out: &mut Vec<Effect>) {
         for (removed, _) in update.paths.iter().filter(|(_, copies)| copies.is_empty()) {
             for (id, record) in
                 self.volumes.last_hosts.clone().iter().filter(|(_, one)| one.contains_key(removed))
@@ -222,7 +222,14 @@ impl State {
             }
         }
         let has_takeover = update.paths.values().flatten().any(|copy| !copy.taken_over_by.is_empty());
+        let before = self.volumes.known.map.context.clone();
+        if update.context.held != before.held || update.context.backed_up != before.backed_up {
+            let resident =
+                self.apps.keys().filter(|id| self.desired(id).is_some_and(|goal| goal.spec.is_resident()));
+            self.dirty.extend(Vec::from_iter(resident.cloned()));
+        }
         self.volumes.known.apply(update);
+        self.follow_arrivals(now, out);
         if has_takeover {
             self.hold_displaced_apps(out);
         }

@@ -18,9 +18,11 @@ use std::time::Duration;
 
 pub use api::ReservationId;
 use api::{InstanceId, PathId, Uuid, Version};
+use model::volumes::{Hold, MapContext};
 use model::{AgentId, CollectTree as _, CowMap, TaskId, TaskState, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::arrivals::awaited_backups;
 use super::event::{Agent, Status};
 use super::records::RecordChange;
 use super::resize::Growth;
@@ -110,6 +112,11 @@ impl Reservation {
     /// The id in its labels.
     pub fn label(&self, id: &ReservationId) -> ReservationId {
         ReservationId { app: self.origin.as_ref().unwrap_or(&id.app).clone(), uuid: id.uuid }
+    }
+
+    /// The operation of the master that keeps instances from starting on it.
+    pub(super) fn find_hold<'a>(&self, id: &ReservationId, context: &'a MapContext) -> Option<&'a Hold> {
+        self.volumes.keys().find_map(|name| context.held.get(&self.label(id).volume_id(name)))
     }
 
     /// Whether instances of this definition can be launched on it, now or after scaling up.
@@ -341,11 +348,18 @@ impl State {
         self.suspend_surplus(app, &goal.spec, count as usize, out);
         let active = reservations_of(&self.reservations, app);
         let active: Vec<_> = active.filter(|(_, one)| one.is_usable(&goal.spec) && !one.suspended).collect();
+        let context = &self.volumes.known.map.context;
         let idle = active.iter().filter(|(id, one)| self.instance_on(id, one).is_none());
+        let idle = idle.filter(|(id, one)| one.find_hold(id, context).is_none());
+        // For an app on all agents, a lost agent no longer counts.
+        let awaited = goal
+            .count
+            .number()
+            .map_or(0, |_| awaited_backups(&context.backed_up, &self.reservations, app).len());
         let reservations: BTreeSet<ReservationId> = idle.map(|(id, _)| (*id).clone()).collect_tree();
         let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let new = launches.saturating_sub(number(reservations.len()));
-        let new = new.min(count.saturating_sub(number(active.len())));
+        let new = new.min(count.saturating_sub(number(active.len() + awaited)));
         let before = self.reserved_launches.remove(app);
         if launches > 0 && !reservations.is_empty() {
             if before.is_none_or(|before| !before.reservations.is_superset(&reservations)) {

@@ -53,7 +53,8 @@ impl State {
         // The agent killed it because its health check failed.
         let is_unhealthy = status.state == TaskState::Killed && status.healthy == Some(false);
         let end = TaskEnd { task, state: status.state, message: status.message.clone(), is_unhealthy };
-        if instance.record.is_stopping() {
+        let is_for_volume = status.state == TaskState::Killed && self.uses_held_volume(id, &instance);
+        if instance.record.is_stopping() || is_for_volume {
             if is_over {
                 self.note_end(now, id, &instance, &end, false);
                 self.store_last_instance(id, out);

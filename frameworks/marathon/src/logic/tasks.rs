@@ -150,6 +150,13 @@ impl State {
         out.extend(Effect::reconcile(&tasks));
     }
 
+    /// Asks at once for the instances on a lost agent. A master that has never seen them reports nothing by itself.
+    pub(super) fn reconcile_on(&self, agent: &AgentId, out: &mut Vec<Effect>) {
+        let own = self.instances.iter().filter(|(_, one)| one.record.agent.id == *agent);
+        let unconfirmed = own.filter(|(_, one)| !one.is_confirmed(self.session) || one.is_unreachable());
+        out.extend(Effect::reconcile(&Vec::from_iter(unconfirmed.flat_map(tasks_and_agent))));
+    }
+
     /// Requests the state of all tasks that the master knows, to find tasks without a record. This must be repeated,
     /// because agents reregister with a new master one by one.
     fn reconcile_all(&mut self, now: Timestamp, out: &mut Vec<Effect>) {

@@ -7,7 +7,8 @@ use marathon::api::schema::read_app;
 use marathon::logic::{Event, Launch, PathId};
 use marathon::messages::task_info;
 use model::named_volumes::named_source;
-use model::volumes::{Presence, VolumeRecord, VolumeUpdate};
+use model::volumes::operations::Arrival;
+use model::volumes::{Hold, MapContext, Presence, VolumeRecord, VolumeUpdate};
 use model::{AgentId, TaskState, Timestamp};
 use serde_json::{Value, json};
 
@@ -207,5 +208,47 @@ fn only_a_single_instance_resolves_the_names_of_its_service_to_itself() {
         let mut launched = scheduler.run_all();
         launched.sort_by_key(|launch| launch.id.to_string());
         assert_eq!(launched.iter().map(describe).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
+fn a_host_pin_follows_a_moved_volume_without_a_new_version() {
+    let mut scheduler = after_first_run();
+    let constraints = |host: &str| json!([["hostname", "IS", host], ["hostname", "LIKE", "a.*"]]);
+    scheduler.put("/shop/db", json!({"constraints": constraints("a0.example.org")}));
+    let shown = |scheduler: &Scheduler| {
+        let app = scheduler.view().app_json(Timestamp::ZERO, &PathId::new("/shop/db"), Embed::default());
+        ["constraints", "version"].map(|key| app.as_ref().unwrap()[key].clone())
+    };
+    let [_, version] = shown(&scheduler);
+    send_records(&mut scheduler, Presence::Present, &[("a1", &["/shop/db"])]);
+    for (path, is_final, host) in
+        [("/shop/data", false, "a0"), ("/shop/other", true, "a0"), ("/shop/data", true, "a1")]
+    {
+        let paths = vec![path.to_owned()];
+        let arrival =
+            Arrival { agent_id: "a1".into(), host: "a1.example.org".into(), paths, handover: None, is_final };
+        let context = MapContext { arrivals: vec![arrival], ..MapContext::default() };
+        scheduler.step(Event::Volumes(VolumeUpdate { context, ..VolumeUpdate::default() }.into()));
+        assert_eq!(shown(&scheduler), [constraints(&format!("{host}.example.org")), version.clone()]);
+    }
+    assert_eq!(agents(&scheduler.offer(&SMALL_AND_LARGE)), ["a1"]);
+    assert_eq!(shown(&scheduler.restore())[0], constraints("a1.example.org"));
+}
+
+#[test]
+fn a_kill_for_a_held_volume_is_no_failure() {
+    for is_held in [false, true] {
+        let mut scheduler = after_first_run();
+        send_records(&mut scheduler, Presence::Present, &[("a0", &["/shop/db"])]);
+        let launch = scheduler.offer(&SMALL_AND_LARGE).remove(0);
+        scheduler.report(&launch.id, TaskState::Running);
+        let before = scheduler.view().apps.get(&PathId::new("/shop/db")).unwrap().last_failure.clone();
+        let held = [(if is_held { "" } else { "other" }.to_owned(), Hold::default())].into();
+        let context = MapContext { held, ..MapContext::default() };
+        scheduler.step(Event::Volumes(VolumeUpdate { context, ..VolumeUpdate::default() }.into()));
+        scheduler.report(&launch.id, TaskState::Killed);
+        let after = scheduler.view().apps.get(&PathId::new("/shop/db")).unwrap().last_failure.clone();
+        assert_eq!(after.map(|it| it.state) == before.map(|it| it.state), is_held);
     }
 }

@@ -3,6 +3,9 @@
 use marathon::api::schema::read_app;
 use marathon::logic::resize::{take_room, volume_sizes};
 use marathon::logic::{Adoption, Creation, Event, Launch, PathId, Request, ReservationId, Uuid};
+use model::volumes::operations::{Arrival, Handover};
+use model::volumes::transfers::VolumeRef;
+use model::volumes::{Hold, MapContext, VolumeUpdate};
 use model::{AgentId, Milli, TaskState};
 use serde_json::{Value, json};
 
@@ -183,4 +186,57 @@ fn a_wipe_is_advised_only_when_the_volumes_are_gone() {
     std::sync::Arc::make_mut(&mut offer.agent).host.clone_from(&launched[0].instance.agent.host);
     fixture.scheduler.step(Event::Offers(vec![offer]));
     assert!(fixture.explanation().contains("was replaced") && fixture.explanation().contains("app wipe"));
+}
+
+fn send_context(fixture: &mut Fixture, context: MapContext) {
+    fixture.scheduler.step(Event::Volumes(VolumeUpdate { context, ..VolumeUpdate::default() }.into()));
+}
+
+#[test]
+fn an_instance_waits_for_a_lost_volume_that_has_backups_until_that_is_given_up() {
+    for is_foreign in [false, true] {
+        let (mut fixture, launched) = Fixture::running(2, 1);
+        let other = 1 - agent(&launched[0]);
+        let id = if is_foreign { "db#data#1".to_owned() } else { volume(&launched[0]) };
+        let backed_up = [(id.clone(), is_foreign), ("db2#data#1".to_owned(), true)].into();
+        send_context(&mut fixture, MapContext { backed_up, ..MapContext::default() });
+        fixture.scheduler.report(&launched[0].id, TaskState::GoneByOperator);
+        assert!((0..3).all(|_| launches(&fixture.offer(&[other])).is_empty()));
+        let explained = fixture.scheduler.view().explanation(fixture.scheduler.now, &db(), true);
+        assert!(explained.headline.contains(&id), "{explained:?}");
+        send_context(&mut fixture, MapContext::default());
+        fixture.offer(&[other]);
+        assert_eq!(launches(&fixture.offer(&[other])).len(), 1);
+    }
+}
+
+#[test]
+fn an_instance_waits_for_a_move_and_takes_the_new_volumes_only_after_the_switch() {
+    let (mut fixture, launched) = Fixture::running(2, 1);
+    let other = fixture.scheduler.one_offer(1 - agent(&launched[0]), "").agent;
+    let new = ReservationId { app: db(), uuid: Uuid::from_bytes([7; 16]) };
+    let replaces = vec![VolumeRef { role: "marathon".to_owned(), name: volume(&launched[0]) }];
+    let handover = Some(Handover { app: "/db".to_owned(), reservation: new.name(), replaces });
+    let arrival = Arrival {
+        agent_id: other.id.to_string(),
+        host: other.host.clone(),
+        paths: Vec::new(),
+        handover,
+        is_final: false,
+    };
+    let held = [(volume(&launched[0]), Hold::default())].into();
+    send_context(&mut fixture, MapContext { held, arrivals: vec![arrival.clone()], ..MapContext::default() });
+    fixture.scheduler.report(&launched[0].id, TaskState::Killed);
+    assert!((0..3).all(|_| fixture.run().is_empty()));
+    assert_eq!(fixture.states(), ["replaced", "waiting"]);
+    assert!(fixture.scheduler.view().apps.get(&db()).unwrap().last_failure.is_none());
+    let switched =
+        MapContext { arrivals: vec![Arrival { is_final: true, ..arrival }], ..MapContext::default() };
+    send_context(&mut fixture, switched.clone());
+    assert_eq!(volume(&fixture.run()[0]), new.volume_id("data"));
+    // The master's repetition doesn't undo a return to the old volume.
+    fixture.update(json!({"instances": 0}));
+    fixture.adopt(&launched[0], &db());
+    send_context(&mut fixture, switched);
+    assert_eq!(volume(&fixture.update(json!({"instances": 1}))[0]), volume(&launched[0]));
 }

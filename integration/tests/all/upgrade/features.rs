@@ -22,6 +22,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: |_| {}, check: check_jobs },
     Feature { set_up: set_backup_target, check: check_volume_backup },
     Feature { set_up: deploy_moving_stack, check: check_volume_move },
+    Feature { set_up: |_| {}, check: check_operations },
 ];
 
 pub fn set_up_all(cluster: &Cluster<'_>) {
@@ -82,7 +83,7 @@ fn deploy_moving_stack(cluster: &Cluster<'_>) {
     apply_stack(cluster, "moving", compose_file);
 }
 
-/// Moves a volume through the backup target, and back through the CLI. Its app adds a line before each move.
+/// Moves a volume there and back: the release through the backup target and through its CLI. Its app adds a line before each move.
 fn check_volume_move(cluster: &Cluster<'_>) {
     for (number, (agent, flags)) in [("a1", ""), ("a0", "--direct")].into_iter().enumerate() {
         cluster.run("tepui exec /moving/app sh -c 'echo line >>/data/lines'");
@@ -95,4 +96,20 @@ fn check_volume_move(cluster: &Cluster<'_>) {
         assert_eq!(lines, 2 * (cluster.step - 1) + number + 1);
     }
     assert_eq!(cluster.run("tepui apply -f moving"), "moving: up to date");
+}
+
+/// Once all servers are upgraded, they move and restore volumes between agents of either version.
+fn check_operations(cluster: &Cluster<'_>) {
+    if !(1 + SERVERS..LAST_STEP).contains(&cluster.step) {
+        return;
+    }
+    let tepui = integration::cluster::binary().display().to_string();
+    let read = || cluster.run("tepui exec /moving/app cat /data/lines");
+    let lines = read();
+    cluster.run(&format!("{tepui} volume move /moving/data a1 && {tepui} volume backup /moving/data"));
+    assert_eq!(read(), lines);
+    cluster.run("tepui exec /moving/app sh -c 'echo lost >>/data/lines'");
+    cluster.run(&format!("{tepui} volume restore /moving/data --to=a0 --yes"));
+    assert_eq!(read(), lines);
+    cluster.site.wait_for(&format!("{tepui} status --strict"), |output| output.code == 0);
 }

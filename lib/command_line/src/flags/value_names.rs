@@ -81,7 +81,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "weights" => "ROLE=WEIGHT,…",
         "credentials" => "USER:PASSWORD",
         "soa_rname" => "EMAIL",
-        "framework" => "ID",
+        "framework" | "backup" => "ID",
         "join" => "TOKEN",
         "master_state" | "marathon_state" | "chronos_state" => "DIR|URL",
         "cmd" => "COMMAND",

@@ -1,6 +1,6 @@
 //! The master's records about backups of volumes: the target, the schedules, and the last result for each volume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -80,6 +80,23 @@ impl Target {
     }
 }
 
+/// What the server with the leading master needs to save the cluster's state in the target.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ClusterTarget {
+    /// The target of the volumes.
+    pub target: Target,
+    /// The passphrase of the state, which no agent learns.
+    pub passphrase: Option<String>,
+    /// When a volume was last backed up, in seconds since the epoch.
+    pub last_volume_backup: u64,
+}
+
+impl fmt::Debug for ClusterTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.target.fmt(f)
+    }
+}
+
 /// How often volumes are backed up, and how many backups stay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
@@ -109,6 +126,12 @@ impl Default for Schedule {
 }
 
 impl Schedule {
+    /// Whether it backs up less often than another one, or lets backups expire sooner.
+    pub fn is_weaker_than(&self, other: &Schedule) -> bool {
+        let span = |one: &Schedule| one.every_secs.saturating_mul(u64::from(one.keep));
+        self.every_secs > other.every_secs || span(self) < span(other) || self.keep_daily < other.keep_daily
+    }
+
     /// Checks the limits, which are tighter for members of teams.
     pub fn check(&self, is_member: bool) -> Result<(), InvalidInput> {
         let why = if !(1..=MAX_INTERVAL).contains(&self.every_secs) {
@@ -126,6 +149,42 @@ impl Schedule {
         };
         Err(why.into())
     }
+}
+
+/// The room that one repository takes in the target.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Share {
+    /// In bytes, as last measured.
+    pub used: u64,
+    /// A backup that would exceed it is refused.
+    pub limit: Option<u64>,
+}
+
+/// How a team's share of the target is bounded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs)]
+pub enum ShareLimit {
+    /// The default for new teams: as much as their disk quota.
+    DiskQuota,
+    Bytes(u64),
+    Unlimited,
+}
+
+/// A deletion of backups that waits, because no admin has asked for it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DuePurge {
+    /// The volume.
+    pub volume: VolumeRef,
+    /// The only backup to delete.
+    pub id: Option<String>,
+    /// When it was requested, in milliseconds since the epoch. Later backups stay.
+    pub before_ms: u64,
+    /// When it takes effect, in seconds since the epoch.
+    pub due: u64,
+    /// Who has requested it.
+    pub author: String,
 }
 
 /// The results of a recurring run. Times are seconds since the epoch.
@@ -146,6 +205,13 @@ pub struct History {
     pub was_idle: bool,
     /// Whether a restore or a move has replaced the persistent volume since.
     pub is_replaced: bool,
+    /// Whether only a scan of the target has shown the persistent volume, which this cluster never had.
+    pub is_foreign: bool,
+    /// Whether a user has given the persistent volume up, so that its app may start without it.
+    pub is_given_up: bool,
+    /// The former name of a persistent volume that was moved or restored. Its earlier backups have that name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub predecessor: Option<VolumeRef>,
 }
 
 impl History {
@@ -191,6 +257,14 @@ pub struct BackupOverview {
     pub schedules: BTreeMap<String, Schedule>,
     /// Includes deleted volumes, until their backups are purged.
     pub statuses: Vec<BackupStatus>,
+    /// The paths whose volumes need no backups.
+    pub unneeded: BTreeSet<String>,
+    /// The teams' shares of the target, by name.
+    pub shares: BTreeMap<String, Share>,
+    /// The deletions that wait.
+    pub purges: Vec<DuePurge>,
+    /// The paths at which a former schedule still counts, each with until when.
+    pub weakened: BTreeMap<String, u64>,
 }
 
 impl BackupOverview {
@@ -226,6 +300,20 @@ mod tests {
         for schedule in [Schedule { every_secs: 899, ..usual }, Schedule { keep_daily: 77, ..usual }] {
             assert!(schedule.check(false).is_ok() && schedule.check(true).is_err());
         }
+    }
+
+    #[test]
+    fn a_schedule_is_weaker_if_it_loses_any_backup() {
+        let daily = Schedule { keep: 7, keep_daily: 3, ..Schedule::default() };
+        let hourly = Schedule { every_secs: 3600, ..daily };
+        let weaker = [
+            Schedule { keep: 6, ..daily },
+            Schedule { keep_daily: 2, ..daily },
+            Schedule { every_secs: 86_401, ..daily },
+            hourly,
+        ];
+        assert!(weaker.iter().all(|one| one.is_weaker_than(&daily)));
+        assert!(![daily, Schedule { keep: 168, ..hourly }].iter().any(|one| one.is_weaker_than(&daily)));
     }
 
     #[test]

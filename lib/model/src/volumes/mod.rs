@@ -4,11 +4,13 @@
 //! needs no other credentials, and an older master is recognized by its silence.
 
 pub mod backups;
+pub mod operations;
 mod placement;
 #[cfg(test)]
 mod tests;
 pub mod transfers;
 
+use core::net::{IpAddr, Ipv4Addr};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -29,6 +31,9 @@ pub const WATCH_LABEL: &str = "TEPUI_VOLUMES";
 pub const TERMS_LABEL: &str = "tepui.volumes";
 /// Label that the master adds to a task, with its [`ExpectedVolumes`].
 pub const IDS_LABEL: &str = "tepui.volume-ids";
+/// The kind of the problem that an agent reports for each volume on a disk that fails to write.
+pub const DISK_FAILED: &str = "volume_disk_failed";
+
 /// The executor id of MESSAGE events with updates. No real executor can have an id with a slash.
 const UPDATE_SENDER: &str = "tepui/volumes";
 
@@ -102,6 +107,9 @@ pub struct VolumeRecord {
     /// Whether it is being moved, so that its workloads wait.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_sealed: bool,
+    /// Whether its data comes from a restore or an import. Then a user has chosen among the backups of earlier copies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored: bool,
     /// Its disk usage as last reported. A change of only this or `containers` is neither stored nor published.
     pub bytes: Option<u64>,
     /// The number of containers that mount it.
@@ -114,6 +122,11 @@ impl VolumeRecord {
         matches!(self.state, Presence::Missing | Presence::Stranded | Presence::Deleted)
     }
 
+    /// Whether only the backup target knows the volume. Its record keeps it from starting empty.
+    pub fn is_only_backed_up(&self) -> bool {
+        self.agent_id.is_empty()
+    }
+
     /// The volume's directory as one of Mesos' roles.
     pub fn role(&self) -> &str {
         self.path.trim_start_matches('/').rsplit_once('/').map_or("*", |(role, _)| role)
@@ -123,6 +136,7 @@ impl VolumeRecord {
     pub fn loss(&self) -> String {
         let VolumeRecord { path, host, .. } = self;
         match self.state {
+            _ if self.is_only_backed_up() => format!("the volume {path} is on no agent, but has backups"),
             Presence::Stranded => {
                 format!("the volume {path} is missing: its agent on {host} was removed or replaced")
             }
@@ -136,6 +150,7 @@ impl VolumeRecord {
     /// What to do about a lost volume.
     pub fn loss_remedy(&self) -> String {
         let way_back = match self.state {
+            _ if self.is_only_backed_up() => format!("run `tepui volume restore {} --to=AGENT`", self.path),
             Presence::Deleted => {
                 format!("run `tepui volume restore {}` while it is still in the trash", self.path)
             }
@@ -164,6 +179,25 @@ pub struct MapContext {
     pub restricted: BTreeSet<String>,
     /// Whether volumes have backups, so that an unlisted agent may have a restored copy.
     pub has_backups: bool,
+    /// The operations that hold launches, by the [id](operations::OldCopy::id) of each old copy.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub held: BTreeMap<String, Hold>,
+    /// The operations that need something of schedulers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub arrivals: Vec<operations::Arrival>,
+    /// The persistent volumes that no empty one may replace, because they have backups. Each has whether only the
+    /// backup target knows it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub backed_up: BTreeMap<String, bool>,
+}
+
+/// An operation that keeps tasks from starting on a volume.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Hold {
+    /// The volume's role.
+    pub role: String,
+    /// The operation, as its [`Display`](std::fmt::Display) describes it.
+    pub operation: String,
 }
 
 impl VolumeMap {
@@ -297,6 +331,38 @@ impl VolumeUpdate {
     }
 }
 
+/// A removed agent that had volumes in use, and whose tasks were not seen to stop. It is stored in the registry, so later
+/// versions may only add fields.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RemovedWriter {
+    /// Its id.
+    pub agent_id: String,
+    /// Its host name.
+    pub host: String,
+    /// `None` if the master doesn't know it.
+    pub address: Option<IpAddr>,
+    /// Some of those volumes.
+    pub volumes: Vec<transfers::VolumeRef>,
+}
+
+impl RemovedWriter {
+    /// Whether this is its id, its host name or its address.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.agent_id == name
+            || self.host.eq_ignore_ascii_case(name)
+            || self.address.is_some_and(|address| name.parse() == Ok(address))
+    }
+}
+
+/// The traffic that all hosts drop: the response to `GET /volumes?fence=true`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct HostFence {
+    /// The addresses of the [`RemovedWriter`]s.
+    pub hosts: BTreeSet<Ipv4Addr>,
+    /// The TCP ports of the servers, which stay open.
+    pub open_ports: BTreeSet<u16>,
+}
+
 /// The master's response to `GET /volumes`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -313,6 +379,10 @@ pub struct VolumeList {
     pub with_trash: BTreeSet<String>,
     /// `None` from a master that makes no backups of volumes.
     pub backups: Option<backups::BackupOverview>,
+    /// The moves, restores and imports that are running; `None` from a master that has none.
+    pub operations: Option<Vec<operations::Operation>>,
+    /// Only for those who may view the cluster.
+    pub removed_writers: Vec<RemovedWriter>,
 }
 
 /// A row of a [`VolumeList`].

@@ -9,6 +9,7 @@ use std::fmt;
 use crate::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
+use super::operations::Arrival;
 use super::{Origin, TERMS_LABEL, VolumeMap, VolumeRecord};
 
 /// Maximum number of workloads that a record remembers. Further ones follow these.
@@ -93,7 +94,7 @@ impl Demand {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum Obstacle {
-    #[error("{}; restore a backup if `tepui volume backups` lists one, or {}", .0.loss(), .0.loss_remedy())]
+    #[error("{}; {}{}", .0.loss(), backup_hint(.0), .0.loss_remedy())]
     Lost(Box<VolumeRecord>),
     #[error(
         "the volume {path} is on {hosts}, which the constraints exclude; change them, or start over elsewhere with \
@@ -112,9 +113,10 @@ pub enum Obstacle {
     Ambiguous { path: String, hosts: String },
     #[error("the volumes are on different agents: {0}; move the data to one of them")]
     Scattered(String),
+    #[error("the volume {path} waits for {operation}")]
+    Held { path: String, operation: String },
     #[error(
-        "the volume {path} is being moved; if that was interrupted, repeat the command, or cancel it with \
-         `tepui volume move {path} {host}`"
+        "the volume {path} is sealed for a move; if none is running, `tepui volume move {path} {host}` opens it again"
     )]
     Moving { path: String, host: String },
     #[error(
@@ -124,12 +126,16 @@ pub enum Obstacle {
     Unconfirmed { path: String, host: String },
 }
 
+fn backup_hint(copy: &VolumeRecord) -> &'static str {
+    if copy.is_only_backed_up() { "" } else { "restore a backup if `tepui volume backups` lists one, or " }
+}
+
 /// The agents on which a workload may run.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Placement {
     /// Their host names by agent id; `None` while any other agent will do, too.
     pub only: Option<BTreeMap<String, String>>,
-    /// The agents that have lost their copy.
+    /// The agents that have lost their copy, or whose copy an operation holds.
     pub except: BTreeMap<String, Obstacle>,
 }
 
@@ -155,11 +161,26 @@ impl VolumeMap {
     pub fn exclude(&self, demand: &mut Demand, is_excluded: impl Fn(&VolumeRecord) -> bool) {
         if demand.terms.copies.is_some() {
             let copies = demand.mounts.keys().flat_map(|path| self.copies(path));
+            let copies = copies.filter(|copy| !copy.is_only_backed_up());
             demand
                 .terms
                 .excluded
                 .extend(copies.filter(|copy| is_excluded(copy)).map(|copy| copy.agent_id.clone()));
         }
+    }
+
+    /// The host to which an operation has just brought a workload's volumes, and to which its pins follow.
+    pub fn destination(&self, demand: &Demand) -> Option<&str> {
+        let is_own = |arrival: &Arrival, path: &String| {
+            let copies = self.copies(path);
+            let mut arrived = copies.iter().filter(|copy| copy.agent_id == arrival.agent_id);
+            // A job that has never run is in no record.
+            demand.mounts.contains_key(path) && arrived.any(|copy| copies.len() == 1 || demand.has_used(copy))
+        };
+        let mut arrivals = self.context.arrivals.iter().filter(|arrival| arrival.is_final);
+        arrivals
+            .find(|arrival| arrival.paths.iter().any(|path| is_own(arrival, path)))
+            .map(|it| it.host.as_str())
     }
 
     /// Where a workload may run.
@@ -191,8 +212,16 @@ impl VolumeMap {
         }
     }
 
-    /// Why the workloads of a copy that is present have to wait.
+    fn find_operation(&self, copy: &VolumeRecord) -> Option<Obstacle> {
+        let hold = self.context.held.get(&copy.id)?;
+        Some(Obstacle::Held { path: copy.path.clone(), operation: hold.operation.clone() })
+    }
+
+    /// Why the workloads of a copy have to wait, other than for its loss.
     fn find_hold(&self, copy: &VolumeRecord) -> Option<Obstacle> {
+        if let Some(held) = self.find_operation(copy) {
+            return Some(held);
+        }
         match &self.context.unlisted {
             _ if copy.is_lost() => None,
             _ if copy.is_sealed => {
@@ -211,8 +240,10 @@ impl VolumeMap {
         let is_in_the_way = |copy: &&VolumeRecord| {
             copy.is_lost() && demand.copy_on(all, &copy.agent_id).is_some_and(|index| all[index].is_lost())
         };
-        let except: BTreeMap<String, Obstacle> =
+        let mut except: BTreeMap<String, Obstacle> =
             all.iter().filter(is_in_the_way).map(|copy| (copy.agent_id.clone(), lost(copy))).collect_tree();
+        except
+            .extend(all.iter().filter_map(|copy| Some((copy.agent_id.clone(), self.find_operation(copy)?))));
         let Some(needed) = demand.terms.copies.filter(|_| creates || !all.is_empty()) else {
             return Ok(Placement { only: None, except });
         };
@@ -229,7 +260,9 @@ impl VolumeMap {
             return Err(obstacle);
         }
         // A constraint alone never separates a workload from its data.
-        let may_create = creates && all.iter().filter(|copy| demand.has_used(copy)).count() < needed;
+        let may_create = creates
+            && all.iter().filter(|copy| demand.has_used(copy)).count() < needed
+            && !all.iter().any(VolumeRecord::is_only_backed_up);
         if pool.len() < needed && may_create && self.context.unlisted.is_none() {
             return Ok(Placement { only: None, except });
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::backups::{BackupStatus, ROOT_REPOSITORY, Schedule, Target};
+use super::backups::{BackupStatus, ROOT_REPOSITORY, Schedule, Share, Target};
 use crate::named_volumes::VolumePath;
 
 /// Maximum size of one request's part of a tar stream.
@@ -55,6 +55,11 @@ impl VolumeRef {
         Some((format!("/{}", app.replace('_', "/")), rest.rsplit_once('#')?.1))
     }
 
+    /// The app of the persistent volume with this id.
+    pub fn app_of(id: &str) -> Option<String> {
+        VolumeRef { role: String::new(), name: id.to_owned() }.instance().map(|(app, _)| app)
+    }
+
     /// The name of its repository in the target. Each top-level path has one.
     pub fn repository(&self) -> String {
         let escape = |c: char| match c {
@@ -85,6 +90,13 @@ pub enum Step {
     List,
     /// Deletes all of them.
     Purge,
+    /// Deletes the backup with this id, or without one those from before a time in milliseconds since the epoch.
+    Forget {
+        id: Option<String>,
+        before_ms: u64,
+    },
+    /// Reads all data of the volume's repository, and so finds out whether that is damaged.
+    Verify,
     /// Finds the backups of all volumes in the target, which the master then records. Ignores the job's volume.
     Scan,
     /// Produces a tar stream.
@@ -111,6 +123,10 @@ pub enum Step {
     },
     /// Stops the job of this name, and deletes what it has staged.
     Cancel,
+    /// Only from the master: streams the volume while it is in use, and what has changed once it is sealed.
+    Send,
+    /// Only from the master: stages that stream. Results in the token of the seal.
+    Receive,
     /// Only from the master: moves a replaced copy to the trash, where it doesn't expire.
     Retire {
         id: String,
@@ -124,7 +140,7 @@ pub enum Step {
     Prepare {
         creates_root: bool,
     },
-    /// Only from the master: prunes and checks the volume's repository.
+    /// Only from the master: prunes the volume's repository, and reads a share of its data.
     Maintain,
 }
 
@@ -135,7 +151,7 @@ pub struct Transfer {
     pub agent_id: String,
     /// The volume.
     pub volume: VolumeRef,
-    /// A repeated command resumes the unfinished job of the same name.
+    /// A request joins the unfinished job of the same name.
     pub job: String,
     /// The same in all requests that follow one run of the job.
     pub request: u64,
@@ -168,6 +184,9 @@ pub struct Order {
     pub target: Option<Target>,
     /// The volumes that a backup copies in one pause, the requested one first.
     pub members: Vec<Member>,
+    /// The room that the volume's repository has in the target.
+    #[serde(default)]
+    pub share: Share,
 }
 
 /// A snapshot in a repository.
@@ -182,8 +201,15 @@ pub struct Backup {
     pub bytes: u64,
     /// See [`Member::copy`].
     pub copy: String,
-    /// The [job](Transfer::job) that has made it, by which a repeated move finds its backup.
+    /// The [job](Transfer::job) that has made it.
     pub job: String,
+}
+
+impl Backup {
+    /// Whether a schedule has made it. All others stay until they are deleted.
+    pub fn is_scheduled(&self) -> bool {
+        self.job == SCHEDULED_JOB
+    }
 }
 
 /// The state of a job.
@@ -208,12 +234,20 @@ pub struct Progress {
     pub skipped: Vec<String>,
     /// The result of [`Step::Scan`].
     pub found: Vec<BackupStatus>,
+    /// Whether [`Step::Receive`] has stored all that was sent before the seal.
+    pub is_ahead: bool,
+    /// The bytes that the volume's repository has after the job, if it has measured or changed that.
+    pub stored: Option<u64>,
+    /// Whether the job has failed on damaged data in the target.
+    pub has_found_damage: bool,
+    /// When a deletion of backups takes effect, in seconds since the epoch, if it was delayed.
+    pub due: Option<u64>,
     /// The result, or the cause of the failure; `None` while it runs.
     pub outcome: Option<Result<String, String>>,
 }
 
 /// Makes the workloads of one copy of a named volume use another one.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Replacement {
     /// The volume.
     pub path: String,

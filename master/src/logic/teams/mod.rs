@@ -77,6 +77,9 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<Te
             if settings.adopt_secrets {
                 secrets::adopt(state, &path);
             }
+            if state.policy.grants.team_id(&path).is_none() {
+                super::volumes::on_team_created(state, path.as_str().trim_start_matches('/'));
+            }
         }
     }
     grants::write(state, plan.grants, call.id);

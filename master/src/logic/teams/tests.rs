@@ -306,7 +306,8 @@ fn backups_keep_a_team_and_its_schedules_end_with_it() {
         schedule: None,
         is_idle: false,
     }]);
-    let schedule = |path| BackupChange::Schedule(Path::of(path), Some(Default::default()));
+    let schedule =
+        |path| BackupChange::Schedule(Path::of(path), crate::logic::Coverage::Schedule(Default::default()));
     for change in [schedule("/shop/data"), schedule("/shopping"), began] {
         cluster.operate("ops", OperatorAction::Backups(change.into())).unwrap();
     }

@@ -1,101 +1,82 @@
-//! The target, the schedules and the last results of volume backups, and the problems that follow from them.
+//! The target, the schedules and the last results of volume backups.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use core::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::problems::{Problem, Subject};
-use model::volumes::backups::{BackupStatus, History, MAX_PAST_STATUSES, Schedule};
+use model::named_volumes::is_volume_id;
+use model::volumes::backups::{BackupStatus, DuePurge, History, MAX_PAST_STATUSES, Schedule, ShareLimit};
+use model::volumes::operations::Plan;
 use model::volumes::transfers::{Member, Replacement, VolumeRef};
 use model::volumes::{Presence, VolumeRecord};
-use model::{AgentId, CollectTree as _, Timestamp};
-use security::access::Path;
-use serde::{Deserialize, Serialize};
+use model::{CollectTree as _, Timestamp};
+use security::access::{Action, Object, Path};
 
-use super::{VolumeTable, is_up, write};
+use super::entries::{
+    BackupEntry, StoredTarget, TARGET_KEY, damage_key, former_key, put, remove, repository_key, schedule_key,
+    status_key,
+};
+use super::operations::{self, OperationOrder, StepResult};
+use super::protection::{self, Author, Coverage};
+use super::{VolumeTable, removed_writers, write};
 use crate::logic::call_error::CallError;
 use crate::logic::calls::OperatorCall;
 use crate::logic::state::State;
 use crate::logic::tables::Agent;
 use crate::logic::team_limits::is_member;
 
-const TARGET_KEY: &str = "target";
-/// Maximum number of schedules of one team.
-const MAX_TEAM_SCHEDULES: usize = 1000;
-/// How long after an agent's removal the backups of its persistent volumes are pointed out.
-const LOSS_NOTICE: Duration = Duration::from_secs(7 * 86_400);
 /// Bounds the key of a status that was read from the target.
 const MAX_COPY: usize = 100;
 /// Maximum number of due seals in one repository. Most lost hosts never return.
 const MAX_DUE_SEALS: usize = 1000;
 
-/// The target, encrypted like a secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredTarget {
-    /// Without credentials.
-    pub url: String,
-    pub key_id: String,
-    pub sealed: Vec<u8>,
-}
-
-/// A record in the registry, so later versions may only add fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum BackupEntry {
-    Target(StoredTarget),
-    Schedule {
-        path: String,
-        schedule: Schedule,
-        since: u64,
-    },
-    Status(BackupStatus),
-    /// A repository that exists, with any of its volumes and its maintenance runs.
-    Repository {
-        volume: VolumeRef,
-        history: History,
-    },
-    /// A replaced persistent volume that no agent has sealed yet.
-    DueSeal {
-        volume: VolumeRef,
-        since: u64,
-    },
-}
-
-fn schedule_key(path: &str) -> String {
-    format!("schedule {path}")
-}
-
-fn status_key(volume: &VolumeRef, copy: &str) -> String {
-    format!("status {} {} {copy}", volume.role, volume.name)
-}
-
-fn repository_key(volume: &VolumeRef) -> String {
-    format!("repository {}", volume.repository())
-}
-
-impl BackupEntry {
-    pub fn key(&self) -> String {
-        match self {
-            BackupEntry::Target(_) => TARGET_KEY.to_owned(),
-            BackupEntry::Schedule { path, .. } => schedule_key(path),
-            BackupEntry::Status(status) => status_key(&status.volume, &status.copy),
-            BackupEntry::Repository { volume, .. } => repository_key(volume),
-            BackupEntry::DueSeal { volume, .. } => format!("seal {} {}", volume.role, volume.name),
-        }
-    }
-}
-
 #[derive(Clone, Debug)]
 pub enum BackupChange {
     Target(Option<StoredTarget>),
-    Schedule(Path, Option<Schedule>),
+    Schedule(Path, Coverage),
+    /// Bounds the backups of a team.
+    Share(String, ShareLimit),
     /// A backup begins. Its volumes count as having backups from now on, since its end may go unnoticed.
     Began(Vec<Member>),
     /// It has ended, with this error.
     Ended(Vec<Member>, Option<String>),
     /// A volume's repository was opened or maintained, with this error.
     Checked(VolumeRef, Option<String>),
+    /// Its data is damaged for this cause, or all of it was read without one.
+    Verified(VolumeRef, Option<String>),
+    /// It has this many bytes. With `may_shrink` that was measured, and otherwise estimated.
+    Measured {
+        volume: VolumeRef,
+        bytes: u64,
+        may_shrink: bool,
+    },
     Purged(VolumeRef),
+    /// A user who is no admin deletes one backup of a volume, or all.
+    DelayPurge {
+        volume: VolumeRef,
+        id: Option<String>,
+        author: String,
+    },
+    CancelPurges(VolumeRef),
+    /// A delayed purge was carried out.
+    PurgeDone(DuePurge),
+    /// A user gives a persistent volume up, although it has backups.
+    GiveUp(VolumeRef),
+    /// Drops the records that were kept for a time.
+    Expire,
+    Begin {
+        plan: Plan,
+        author: String,
+    },
+    Cancel {
+        operation: String,
+        author: String,
+    },
+    StepEnded(OperationOrder, StepResult),
+    /// The tasks of the removed host with this name or address have stopped.
+    HostStopped(String),
+    /// A server that has no agent runs at the address of a removed one.
+    ServerAlive(IpAddr),
     /// A backup has left these out, because they were replaced.
     Skipped(Vec<Member>),
     /// A restore or a move has made the successor of a persistent volume.
@@ -114,9 +95,10 @@ pub struct BackupSource {
     pub agent: String,
     pub member: Member,
     /// When its schedule was set.
-    scheduled: u64,
+    pub(super) scheduled: u64,
+    pub(super) is_in_use: bool,
     /// Volumes that share one of these are copied together.
-    users: BTreeSet<String>,
+    pub(super) users: BTreeSet<String>,
 }
 
 impl BackupSource {
@@ -139,10 +121,6 @@ pub fn unix_secs(time: Timestamp) -> u64 {
 }
 
 impl VolumeTable {
-    fn entry(&self, key: &str) -> Option<&BackupEntry> {
-        self.backups.get(key).map(Arc::as_ref)
-    }
-
     pub fn target(&self) -> Option<&StoredTarget> {
         if let BackupEntry::Target(target) = self.entry(TARGET_KEY)? { Some(target) } else { None }
     }
@@ -165,6 +143,13 @@ impl VolumeTable {
         })
     }
 
+    fn statuses_of(&self, volume: &VolumeRef) -> impl Iterator<Item = &BackupStatus> {
+        self.entries_of(&format!("status {} {}", volume.role, volume.name)).filter_map(|entry| match entry {
+            BackupEntry::Status(status) => Some(status),
+            _ => None,
+        })
+    }
+
     /// The volumes that wait for a seal, and since when.
     pub fn due_seals(&self) -> impl Iterator<Item = (u64, &VolumeRef)> {
         self.backups.values().filter_map(|entry| match &**entry {
@@ -173,30 +158,65 @@ impl VolumeTable {
         })
     }
 
-    /// The schedule with the longest path, and when it was set. A persistent volume is at its app's path, or its role's.
-    fn schedule_of(&self, volume: &VolumeRef) -> Option<(Schedule, u64)> {
+    pub fn is_damaged(&self, volume: &VolumeRef) -> bool {
+        self.entry(&damage_key(volume)).is_some()
+    }
+
+    /// The record with the longest path at or above any of these.
+    fn coverage_at(&self, paths: &[&str]) -> Option<&BackupEntry> {
+        let above = paths
+            .iter()
+            .flat_map(|path| std::iter::successors(Some(*path), |path| Some(path.rsplit_once('/')?.0)));
+        above
+            .chain(["/"])
+            .find_map(|path| self.entry(&former_key(path)).or_else(|| self.entry(&schedule_key(path))))
+    }
+
+    /// A persistent volume is at its app's path, or its role's.
+    fn coverage_of(&self, volume: &VolumeRef) -> Option<&BackupEntry> {
         let own = volume.instance().map_or_else(|| volume.name.clone(), |(app, _)| app);
-        let role = format!("/{}", volume.role);
-        let above = [own.as_str(), role.as_str()]
-            .into_iter()
-            .flat_map(|path| std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0)));
-        above.chain(["/"]).find_map(|path| match self.entry(&schedule_key(path))? {
-            BackupEntry::Schedule { schedule, since, .. } => Some((*schedule, *since)),
-            _ => None,
-        })
+        self.coverage_at(&[&own, &format!("/{}", volume.role)])
+    }
+
+    /// The schedule that counts at a path, and when it was set.
+    pub(super) fn schedule_at(&self, path: &str) -> Option<(Schedule, u64)> {
+        self.coverage_at(&[path])?.schedule()
+    }
+
+    fn schedule_of(&self, volume: &VolumeRef) -> Option<(Schedule, u64)> {
+        self.coverage_of(volume)?.schedule()
+    }
+
+    pub(super) fn needs_no_backups(&self, volume: &VolumeRef) -> bool {
+        matches!(self.coverage_of(volume), Some(BackupEntry::Unneeded { .. }))
+    }
+
+    /// See [`MapContext::backed_up`](model::volumes::MapContext::backed_up).
+    pub(super) fn backed_up(&self) -> BTreeMap<String, bool> {
+        let awaited = self.statuses().filter(|BackupStatus { volume, history, .. }| {
+            volume.instance().is_some()
+                && history.succeeded.is_some()
+                && !history.is_replaced
+                && !history.is_given_up
+        });
+        awaited.map(|status| (status.volume.name.clone(), status.history.is_foreign)).collect_tree()
     }
 
     pub fn sources<'a>(&self, agents: impl Iterator<Item = &'a Agent>) -> Vec<BackupSource> {
         let source = |agent: &str, volume: VolumeRef, copy: &str, users: BTreeSet<String>| {
             let (schedule, since) = self.schedule_of(&volume).unzip();
             let member = Member { volume, copy: copy.to_owned(), schedule, is_idle: false };
-            BackupSource { agent: agent.to_owned(), member, scheduled: since.unwrap_or_default(), users }
+            let scheduled = since.unwrap_or_default();
+            BackupSource { agent: agent.to_owned(), member, scheduled, users, is_in_use: false }
         };
         let named = |record: &VolumeRecord| {
             let volume = VolumeRef { role: record.role().to_owned(), name: record.path.clone() };
             // Unrelated tasks of `tepui run` share this path.
             let users = record.workloads.iter().filter(|path| *path != "/").cloned().collect_tree();
-            source(&record.agent_id, volume, &record.id, users)
+            BackupSource {
+                is_in_use: record.containers > 0,
+                ..source(&record.agent_id, volume, &record.id, users)
+            }
         };
         let mut all: Vec<BackupSource> =
             self.map.all().filter(|it| it.state == Presence::Present).map(named).collect();
@@ -208,6 +228,7 @@ impl VolumeTable {
                 let mut one = source(agent.facts.id.as_str(), volume, agent.facts.id.as_str(), users);
                 let mut used = agent.used.values().flat_map(model::Resources::volumes);
                 one.member.is_idle = !used.any(|it| it.volume_id() == resource.volume_id());
+                one.is_in_use = !one.member.is_idle;
                 all.push(one);
             }
         }
@@ -216,24 +237,12 @@ impl VolumeTable {
     }
 }
 
-fn put(state: &mut State, entry: BackupEntry) {
-    state.volume_work.unwritten.backups.insert(entry.key(), Some(entry.clone()));
-    state.volumes.backups.insert(entry.key(), entry);
-}
-
-fn remove(state: &mut State, is_removed: impl Fn(&BackupEntry) -> bool) {
-    let before = state.volumes.backups.clone();
-    for (key, _) in before.iter().filter(|(_, entry)| is_removed(entry)) {
-        state.volumes.backups.remove(key);
-        state.volume_work.unwritten.backups.insert(key.clone(), None);
-    }
-}
-
 fn settle_seal(state: &mut State, settled: &VolumeRef) {
     remove(state, |entry| matches!(entry, BackupEntry::DueSeal { volume, .. } if volume == settled));
 }
 
-fn add_due_seal(state: &mut State, volume: VolumeRef, since: u64) {
+pub(super) fn add_due_seal(state: &mut State, volume: VolumeRef) {
+    let since = unix_secs(state.now);
     let repository = volume.repository();
     put(state, BackupEntry::DueSeal { volume, since });
     let due: Vec<_> = state.volumes.due_seals().filter(|(_, one)| one.repository() == repository).collect();
@@ -264,8 +273,86 @@ fn add_found(state: &mut State, found: BackupStatus) {
     let team = Path::of_role(&found.volume.role, None).top_level();
     let is_valid = found.volume.is_valid() && found.copy.len() <= MAX_COPY;
     if is_valid && known.succeeded < succeeded && !state.policy.grants.is_of_deleted_team(&team, time) {
-        let history = History { succeeded, was_idle, ..known };
+        let is_new = state.volumes.statuses_of(&found.volume).next().is_none();
+        let is_foreign = known.is_foreign || is_new && !was_idle && found.volume.path().is_none();
+        if is_new && found.volume.path().is_some() {
+            await_restore(state, &found);
+        }
+        let history = History { succeeded, was_idle, is_foreign, ..known };
         put(state, BackupEntry::Status(BackupStatus { history, ..found }));
+    }
+}
+
+/// Lists a named volume that only the target has as missing, so that it doesn't start empty.
+fn await_restore(state: &mut State, found: &BackupStatus) {
+    let path = &found.volume.name;
+    if state.settings.server_ports.is_some() && state.volumes.map.copies(path).is_empty() {
+        // With this id it is the record of that copy, should its agent join.
+        let id = if is_volume_id(&found.copy) { found.copy.clone() } else { String::new() };
+        let record =
+            VolumeRecord { id, path: path.clone(), state: Presence::Stranded, ..VolumeRecord::default() };
+        state.change_volume(path, |copies| copies.push(record));
+    }
+}
+
+fn stop_awaiting(state: &mut State, path: &str) {
+    state.change_volume(path, |copies| copies.retain(|copy| !copy.is_only_backed_up()));
+}
+
+fn update_volume(state: &mut State, volume: &VolumeRef, update: impl Fn(&mut History)) {
+    for mut status in Vec::from_iter(state.volumes.statuses_of(volume).cloned()) {
+        update(&mut status.history);
+        put(state, BackupEntry::Status(status));
+    }
+}
+
+/// Notes that a persistent volume has a successor.
+fn mark_replaced(state: &mut State, volume: &VolumeRef) {
+    update_volume(state, volume, |history| history.is_replaced = true);
+}
+
+/// Counts the backups of a persistent volume as those of its successor on an agent, so that it doesn't start empty if it
+/// is lost before its own first one.
+pub(super) fn pass_on(state: &mut State, volume: &VolumeRef, successor: &VolumeRef, agent: &str) {
+    mark_replaced(state, volume);
+    let succeeded = state.volumes.statuses_of(volume).filter_map(|status| status.history.succeeded).max();
+    if succeeded.is_some() {
+        let since = unix_secs(state.now);
+        let history = History { since, succeeded, predecessor: Some(volume.clone()), ..History::default() };
+        let status = BackupStatus { volume: successor.clone(), copy: agent.to_owned(), history };
+        put(state, BackupEntry::Status(status));
+    }
+}
+
+/// Drops the statuses of a volume whose backups from before a time are gone, and the purges that this completes.
+fn on_purged(state: &mut State, volume: &VolumeRef, before_ms: u64) {
+    remove(state, |entry| match entry {
+        BackupEntry::Status(status) => {
+            status.volume == *volume && status.history.succeeded.is_none_or(|time| time <= before_ms / 1000)
+        }
+        BackupEntry::Purge(purge) => purge.volume == *volume && purge.before_ms <= before_ms,
+        _ => false,
+    });
+    if state.volumes.statuses_of(volume).next().is_none() {
+        stop_awaiting(state, &volume.name);
+    }
+}
+
+fn set_target(state: &mut State, target: Option<StoredTarget>) {
+    // The results were about another place. The names stay: its backups still exist, and it may be set again.
+    if state.volumes.target().map(|old| &old.url) != target.as_ref().map(|new| &new.url) {
+        for status in Vec::from_iter(state.volumes.statuses().cloned()) {
+            stop_awaiting(state, &status.volume.name);
+            let history = History { since: unix_secs(state.now), ..History::default() };
+            put(state, BackupEntry::Status(BackupStatus { history, ..status }));
+        }
+        remove(state, |entry| {
+            matches!(entry, BackupEntry::Damage { .. } | BackupEntry::Usage { .. } | BackupEntry::Purge(_))
+        });
+    }
+    remove(state, |entry| matches!(entry, BackupEntry::Target(_) | BackupEntry::Repository { .. }));
+    if let Some(target) = target {
+        put(state, BackupEntry::Target(target));
     }
 }
 
@@ -297,13 +384,7 @@ pub(super) fn on_replaced(state: &mut State, Replacement { path, old, new }: &Re
 
 /// Removes the records of a deleted team, which must not pass to a namesake.
 pub(in crate::logic) fn on_team_deleted(state: &mut State, team: &Path) {
-    remove(state, |entry| match entry {
-        BackupEntry::Schedule { path, .. } => team.covers(&Path::of(path)),
-        BackupEntry::Status(BackupStatus { volume, .. })
-        | BackupEntry::Repository { volume, .. }
-        | BackupEntry::DueSeal { volume, .. } => team.covers(&Path::of_role(&volume.role, None)),
-        BackupEntry::Target(_) => false,
-    });
+    remove(state, |entry| entry.owner().is_some_and(|owner| team.covers(&owner)));
 }
 
 /// Removes the schedules from the files of a deleted stack. A volume that is kept keeps its own.
@@ -316,57 +397,26 @@ pub(in crate::logic) fn on_stack_deleted(state: &mut State, stack: &Path) {
     });
 }
 
-/// Keeps a team from filling the registry.
-fn check_room(state: &State, path: &Path) -> Result<(), String> {
-    let team = path.top_level();
-    let own = state.volumes.backups.values().filter(
-        |entry| matches!(&***entry, BackupEntry::Schedule { path, .. } if team.covers(&Path::of(path))),
-    );
-    if state.policy.grants.team_id(&team).is_some() && own.count() >= MAX_TEAM_SCHEDULES {
-        return Err(format!("{team} has {MAX_TEAM_SCHEDULES} schedules; remove some"));
-    }
-    Ok(())
-}
-
 pub(in crate::logic) fn on_call(state: &mut State, call: OperatorCall<'_>, change: BackupChange) {
-    let is_member = is_member(&state.policy, &call.caller.subject());
-    match apply(state, change, is_member) {
+    let subject = call.caller.subject();
+    let path = if let BackupChange::Schedule(path, _) = &change { path.clone() } else { Path::of("/") };
+    let author = Author {
+        name: &call.caller.name,
+        is_member: is_member(&state.policy, &subject),
+        is_admin: state.policy.rights(subject).may(Action::ChangeGrants, &Object::at(path)),
+    };
+    match apply(state, change, &author) {
         Ok(()) => write(state, Some(call.id)),
         Err(why) => state.answer(call.id, Err(CallError::Conflict(why))),
     }
 }
 
-fn apply(state: &mut State, change: BackupChange, is_member: bool) -> Result<(), String> {
+fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result<(), String> {
     let now = unix_secs(state.now);
     match change {
-        BackupChange::Target(target) => {
-            // The results were about another place. The names stay: its backups still exist, and it may be set again.
-            if state.volumes.target().map(|old| &old.url) != target.as_ref().map(|new| &new.url) {
-                for status in Vec::from_iter(state.volumes.statuses().cloned()) {
-                    let history = History { since: now, ..History::default() };
-                    put(state, BackupEntry::Status(BackupStatus { history, ..status }));
-                }
-            }
-            remove(state, |entry| matches!(entry, BackupEntry::Target(_) | BackupEntry::Repository { .. }));
-            if let Some(target) = target {
-                put(state, BackupEntry::Target(target));
-            }
-        }
-        BackupChange::Schedule(path, Some(schedule)) => {
-            schedule.check(is_member).map_err(|why| why.to_string())?;
-            if state.volumes.entry(&schedule_key(path.as_str())).is_none() {
-                check_room(state, &path)?;
-            }
-            put(state, BackupEntry::Schedule { path: path.as_str().to_owned(), schedule, since: now });
-        }
-        BackupChange::Schedule(path, None) => {
-            let key = schedule_key(path.as_str());
-            state
-                .volumes
-                .entry(&key)
-                .ok_or_else(|| format!("{path} has no schedule; `tepui volume schedule` lists all"))?;
-            remove(state, |entry| entry.key() == key);
-        }
+        BackupChange::Target(target) => set_target(state, target),
+        BackupChange::Schedule(path, coverage) => protection::set_coverage(state, &path, coverage, author)?,
+        BackupChange::Share(team, limit) => protection::set_share(state, team, limit)?,
         BackupChange::Began(members) => {
             if let Some(first) = members.first() {
                 trim_statuses(state, &first.volume.repository());
@@ -378,6 +428,8 @@ fn apply(state: &mut State, change: BackupChange, is_member: bool) -> Result<(),
                 history.is_replaced &= member.is_idle;
                 if error.is_none() {
                     history.was_idle = member.is_idle;
+                    history.is_foreign = false;
+                    history.is_given_up = false;
                 }
                 // Both a client and the master report the end of a manual backup.
                 if error.is_none() || history.error != error || now > history.ended + 1 {
@@ -392,18 +444,13 @@ fn apply(state: &mut State, change: BackupChange, is_member: bool) -> Result<(),
                 error: None,
                 was_idle: true,
                 is_replaced: true,
-                ..*history
+                ..history.clone()
             };
         }),
-        BackupChange::Replaced(volume) => {
-            for mut status in
-                Vec::from_iter(state.volumes.statuses().filter(|it| it.volume == volume).cloned())
-            {
-                status.history.is_replaced = true;
-                put(state, BackupEntry::Status(status));
-            }
-        }
+        BackupChange::Replaced(volume) => mark_replaced(state, &volume),
+        BackupChange::GiveUp(volume) => update_volume(state, &volume, |history| history.is_given_up = true),
         BackupChange::Found(all) => {
+            state.volumes.needs_scan = false;
             for found in all {
                 add_found(state, found);
             }
@@ -413,89 +460,34 @@ fn apply(state: &mut State, change: BackupChange, is_member: bool) -> Result<(),
             history.record(now, error);
             put(state, BackupEntry::Repository { volume, history });
         }
-        BackupChange::SealDue(volume) => add_due_seal(state, volume, now),
+        BackupChange::SealDue(volume) => add_due_seal(state, volume),
         BackupChange::SealSettled(volume) => settle_seal(state, &volume),
-        BackupChange::Purged(volume) => {
-            remove(state, |entry| matches!(entry, BackupEntry::Status(status) if status.volume == volume));
+        BackupChange::Verified(volume, Some(cause)) => put(state, BackupEntry::Damage { volume, cause }),
+        BackupChange::Verified(volume, None) => remove(state, |entry| entry.key() == damage_key(&volume)),
+        BackupChange::Measured { volume, bytes, may_shrink } => {
+            if may_shrink || bytes > state.volumes.share(&state.roles.stored, &volume).used {
+                put(state, BackupEntry::Usage { volume, bytes });
+            }
         }
+        BackupChange::Purged(volume) => on_purged(state, &volume, u64::MAX),
+        BackupChange::DelayPurge { volume, id, author } => {
+            protection::delay_purge(state, volume, id, &author)?;
+        }
+        BackupChange::CancelPurges(volume) => protection::cancel_purges(state, &volume)?,
+        BackupChange::PurgeDone(DuePurge { volume, id: None, before_ms, .. }) => {
+            on_purged(state, &volume, before_ms);
+        }
+        BackupChange::PurgeDone(done) => {
+            remove(state, |entry| matches!(entry, BackupEntry::Purge(purge) if *purge == done));
+        }
+        BackupChange::Expire => protection::expire(state),
+        BackupChange::Begin { plan, author } => operations::begin(state, plan, &author)?,
+        BackupChange::Cancel { operation, author } => operations::cancel(state, &operation, &author)?,
+        BackupChange::StepEnded(order, result) => operations::on_result(state, &order, result),
+        BackupChange::HostStopped(name) => removed_writers::on_stopped(state, &name),
+        BackupChange::ServerAlive(address) => removed_writers::on_server_alive(state, address),
     }
     Ok(())
-}
-
-pub(super) fn problems(state: &State) -> Vec<Problem> {
-    let table = &state.volumes;
-    let mut problems = Vec::new();
-    for entry in table.backups.values() {
-        match &**entry {
-            BackupEntry::Schedule { path, .. } if table.target().is_none() => {
-                let cause = "its volumes have a backup schedule, but the cluster has no backup target";
-                let remedy = "have an admin run `tepui volume target set`";
-                problems.push(
-                    Problem::warning("volume_backup_target", Subject::new("path", path), cause, remedy)
-                        .owned_by(path),
-                );
-            }
-            BackupEntry::Repository { volume, history: History { error: Some(why), .. } } => {
-                let subject = Subject::new("repository", volume.repository());
-                let cause = format!("its daily check has failed: {why}");
-                problems.push(Problem::warning(
-                    "volume_backup_target",
-                    subject,
-                    cause,
-                    "examine it with `restic check`",
-                ));
-            }
-            _ => {}
-        }
-    }
-    if table.target().is_some() {
-        let sources = table.sources(state.agents.values().map(|row| &**row));
-        problems.extend(sources.iter().filter_map(|source| problem_of(state, source)));
-        problems.extend(table.statuses().filter_map(|status| loss_of(state, status, &sources)));
-    }
-    problems
-}
-
-/// A persistent volume that was lost with its agent, and whose app goes on with other volumes.
-fn loss_of(state: &State, status: &BackupStatus, sources: &[BackupSource]) -> Option<Problem> {
-    let BackupStatus { volume, copy, history } = status;
-    let (app, _) = volume.instance()?;
-    let removed = state.agents.gone().get(&AgentId::from(copy.as_str()))?;
-    let is_lost = history.succeeded.is_some()
-        && !history.is_replaced
-        && !history.was_idle
-        && state.now.since(*removed) < LOSS_NOTICE
-        && sources.iter().any(|one| one.users.contains(&app))
-        && sources.iter().all(|one| one.member.volume != *volume);
-    is_lost.then(|| {
-        let cause = format!("its agent was removed, so {app} runs without its data, which has a backup");
-        let remedy = format!("run `tepui volume restore {volume} --to=AGENT`");
-        Problem::warning("volume_not_restored", Subject::new("volume", volume), cause, remedy)
-            .owned_by(Path::of_role(&volume.role, None))
-    })
-}
-
-fn problem_of(state: &State, source: &BackupSource) -> Option<Problem> {
-    let Member { volume, schedule, .. } = &source.member;
-    let never = History::default();
-    // A new volume's first backup begins as soon as its agent is free.
-    let history =
-        state.volumes.history(&source.member).or_else(|| (!is_up(state, &source.agent)).then_some(&never))?;
-    if history.is_replaced && source.member.is_idle {
-        return None;
-    }
-    let subject = Subject::new("volume", volume);
-    let remedy = format!("remove the cause, and run `tepui volume backup {volume}`");
-    let problem = if schedule
-        .is_some_and(|it| history.is_overdue(unix_secs(state.now), it.every_secs, source.scheduled))
-    {
-        let why = history.error.as_deref().unwrap_or("its agent is down or busy with other backups");
-        Problem::critical("volume_backup_overdue", subject, format!("its backup is overdue: {why}"), remedy)
-    } else {
-        let cause = format!("its last backup has failed: {}", history.error.as_ref()?);
-        Problem::warning("volume_backup_failed", subject, cause, remedy)
-    };
-    Some(problem.owned_by(Path::of_role(&volume.role, None)).on_agent(&source.agent))
 }
 
 #[cfg(test)]

@@ -25,6 +25,13 @@ pub(in crate::logic) fn check_launch(
 }
 
 fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand, StatusUpdate> {
+    let resources =
+        task.resources.iter().chain(task.executor.iter().flat_map(|executor| &executor.resources));
+    let mut ids = resources.filter_map(|resource| Some(&resource.disk.as_ref()?.persistence.as_ref()?.id));
+    if let Some(hold) = ids.find_map(|id| context.state.volumes.map.context.held.get(id)) {
+        let message = format!("The task's persistent volume waits for {}", hold.operation);
+        return Err(StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message));
+    }
     let own = named_in(task.container.as_ref());
     let mut all = named_in(task.executor.as_ref().and_then(|executor| executor.container.as_ref()));
     all.extend(own.iter().cloned());

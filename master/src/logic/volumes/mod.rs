@@ -3,21 +3,29 @@
 //! A change counts at once, and is written at the end of the step. A launch that depends on it waits for the write,
 //! together with all later messages to its agent. Only a deletion on the agent or an operator's call removes a record.
 
+mod backup_problems;
 pub(super) mod backups;
+mod entries;
 mod launch;
+mod operations;
 mod problems;
+mod protection;
+mod removed_writers;
 mod replacements;
 mod reports;
 mod table;
 mod takeovers;
 mod watchers;
 
+use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::volumes::{Demand, Origin, Presence, TERMS_LABEL, VolumeMap, named_in, read_label};
+use model::volumes::operations::Part;
+use model::volumes::transfers::VolumeRef;
+use model::volumes::{DISK_FAILED, Demand, Origin, Presence, TERMS_LABEL, VolumeMap, named_in, read_label};
 use model::{AgentId, Role, Timestamp};
 use security::access::AccessRecord;
 use wire::link::from_master::Body;
@@ -28,11 +36,16 @@ use super::ids::{CallId, LinkId, StreamId};
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
 use super::state::State;
-use super::tables::{Framework, Task};
+use super::tables::{ExecutorKey, Framework, Task};
 use super::timers::Timer;
 
+pub use entries::{BackupEntry, StoredTarget};
 pub(super) use launch::{bind, check_launch};
+pub use operations::{AgentJob, Extent, OperationOrder, StepResult, Work};
 pub(super) use problems::problems;
+pub use protection::Coverage;
+pub(super) use protection::on_team_created;
+pub(super) use removed_writers::before_removal;
 pub(super) use replacements::replace;
 pub(super) use reports::on_report;
 pub use table::{Inventory, StoredVolumes, VolumeChanges, VolumeTable};
@@ -76,6 +89,12 @@ pub(super) struct VolumeWork {
     /// The new records that no task needed at the last review.
     idle: BTreeSet<u64>,
     is_review_due: bool,
+    /// Whether a [`BackupEntry`] has changed in this step.
+    has_new_entries: bool,
+    /// The operations that have not ended, by id.
+    operations: BTreeMap<String, operations::Watch>,
+    /// The addresses whose traffic the agents drop.
+    fenced: BTreeSet<Ipv4Addr>,
 }
 
 impl VolumeWork {
@@ -117,6 +136,23 @@ fn demands_on(state: &State, agent: &AgentId) -> Vec<Demand> {
     let demand =
         |task: &Arc<Task>| demand_of(&state.volumes.map, task, state.frameworks.get(&task.framework)?);
     state.tasks.on(agent).filter_map(demand).collect()
+}
+
+/// The persistent volumes of a task and its executor.
+fn persistent_volumes<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = VolumeRef> + use<'a> {
+    let key = task.info.executor_id.as_ref().map(|id| ExecutorKey::new(&task.framework, &task.agent, id));
+    let executor = key.and_then(|key| state.executors.get(&key)).map(|executor| &executor.resources);
+    let volumes = std::iter::once(&task.resources).chain(executor).flat_map(|resources| resources.volumes());
+    volumes.filter_map(|one| {
+        Some(VolumeRef { role: one.reserved_for().to_string(), name: one.volume_id()?.to_owned() })
+    })
+}
+
+/// Whether the agent of a part's old copy reports that its disk fails.
+fn has_failed_disk(state: &State, part: &Part) -> bool {
+    let link = part.old.as_ref().and_then(|old| state.agents.link_of(&AgentId::from(old.agent_id.as_str())));
+    let mut problems = link.and_then(|link| state.host_problems.get(&link)).into_iter().flatten();
+    problems.any(|problem| problem.kind == DISK_FAILED && problem.subject.name == part.volume.name)
 }
 
 /// Whether an agent is connected and responds.
@@ -161,6 +197,9 @@ pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
     if state.volumes.map.all().any(|record| record.state == Presence::Creating) {
         plan_review(state);
     }
+    state.volume_work.has_new_entries = true;
+    state.volumes.needs_scan = state.volume_work.is_adopting && is_restored;
+    operations::on_elected(state);
 }
 
 /// Expects the report of an agent that has registered on a new link.
@@ -169,6 +208,7 @@ pub(super) fn on_registered(state: &mut State, agent: &AgentId) {
     if state.volumes.inventories.get(agent).is_none_or(|known| known.link != link) {
         state.volumes.awaited.insert(agent.clone(), link);
     }
+    removed_writers::on_registered(state, agent);
 }
 
 /// Marks the volumes of an agent that has left the cluster. They return with any agent that reports their ids.
@@ -247,10 +287,17 @@ pub(super) fn on_timer(state: &mut State) {
 
 /// Writes and publishes the changes of this step.
 pub(super) fn finish_step(state: &mut State) {
-    if state.volume_work.unwritten != VolumeChanges::default() && !state.has_stepped_down() {
-        write(state, None);
+    if !state.has_stepped_down() {
+        operations::finish_step(state);
+        if state.volume_work.unwritten != VolumeChanges::default() {
+            write(state, None);
+        }
     }
-    watchers::publish(state);
+    let has_new_entries = take(&mut state.volume_work.has_new_entries);
+    if has_new_entries {
+        removed_writers::publish(state);
+    }
+    watchers::publish(state, has_new_entries);
 }
 
 fn write(state: &mut State, call: Option<CallId>) {

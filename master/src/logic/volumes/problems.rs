@@ -6,7 +6,9 @@ use model::volumes::{Origin, Presence, VolumeRecord};
 use crate::logic::state::State;
 
 pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
-    let mut problems = super::backups::problems(state);
+    let mut problems = super::backup_problems::problems(state);
+    problems.extend(super::removed_writers::problems(state));
+    problems.extend(super::operations::problems(state));
     for (agent, copies) in state.volumes.outdated.iter() {
         let cause =
             format!("its replaced copy on {} is not in the trash yet", state.agents.display_name(agent));
@@ -19,7 +21,10 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
         for copy in copies.iter() {
             let problem = if copy.is_lost() { Some(missing(state, copy)) } else { conflict(copy, copies) };
             let directory = copy.path.rsplit_once('/').unwrap_or_default().0;
-            problems.extend(problem.map(|problem| problem.owned_by(directory).on_agent(&copy.agent_id)));
+            problems.extend(problem.map(|problem| match copy.is_only_backed_up() {
+                true => problem.owned_by(directory),
+                false => problem.owned_by(directory).on_agent(&copy.agent_id),
+            }));
         }
     }
     let away = state.volumes.unlisted.iter().filter(|(agent, _)| !state.agents.is_connected(agent));
@@ -32,6 +37,15 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
 }
 
 fn missing(state: &State, copy: &VolumeRecord) -> Problem {
+    if copy.is_only_backed_up() {
+        let cause = "only the backup target has it, and workloads that mount it wait";
+        return Problem::advice(
+            "volume_not_restored",
+            Subject::new("volume", &copy.path),
+            cause,
+            copy.loss_remedy(),
+        );
+    }
     let cause = match copy.state {
         Presence::Stranded => {
             format!("it is missing, because its agent on {} was removed or replaced", copy.host)

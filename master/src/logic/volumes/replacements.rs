@@ -33,9 +33,14 @@ pub(super) fn note_outdated(state: &mut State, agent: &AgentId, held: &[&HeldVol
     }
 }
 
-/// Makes all replacements or none, so that no workload has its volumes on two agents. It can be repeated.
+/// Serves clients of earlier versions. Makes all replacements or none, so that no workload has its volumes on two
+/// agents. It can be repeated.
 pub(in crate::logic) fn replace(state: &mut State, call: CallId, all: &[Replacement]) {
-    if let Err(why) = all.iter().try_for_each(|one| check(state, one)) {
+    let running = state.volumes.operations().filter(|operation| operation.is_running());
+    let mut rivals = running.filter(|operation| all.iter().any(|one| operation.concerns(&one.path)));
+    let rival = rivals.next().map_or(Ok(()), |operation| Err(format!("the volume waits for {operation}")));
+    drop(rivals);
+    if let Err(why) = rival.and_then(|()| all.iter().try_for_each(|one| check(state, one))) {
         return state.answer(call, Err(CallError::Conflict(why)));
     }
     for one in all {
@@ -44,7 +49,7 @@ pub(in crate::logic) fn replace(state: &mut State, call: CallId, all: &[Replacem
     write(state, Some(call));
 }
 
-fn apply(state: &mut State, one: &Replacement) {
+pub(super) fn apply(state: &mut State, one: &Replacement) {
     tracing::info!(volume = one.path, old = one.old, new = one.new, "replacing a copy of a named volume");
     let mut holder = None;
     state.change_volume(&one.path, |copies| holder = hand_over(copies, one));
@@ -87,7 +92,7 @@ fn remember(ids: &mut Vec<String>, id: &str) {
     ids.drain(..ids.len().saturating_sub(MAX_REPLACED));
 }
 
-fn check(state: &State, Replacement { path, old, new }: &Replacement) -> Result<(), String> {
+pub(super) fn check(state: &State, Replacement { path, old, new }: &Replacement) -> Result<(), String> {
     let copies = state.volumes.map.copies(path);
     if old == new || !copies.iter().any(|copy| copy.id == *new && copy.state == Presence::Present) {
         return Err(format!("no agent has reported the new copy of {path}"));
@@ -97,10 +102,9 @@ fn check(state: &State, Replacement { path, old, new }: &Replacement) -> Result<
         [] if copies.iter().any(|copy| copy.id == *new && copy.replaces.contains(old)) => Ok(()),
         [] => Err(format!("another command has replaced or deleted {path}")),
         [copy] if copy.is_lost() => Ok(()),
-        [copy] if !is_up(state, &copy.agent_id) => Err(format!(
-            "{} doesn't respond, and may still write to {path}; wait for it, or run `tepui agents remove {} --force`",
-            copy.host, copy.agent_id
-        )),
+        [copy] if !is_up(state, &copy.agent_id) => {
+            Err(super::operations::silence(state, &copy.agent_id, path))
+        }
         [copy] if copy.containers > 0 => Err(format!("{path} is in use on {}", copy.host)),
         // It may have changed since its data was copied.
         [copy]
@@ -120,6 +124,7 @@ fn hand_over(copies: &mut Vec<VolumeRecord>, wanted: &Replacement) -> Option<Age
     let new = copies.iter_mut().find(|copy| copy.id == wanted.new)?;
     new.generation = new.generation.max(old.generation + 1);
     new.origin = Origin::Created;
+    new.is_restored |= old.is_restored;
     new.workloads.extend(old.workloads);
     for id in old.replaces.iter().chain([&old.id]) {
         remember(&mut new.replaces, id);

@@ -67,7 +67,8 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         if let Some(held) = held {
             adopt_claims(state, &agent, held);
         }
-        state.change_volume(path, |copies| drop_recreated(copies, last_restored));
+        let is_being_replaced = state.volumes.operations().any(|one| one.is_running() && one.concerns(path));
+        state.change_volume(path, |copies| drop_recreated(copies, last_restored, is_being_replaced));
     }
     if follows_restore {
         takeovers::mark(state, &agent);
@@ -168,10 +169,12 @@ impl Reporter<'_> {
 }
 
 /// Drops the deleted copies of a volume that was created again on another agent, or moved there.
-fn drop_recreated(copies: &mut Vec<VolumeRecord>, last_restored: u64) {
+fn drop_recreated(copies: &mut Vec<VolumeRecord>, last_restored: u64, is_being_replaced: bool) {
     let present =
         copies.iter().filter(|copy| copy.state == Presence::Present && copy.origin != Origin::PerHost);
     let newest = present.map(|copy| copy.number).max().unwrap_or(0);
+    // A volume that only the target had has turned up, unless an operation is about to replace its record.
+    copies.retain(|copy| !copy.is_only_backed_up() || newest == 0 || is_being_replaced);
     copies.retain(|copy| copy.state != Presence::Deleted || newest <= copy.number.max(last_restored));
 }
 

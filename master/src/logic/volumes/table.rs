@@ -6,7 +6,8 @@ use std::sync::Arc;
 use model::volumes::{VolumeMap, VolumeRecord};
 use model::{AgentId, CollectTree as _, CowMap};
 
-use super::backups::BackupEntry;
+use super::entries::BackupEntry;
+use super::operations::OperationOrder;
 use crate::logic::ids::LinkId;
 use crate::logic::state::State;
 
@@ -23,6 +24,10 @@ pub struct VolumeTable {
     pub outdated: CowMap<AgentId, Vec<(String, String)>>,
     /// By [`BackupEntry::key`].
     pub backups: CowMap<String, BackupEntry>,
+    /// The steps that the service is to carry out, by the id of their operation.
+    pub orders: CowMap<String, OperationOrder>,
+    /// Whether the records come from a backup, so that the target may have later backups of volumes.
+    pub needs_scan: bool,
 }
 
 /// An agent's last report, without its volumes.
@@ -43,6 +48,8 @@ impl VolumeTable {
             && self.inventories.is_same(&other.inventories)
             && self.outdated.is_same(&other.outdated)
             && self.backups.is_same(&other.backups)
+            && self.orders.is_same(&other.orders)
+            && self.needs_scan == other.needs_scan
     }
 }
 

@@ -1,13 +1,15 @@
 //! Sends the records to the frameworks that place tasks by them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::Arc;
 
+use model::volumes::transfers::VolumeRef;
 use model::volumes::{MapContext, VolumeUpdate, WATCH_LABEL};
 use model::{CollectTree as _, FrameworkId};
 use security::access::{Action, Object, Path};
 
+use super::operations;
 use crate::logic::effect::{Effect, SchedulerEvent};
 use crate::logic::ids::StreamId;
 use crate::logic::state::State;
@@ -30,10 +32,11 @@ pub(in crate::logic) fn on_subscribed(state: &mut State, framework: &FrameworkId
 }
 
 /// Updates the map's context, and sends what has changed in this step.
-pub(super) fn publish(state: &mut State) {
+pub(super) fn publish(state: &mut State, has_new_entries: bool) {
     let has_new_grants = !Arc::ptr_eq(&state.volume_work.grants, &state.policy.grants);
     let unlisted = unlisted_host(state);
     let has_backups = unlisted.is_some() && state.volumes.target().is_some();
+    let has_new_orders = has_new_entries && update_orders(state);
     let has_new_context = has_new_grants || has_backups != state.volumes.map.context.has_backups
         || unlisted.is_some() != state.volumes.map.context.unlisted.is_some()
         // While thousands of agents return, each would change the name.
@@ -41,10 +44,13 @@ pub(super) fn publish(state: &mut State) {
     if has_new_context {
         state.volume_work.grants = state.policy.grants.clone();
         let restricted = state.policy.grants.policies.keys().filter(|path| path.top_level() == **path);
-        state.volumes.map.context =
-            MapContext { unlisted, has_backups, restricted: restricted.map(Path::to_string).collect_tree() }
-                .into();
+        let restricted = restricted.map(Path::to_string).collect_tree();
+        let context = Arc::make_mut(&mut state.volumes.map.context);
+        context.unlisted = unlisted;
+        context.has_backups = has_backups;
+        context.restricted = restricted;
     }
+    let has_new_context = has_new_context || has_new_orders;
     let changed = take(&mut state.volume_work.unpublished);
     if !has_new_context && changed.is_empty() {
         return;
@@ -56,6 +62,22 @@ pub(super) fn publish(state: &mut State) {
         events.extend(updates(state, *stream, changed.iter().chain(all), has_new_context));
     }
     state.effects.extend(events);
+}
+
+/// Updates the parts of the context that follow from operations and backups. Returns whether they have changed.
+fn update_orders(state: &mut State) -> bool {
+    let awaits_backups = state.settings.server_ports.is_some();
+    let context = MapContext {
+        held: operations::holds(state),
+        arrivals: operations::arrivals(state),
+        backed_up: if awaits_backups { state.volumes.backed_up() } else { BTreeMap::new() },
+        ..MapContext::clone(&state.volumes.map.context)
+    };
+    let has_changed = context != *state.volumes.map.context;
+    if has_changed {
+        state.volumes.map.context = context.into();
+    }
+    has_changed
 }
 
 /// A host that may have volumes without a record.
@@ -102,6 +124,15 @@ fn updates<'a>(
     let map = &state.volumes.map;
     let mut context = MapContext::clone(&map.context);
     context.restricted.retain(|path| path == "/" || sees(path));
+    context.held.retain(|_, hold| sees(hold.role.trim_start_matches('*')));
+    if !sees_all {
+        context.backed_up.retain(|name, _| sees(&VolumeRef::app_of(name).unwrap_or_default()));
+        context.arrivals.retain_mut(|arrival| {
+            arrival.paths.retain(|path| sees(path.rsplit_once('/').unwrap_or_default().0));
+            arrival.handover.take_if(|handover| !sees(&handover.app));
+            arrival.handover.is_some() || !arrival.paths.is_empty()
+        });
+    }
     let event = |paths: &[&String]| {
         let paths = paths.iter().map(|path| ((*path).clone(), map.copies(path).to_vec())).collect_tree();
         let update = VolumeUpdate { paths, context: context.clone() };

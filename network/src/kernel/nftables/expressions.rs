@@ -105,6 +105,16 @@ impl Expressions<'_, '_> {
         self.uses(protocol).payload(2, 2, 2, 1).compare(false, &port.to_be_bytes())
     }
 
+    /// Matches packets from a port.
+    pub(crate) fn sent_from_port(&mut self, protocol: Protocol, port: u16) -> &mut Self {
+        self.uses(protocol).payload(2, 0, 2, 1).compare(false, &port.to_be_bytes())
+    }
+
+    /// Matches TCP packets with exactly these flags.
+    pub(crate) fn has_tcp_flags(&mut self, flags: u8) -> &mut Self {
+        self.uses(Protocol::Tcp).payload(2, 13, 1, 1).compare(false, &[flags])
+    }
+
     /// Matches packets from a container.
     pub(crate) fn sent_by_container(&mut self) -> &mut Self {
         self.meta(6, 1).compare(false, DEVICES.as_bytes())

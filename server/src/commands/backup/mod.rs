@@ -9,8 +9,9 @@ mod schedule;
 mod snapshot;
 mod staging;
 pub mod stopped;
+pub mod target;
 #[cfg(test)]
 mod tests;
 
 pub use api::routes;
-pub use schedule::{Schedule, ScheduleFlags};
+pub use schedule::{Cadence, Schedule, ScheduleFlags};

@@ -1,4 +1,4 @@
-//! `tepui restore`: turns a backup into the work directory of a cluster's only server. It contacts no other host.
+//! `tepui restore`: turns a backup into the work directory of a cluster's only server. It contacts no host of the cluster.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use clap::{ArgMatches, Command};
 use cluster::{AGENT_DIR, HostOptions, Layout, Membership, SERVER_DIR};
 use command_line::flags::{FlagSet, JsonFlag};
-use command_line::invocation::{CommandResult, Invocation, failed, run_async};
+use command_line::invocation::{CommandError, CommandResult, Invocation, failed, run_async, usage};
 use command_line::local_server::server_dir;
 use command_line::logging::Level;
 use command_line::print;
@@ -15,6 +15,7 @@ use commands::backup::archive::Archive;
 use commands::backup::passphrase::{Passphrase, PassphraseFlag, Purpose};
 use commands::backup::{file_argument, file_of};
 use coordination::{FencedStore as _, FileStore, RecordChange, StoreContents};
+use model::volumes::backups::Target;
 use scheduling::RestorePoint;
 use serde_json::json;
 
@@ -25,6 +26,12 @@ use crate::commands::server::Component;
 model::flags! {
     pub struct RestoreFlags {
         passphrase: PassphraseFlag,
+        /// File with the passphrase of the backup target. With it, FILE is the target's URL.
+        target_passphrase_file: Option<PathBuf>,
+        /// File with NAME=VALUE lines for restic, as for `tepui volume target set`.
+        env_file: Option<PathBuf>,
+        /// ID of the cluster, if the target has the state of several.
+        cluster: Option<String>,
         /// Work directory of the new server. Default: that of the installed service, or /var/lib/tepui/server.
         work_dir: Option<PathBuf>,
         /// Address of the new server. Default: the source address of the route to the former servers.
@@ -39,9 +46,13 @@ model::flags! {
 
 const FLAGS: FlagSet = FlagSet::of::<RestoreFlags>();
 
+const AFTER_LOSS: &str = "\nIf the agents are lost too, join new ones, and bring the volumes back:\n  \
+                          tepui agents remove --all_down --force --powered_off\n  \
+                          tepui volume restore / --missing --to=AGENT";
+
 pub fn describe(command: Command) -> Command {
     let about = "Restore a backup on this host, which then starts as the cluster's only server";
-    FLAGS.add_to(command.about(about).arg(file_argument("The backup")))
+    FLAGS.add_to(command.about(about).arg(file_argument("The backup, or the URL of the backup target")))
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
@@ -53,9 +64,14 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let layout = Layout::new(own.work_dir.path().unwrap_or_else(server_dir));
     let host = HostOptions { ip: own.ip.get()?, ..HostOptions::default() };
     let path = file_of(matches);
-    let name = || path.display().to_string();
-    let archive = Archive::open(path).with_context(name).map_err(failed)?;
     command_line::process::forbid_core_files();
+    let target = read_target(&own, path)?;
+    let name = || target.as_ref().map_or_else(|| path.display().to_string(), Target::shown);
+    let archive = match &target {
+        Some(target) => super::target::download(target, own.cluster.text().unwrap_or_default().trim()),
+        None => Archive::open(path).with_context(name),
+    };
+    let archive = archive.map_err(failed)?;
     let passphrase = Passphrase::obtain(&own.passphrase, Purpose::Decrypt)?;
     run_async(async {
         let mut snapshot =
@@ -76,9 +92,32 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         snapshot.stores.insert(Component::Cluster.name().to_owned(), members.into());
         let member = Box::pin(restore(&snapshot, &layout, &host)).await?;
         json["address"] = json!(member.address);
-        let text = format!("restored {summary}\n{}", next_steps(&member));
+        let text = format!(
+            "restored {summary}\n{}{}",
+            next_steps(&member),
+            if target.is_some() { AFTER_LOSS } else { "" }
+        );
         Ok(print::result(as_json, &json, &text)?)
     })
+}
+
+/// `None` if the argument is a backup file.
+fn read_target(own: &RestoreFlags, argument: &Path) -> Result<Option<Target>, CommandError> {
+    let url = argument.to_string_lossy();
+    let Some(file) = own.target_passphrase_file.path() else {
+        let why = "this is for a backup target, which needs --target_passphrase_file";
+        own.env_file.refuse(why)?;
+        own.cluster.refuse(why)?;
+        let is_target = url.starts_with("s3:") || url.starts_with("rest:") || argument.is_dir();
+        return if is_target {
+            Err(usage("a backup target needs --target_passphrase_file"))
+        } else {
+            Ok(None)
+        };
+    };
+    let passphrase =
+        Passphrase::read(&file, Purpose::Decrypt).map_err(|why| own.target_passphrase_file.invalid(why))?;
+    commands::volume::read_target(&url, &passphrase, &own.env_file).map(Some)
 }
 
 /// The command that starts this server.

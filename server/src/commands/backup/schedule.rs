@@ -32,10 +32,27 @@ model::flags! {
         backup_dir: Option<PathBuf>,
         /// File with the passphrase of scheduled backups: one line of 12 characters to 1024 bytes.
         backup_passphrase_file: Option<PathBuf>,
-        /// Time between scheduled backups, at least 10 seconds.
+        /// Time between backups to --backup_dir and to the backup target, at least 10 seconds.
         backup_interval: Duration = "24hrs",
         /// Number of scheduled backups to keep; older ones are deleted. 0 keeps all.
         backup_keep: usize = "7",
+    }
+}
+
+/// How often the cluster is backed up, and how many backups stay.
+#[derive(Clone, Copy)]
+pub struct Cadence {
+    pub interval: Duration,
+    pub keep: usize,
+}
+
+impl Cadence {
+    pub fn from_flags(flags: &ScheduleFlags) -> Result<Cadence, BadFlag> {
+        let interval = flags.backup_interval.get()?;
+        if interval < MIN_INTERVAL {
+            return Err(flags.backup_interval.invalid("expected at least 10secs"));
+        }
+        Ok(Cadence { interval, keep: flags.backup_keep.get()? })
     }
 }
 
@@ -52,19 +69,14 @@ impl Schedule {
         let Some(dir) = flags.backup_dir.path() else {
             let why = "scheduled backups need --backup_dir";
             flags.backup_passphrase_file.refuse(why)?;
-            flags.backup_interval.refuse(why)?;
-            flags.backup_keep.refuse(why)?;
             return Ok(None);
         };
         let file = flags.backup_passphrase_file.path();
         let file = file.ok_or_else(|| flags.backup_dir.invalid("give --backup_passphrase_file as well"))?;
         let passphrase = Passphrase::read(&file, Purpose::Encrypt);
         let passphrase = passphrase.map_err(|why| flags.backup_passphrase_file.invalid(why))?;
-        let interval = flags.backup_interval.get()?;
-        if interval < MIN_INTERVAL {
-            return Err(flags.backup_interval.invalid("expected at least 10secs"));
-        }
-        Ok(Some(Schedule { dir, passphrase, interval, keep: flags.backup_keep.get()? }))
+        let Cadence { interval, keep } = Cadence::from_flags(flags)?;
+        Ok(Some(Schedule { dir, passphrase, interval, keep }))
     }
 
     pub async fn run(self, handle: Handle, stores: Stores) {

@@ -8,7 +8,7 @@ use command_line::invocation::CommandError;
 use coordination::{HostPort, Leader};
 use gateway::{ClusterServer, ClusterStore};
 use model::flags::{BadFlag, FlagGroup, FlagValues};
-use model::volumes::backups::Target;
+use model::volumes::backups::ClusterTarget;
 use sdk::http::HttpClient;
 use security::access::SERVER_PRINCIPAL;
 use serving::{HttpFlags, Pages};
@@ -76,7 +76,7 @@ pub struct Components<'a> {
     defaults: Defaults,
     pub handle: Handle,
     /// Set while this server's master leads.
-    pub backup_target: watch::Sender<Option<Target>>,
+    pub backup_target: watch::Sender<Option<ClusterTarget>>,
     sso: Pages,
 }
 
@@ -142,6 +142,10 @@ impl<'a> Components<'a> {
         own.authenticate_http_frameworks.set(true);
         let mut config = master::Config::from_flags(&own.values())?;
         config.starts_closed = true;
+        let ports = self.handle.ports();
+        let of_zookeeper = [ports.zookeeper, ports.zookeeper_quorum, ports.zookeeper_election];
+        let of_apis = [ports.cluster, ports.master, ports.marathon, ports.chronos, ports.gateway];
+        config.settings.server_ports.get_or_insert_default().extend(of_apis.into_iter().chain(of_zookeeper));
         config.backup_target = self.backup_target.clone();
         config.open_registry = records.file(Component::Master);
         config.raise_loop_priority = Some(runtime::set_realtime_priority);

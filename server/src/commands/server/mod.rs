@@ -35,6 +35,7 @@ use serving::client_limits::RateLimits;
 use self::ensemble::{Access, Manager};
 use super::backup::{self, Schedule};
 use super::install::{Former, Installer, Unit, keep_work_dir, log_level, report_started};
+use super::removal;
 use super::service::{LOGGING, raise_open_files};
 use super::{join, status};
 use crate::process::Running;
@@ -69,6 +70,7 @@ pub fn describe(command: Command) -> Command {
 struct Options {
     ensemble: ensemble::Options,
     backups: Option<Schedule>,
+    cadence: backup::Cadence,
 }
 
 impl Options {
@@ -93,6 +95,7 @@ impl Options {
                 ENSEMBLE.values(values, Defaults::Legacy),
             )?,
             backups: Schedule::from_flags(&flags.backup)?,
+            cadence: backup::Cadence::from_flags(&flags.backup)?,
         })
     }
 }
@@ -118,7 +121,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         return Err(failed(cluster::ClusterError::StateLost { cause }));
     }
     reserve::make_room_for_start(&layout);
-    block_on(Box::pin(async {
+    let served = block_on(Box::pin(async {
         let mut membership = Box::pin(cluster::open_server(&layout, &host, token.as_deref()))
             .await
             .map_err(join::not_opened)?;
@@ -139,8 +142,18 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             change_settings(&mut membership, settings).await?;
         }
         Box::pin(serve(&values.values, settings.defaults, options, &membership)).await
-    }))?;
-    Ok(ExitCode::SUCCESS)
+    }));
+    if served.as_ref().is_err_and(removal::is_removal) && flags.agent.get()? {
+        let mut own = AGENT.values(&values.values, Defaults::default());
+        own.set(agent::Flags::from(&own).work_dir.name(), layout.agent().display().to_string());
+        let config = agent::Config::from_flags(&own)?;
+        let former = Membership::read(&layout).ok().flatten();
+        block_on(async {
+            Box::pin(removal::stop_tasks(config, former.as_ref())).await;
+            Ok::<(), CommandError>(())
+        })?;
+    }
+    served.map(|()| ExitCode::SUCCESS)
 }
 
 /// Starts the service, which prints no tokens itself.
@@ -193,7 +206,9 @@ async fn serve(
     let manager = Manager::start_with(&access, handle.clone(), options.ensemble).map_err(failed)?;
     let components = Components::new(values, defaults, handle.clone())?;
     let mut data_plane = Running::default();
-    Box::pin(data_plane.start(components.data_plane(membership)?)).await.map_err(failed)?;
+    let parts = components.data_plane(membership)?;
+    let agent = parts.agent.as_ref().map(|part| part.config.clone());
+    Box::pin(data_plane.start(parts)).await.map_err(failed)?;
     // This comes last, since it completes the first start: after a failure above, the next one prints the tokens.
     let mut control = Control::start(&components, service, access, stores.clone()).await?;
     report_started();
@@ -201,6 +216,13 @@ async fn serve(
     background.spawn(backup::framework_ids::keep_copies(handle.clone(), stores.clone()));
     background.spawn(registry.clone().keep());
     let targets = components.backup_target.subscribe();
+    background.spawn(backup::target::keep_saving(
+        options.cadence,
+        targets.clone(),
+        handle.clone(),
+        stores.clone(),
+    ));
+    background.spawn(removal::keep_fence(handle.clone(), agent.is_some()));
     background.spawn(registry.keep_backups(membership.view.id.clone(), targets, agent::run_restic));
     background.spawn(reserve::keep(membership.layout.clone(), membership.address));
     if defaults != membership.view.settings.defaults {
@@ -221,6 +243,10 @@ async fn serve(
         Err(error) = control.run() => return Err(error),
         ended = data_plane.ended() => {
             ended?;
+            data_plane.agents.clear();
+            if let Some(config) = agent {
+                Box::pin(removal::stop_tasks(config, Some(membership))).await;
+            }
             return Err(failed(anyhow!("the master has removed the agent of this server; the log above has the reason")));
         }
         () = stop.received() => tracing::info!("shutting down; tasks keep running"),

@@ -85,7 +85,7 @@ async fn local_problems(Extension(handle): Extension<Handle>) -> Result<Json<Pro
 /// Each severity also has a series of 0 without a kind, so that the metric exists in a healthy cluster.
 pub(super) fn add_problems(all: &mut Snapshot, problems: &[Problem]) {
     let mut counts = BTreeMap::from([((Severity::Warning, ""), 0.0), ((Severity::Critical, ""), 0.0)]);
-    for problem in problems {
+    for problem in problems.iter().filter(|problem| !problem.is_advice()) {
         *counts.entry((problem.severity, problem.kind.as_str())).or_default() += 1.0;
     }
     for ((severity, kind), count) in counts {

@@ -31,6 +31,7 @@ pub(super) fn status(facts: &Facts, reader: &Reader, now: u64) -> Status {
             problems.splice(..0, unknown_workloads(facts));
         }
     }
+    let (advice, problems): (Vec<Problem>, Vec<Problem>) = problems.into_iter().partition(Problem::is_advice);
     let view = &facts.view;
     let leader = facts.leader_of(Component::Master).map(|probe| probe.server);
     let mut status = Status {
@@ -44,6 +45,7 @@ pub(super) fn status(facts: &Facts, reader: &Reader, now: u64) -> Status {
         last_backup: view.last_backup.clone(),
         attention: problems.iter().filter(|problem| problem.is_critical()).map(Problem::to_string).collect(),
         problems,
+        advice,
         is_restricted: matches!(reader, Reader::Member(_)),
     };
     if !status.is_restricted {

@@ -1,11 +1,12 @@
 //! Prepares the work directory of an agent: joins a cluster, or reopens it.
 
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use authority::client::Servers;
-use authority::{CaError, HostKey, files};
+use authority::{CaError, HostKey, RenewRequest, files};
 use model::error_chain;
-use security::tls::CERT_FILE;
+use security::tls::{CA_FILE, CERT_FILE};
 
 use super::{CHECK_IN_TIMEOUT, check_in, choose_address, has_moved, join, resolve};
 use crate::messages::Admission;
@@ -13,6 +14,9 @@ use crate::{ClusterError, ClusterView, HostKind, JoinToken, Layout, Membership, 
 
 /// The link to the checkpoints of the agent's current id, below its work directory.
 const AGENT_ID_LINK: &str = "meta/slaves/latest";
+pub(crate) const STOPPED_PATH: &str = "/stopped";
+const REPORT_TIME: Duration = Duration::from_secs(20);
+const REPORT_PAUSE: Duration = Duration::from_millis(500);
 
 /// Reopens the work directory, or joins with the token in `token_text`. An agent that has joined needs no server to
 /// start. It uses a token only for the addresses in it, to change its own, or to join again after its removal.
@@ -70,6 +74,26 @@ pub async fn open_agent(
         (Err(error), _) => tracing::debug!("starting from the cached view: {}", error_chain(&error)),
     }
     Ok(member)
+}
+
+/// What a host signs to report that its tasks have stopped.
+pub(crate) fn stopped_message(address: IpAddr) -> String {
+    format!("tepui tasks stopped {address}")
+}
+
+/// Tells the servers that this removed host has stopped its tasks. It tries for as long as a failover takes.
+pub async fn report_stopped(member: &Membership) -> Result<(), ClusterError> {
+    let dir = member.layout.tls();
+    let report =
+        RenewRequest::with_message(&dir, &member.address.to_string(), &stopped_message(member.address))?;
+    let servers = Servers::of_cluster(member.endpoints());
+    let deadline = Instant::now() + REPORT_TIME;
+    loop {
+        match servers.post::<()>(&dir.join(CA_FILE), STOPPED_PATH, &report).await {
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(REPORT_PAUSE).await,
+            reported => return reported,
+        }
+    }
 }
 
 async fn join_as_agent(

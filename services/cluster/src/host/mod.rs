@@ -19,7 +19,8 @@ use serving::address::{own_addresses, source_for};
 use crate::messages::{Admission, Applicant, JOIN_PATH};
 use crate::{ClusterError, HostKind, JoinToken, Layout, Reason};
 
-pub use agent::open_agent;
+pub(crate) use agent::{STOPPED_PATH, stopped_message};
+pub use agent::{open_agent, report_stopped};
 pub(crate) use authority::client::{check_in, exchange, json_request};
 pub(crate) use cached_view::CachedView;
 pub use follower::Follower;

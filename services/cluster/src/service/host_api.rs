@@ -22,6 +22,7 @@ use serving::{ErrorResponse, Json, audit};
 use wire::query::Query;
 
 use super::Handle;
+use crate::host::{STOPPED_PATH, json_request, stopped_message};
 use crate::logic::{Accepted, Call};
 use crate::messages::{
     Admission, Announcement, CA_PATH, CALL_PATH, FENCE_PATH, JOIN_PATH, LOGIN_PATH, LONG_POLL, TIME_HEADER,
@@ -30,8 +31,17 @@ use crate::messages::{
 use crate::{ApiError, CERTIFICATE_LIFETIME, ClusterError, HostKind, KeyFile, Keys, Reason, Refusal, token};
 
 /// The last are the image registry's routes for agents.
-pub(super) const PATHS: &[&str] =
-    &[CA_PATH, LOGIN_PATH, JOIN_PATH, RENEW_PATH, REVOKED_PATH, VIEW_PATH, FENCE_PATH, "/hosts/v2/*"];
+pub(super) const PATHS: &[&str] = &[
+    CA_PATH,
+    LOGIN_PATH,
+    JOIN_PATH,
+    RENEW_PATH,
+    REVOKED_PATH,
+    VIEW_PATH,
+    FENCE_PATH,
+    STOPPED_PATH,
+    "/hosts/v2/*",
+];
 
 pub(super) fn routes() -> Router<Handle> {
     Router::new()
@@ -42,6 +52,7 @@ pub(super) fn routes() -> Router<Handle> {
         .route(REVOKED_PATH, get(revoked))
         .route(VIEW_PATH, get(view))
         .route(FENCE_PATH, post(super::former_servers::fence))
+        .route(STOPPED_PATH, post(stopped))
         .route(CALL_PATH, post(call))
 }
 
@@ -159,6 +170,35 @@ async fn view(
         return Err(Reason::NotMember.because("this host was removed").into());
     }
     Ok(Json(handle.announcement()))
+}
+
+/// Tells the leading master that a removed host has stopped its tasks. Its revoked certificate still proves the address.
+async fn stopped(
+    State(handle): State<Handle>,
+    Json(report): Json<RenewRequest>,
+) -> Result<Json<Value>, ApiError> {
+    let address =
+        report.name.parse().map_err(|_| Reason::Invalid.because("the name is not an IP address"))?;
+    audit::set_target([address]);
+    let keys = Keys::read(handle.layout())?;
+    let ca = keys.get(KeyFile::CaCertificate);
+    let key = report.certificate.and_then(|pem| authority::certified_key(ca, &pem, address, now()));
+    if !key.is_some_and(|key| key.has_signed(&stopped_message(address), &report.signature)) {
+        return Err(
+            ErrorResponse::new(StatusCode::UNAUTHORIZED, "The signature of that host is required").into()
+        );
+    }
+    let leader = handle.0.master.leader().borrow().clone();
+    let leader = leader.ok_or_else(|| Reason::Unavailable.because("there is no leading master"))?;
+    let request = json_request("/volumes", &serde_json::json!({"host_stopped": address}));
+    let response = handle.client().send_request(&leader.address, &request).await;
+    let status =
+        response.map_err(|_| Reason::Unavailable.because("the leading master doesn't answer"))?.status;
+    // A master of an earlier version knows no such request, and waits for none.
+    if !status.is_success() && status != StatusCode::BAD_REQUEST {
+        return Err(Reason::Unavailable.because(format!("the leading master responds with {status}")).into());
+    }
+    Ok(Json(Value::Null))
 }
 
 /// A call of another server. It is not passed on, so calls can't loop.

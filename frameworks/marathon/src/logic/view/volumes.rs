@@ -8,6 +8,7 @@ use sdk::explanation::Explanation;
 
 use super::explanation::{MAX_INSTANCES, agent_row, instances, with_table};
 use crate::logic::amounts::whole;
+use crate::logic::arrivals::awaited_backups;
 use crate::logic::reservations::{Reservation, ReservationId, Stage, has_data, reservations_of};
 use crate::logic::resize::exceeded_limit;
 use crate::logic::spec::Spec;
@@ -168,8 +169,35 @@ impl View {
         active.filter(|(id, one)| !self.instances.contains(&one.instance_id(id)))
     }
 
+    /// The first volume that an app lacks an instance for, because it is gone and has backups.
+    pub(super) fn awaited_backup(&self, app: &PathId, spec: &Spec) -> Option<String> {
+        let count = self.run_spec(app)?.1.count.number().filter(|_| spec.is_resident())?;
+        let active = self.reservations_of(app).filter(|(_, one)| one.is_usable(spec) && !one.suspended);
+        let awaited = awaited_backups(&self.volumes.known.map.context.backed_up, &self.reservations, app);
+        awaited.into_iter().next().filter(|_| active.count() < count as usize)
+    }
+
+    /// Explains that an instance waits for an operation of the master, or for a restore.
+    fn without_data(&self, app: &PathId, spec: &Spec) -> Option<Explanation> {
+        let context = &self.volumes.known.map.context;
+        if let Some(hold) =
+            self.awaited_reservations(app, spec).find_map(|(id, one)| one.find_hold(id, context))
+        {
+            return Some(Explanation::new(format!("Its volumes wait for {}.", hold.operation)));
+        }
+        let volume = self.awaited_backup(app, spec)?;
+        let what = format!("An instance waits for its volume {volume}, which is gone and has backups.");
+        Some(Explanation::new(what).with_remedy(format!(
+            "`tepui volume restore {app} --missing --to=AGENT` brings the data back, and `tepui volume forget {volume}` \
+             gives it up."
+        )))
+    }
+
     /// Explains that instances wait for the agents that have their volumes; `None` if none does.
     pub(super) fn without_agent(&self, now: Timestamp, app: &PathId, spec: &Spec) -> Option<Explanation> {
+        if let Some(explained) = self.without_data(app, spec) {
+            return Some(explained);
+        }
         let awaited = self.awaited_reservations(app, spec).filter(|(_, one)| one.stage > Stage::Requested);
         let awaited = awaited.map(|(id, one)| (one.instance_id(id), &one.agent, self.absence(now, id, one)));
         let lost = self.instances_of(app).filter(|(id, instance)| {

@@ -1,9 +1,10 @@
-//! A server, two agents and a backup target. The agents run `cp`, `tar` and restic through wrappers, by which a test
-//! holds a transfer at a certain step.
+//! A server, two agents and a backup target. The agents run restic through a wrapper, by which a test holds a transfer at
+//! a certain step.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
 use std::time::Instant;
 
 use integration::third_party::installed;
@@ -19,12 +20,11 @@ pub const HOLD_FUNCTION: &str = r#"hold() {
     touch "$holds/held-$1"
     while [ -e "$holds/hold-$1" ]; do sleep 0.1; done
 }"#;
-/// An upload is held once it has locked the repository. Downloads and streams are held when a part of the data has
+/// An upload is held once it has locked the repository. Downloads are held when a part of the data has
 /// arrived, and the file `calls` lists them.
 const WRAPPER: &str = r#"real=$holds/real/${0##*/}
 case "${0##*/} $* " in
 *" --help "* | *" --version "*) ;;
-"cp "*) hold copy ;;
 restic*" backup "*)
     [ ! -e "$holds/hold-upload" ] || {
         while kill -0 $$ && [ -z "$(find "$store"/*/*/locks -type f -newer "$holds/hold-upload")" ]; do sleep 0.05; done
@@ -34,20 +34,21 @@ restic*" restore "*)
     echo download >>"$holds/calls"
     [ ! -e "$holds/hold-download" ] || "$real" "$@" --exclude=large >/dev/null
     hold download ;;
-"tar "*)
-    echo stream >>"$holds/calls"
-    if [ -e "$holds/hold-stream" ]; then
-        "$real" "$@" | { head -c 5M; hold stream; cat; }
-        exit
-    fi ;;
 esac
 exec "$real" "$@"
 "#;
 /// Without its wrapper, the host then has no restic.
 const INSTALL_WRAPPERS: &str = "set -e; mkdir bin real; touch calls real/restic; \
-     for name in cp tar restic; do install wrapper bin/$name; done; ln -s $(which cp tar) real; \
+     install wrapper bin/restic; \
      mount --bind $(which restic) real/restic; \
      while restic=$(which restic); do mount --bind /dev/null $restic; done";
+/// Holds a lease on a file until a request is withdrawn. Another process' attempt to open it creates the reply.
+const LEASE: &str = "import fcntl, os, signal, sys, time
+file, request, reply = sys.argv[1:]
+signal.signal(signal.SIGIO, lambda *_: open(reply, 'w').close())
+fcntl.fcntl(os.open(file, os.O_RDONLY), fcntl.F_SETLEASE, fcntl.F_WRLCK)
+open(request, 'w').close()
+while os.path.exists(request): time.sleep(0.02)";
 /// A disk that a test can fill, and whose flushes don't wait for other tests.
 const MOUNT_DISK: &str = "mount -t tmpfs -o size=2g,mode=755 disk /var/lib/tepui";
 const TARGET_PORT: u16 = 9000;
@@ -84,6 +85,7 @@ impl Cluster {
         cluster.start_target();
         cluster.site.wait_until_healthy(Size { servers: 1, agents: 2 });
         cluster.write("right", "the-right-passphrase\n");
+        cluster.write("cluster", "the-passphrase-of-the-cluster\n");
         cluster.write("s3.env", "AWS_ACCESS_KEY_ID=tester\nAWS_SECRET_ACCESS_KEY=test-secret\n");
         cluster.run(&cluster.set_target_command("right"));
         cluster
@@ -141,7 +143,8 @@ impl Cluster {
     }
 
     pub fn set_target_command(&self, passphrase_file: &str) -> String {
-        let env = if matches!(self.backend, Backend::S3) { "--env_file=s3.env" } else { "" };
+        let of_s3 = "--env_file=s3.env --cluster_passphrase_file=cluster";
+        let env = if matches!(self.backend, Backend::S3) { of_s3 } else { "" };
         format!("tepui volume target set {} {env} --passphrase_file={passphrase_file}", self.target_url())
     }
 
@@ -206,13 +209,25 @@ impl Cluster {
 pub struct Hold {
     request: PathBuf,
     reply: PathBuf,
+    lease: Option<Child>,
 }
 
 impl Hold {
     pub fn at(directory: &Path, step: &str) -> Hold {
         let request = directory.join(format!("hold-{step}"));
         fs::write(&request, "").or_fail(request.display());
-        Hold { request, reply: directory.join(format!("held-{step}")) }
+        Hold { request, reply: directory.join(format!("held-{step}")), lease: None }
+    }
+
+    /// Keeps an agent from finishing its copy of a file, for at most 45 seconds. A pass beside the running app skips
+    /// the file, and the last one waits for it.
+    pub fn of_copy(directory: &Path, file: &Path) -> Hold {
+        needs!("python3");
+        let [request, reply] = ["hold-copy", "held-copy"].map(|name| directory.join(name));
+        let lease = Command::new("python3").args(["-c", LEASE]).args([file, &request, &reply]).spawn();
+        let hold = Hold { request, reply, lease: Some(lease.or_fail("python3")) };
+        eventually("the lease is taken", || hold.request.exists().then_some(()));
+        hold
     }
 
     pub fn is_reached(&self) -> bool {
@@ -225,5 +240,6 @@ impl Drop for Hold {
         // A failed test may not have reached the step.
         let _ = fs::remove_file(&self.reply);
         let _ = fs::remove_file(&self.request);
+        let _ = self.lease.as_mut().map(Child::wait);
     }
 }

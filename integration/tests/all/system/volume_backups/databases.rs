@@ -43,16 +43,24 @@ fn busy_databases_come_back_from_s3_after_the_loss_of_one_and_all_hosts() {
     }
     assert_eq!(query(&cluster, "select pg_postmaster_start_time()"), started);
     assert_eq!(load.stderr(), "");
-    assert_eq!(cluster.list("tepui volume backups /bank/data", "backups").len(), 2);
+    assert_eq!(
+        cluster.list("tepui volume backups /bank/data", "backups").len(),
+        1 + testkit::rounds(ROUNDS, SOAK_ROUNDS)
+    );
 
     let starts = wait_for_mmap_starts(&cluster, 0, 1);
     cluster.run(&format!("tepui volume move {} a1", cluster.volume_in_use("map#", 0)["id"]));
     assert!(wait_for_mmap_starts(&cluster, 1, 2).starts_with(&starts));
+    // Until its first own backup, it is protected by those under its former name.
+    let moved = cluster.volume_in_use("map#", 1);
+    assert!(!cluster.list(&format!("tepui volume backups {}", moved["id"]), "backups").is_empty());
+    let statuses = cluster.list("tepui volume backups map", "volumes");
+    assert!(statuses.iter().any(|one| one["volume"]["name"] == moved["volume"]), "{statuses:?}");
     seal_on_return(&mut cluster);
     assert!(wait_for_mmap_starts(&cluster, 1, 3).starts_with(&starts));
 
     cluster.agents[0] = None;
-    cluster.run("tepui agents remove a0 --force");
+    cluster.run("tepui agents remove a0 --force --powered_off");
     restore_database(&cluster, "a1");
     assert_eq!(count_transfers(&cluster), transfers);
 
@@ -179,30 +187,33 @@ fn restore_database(cluster: &Cluster, host: &str) {
     cluster.site.wait_for(&format!("{PSQL} -c ''"), |output| output.code == 0);
 }
 
-/// Only the target and the backup of the cluster remain. The last backups of both volumes are newer than the latter.
-/// Plain restic restores it to `plain` while no host is left.
+/// Only the target and the passphrases remain. Plain restic restores the database to `plain` while no host is left.
 fn lose_all_hosts(cluster: &mut Cluster) {
-    let map = cluster.volume_in_use("map#", 1);
-    cluster.site.back_up();
-    cluster.run(&format!("tepui volume backup {}", map["id"]));
+    // The persistent volume has no backup under its current name.
     wait_for_backup(cluster);
     query(cluster, "update a set n = n + sign(n)");
+    let began = cluster.run("date +%s");
     cluster.run("tepui volume backup /bank/data");
+    cluster.site.wait_for(&format!("tepui status --json | jq -e '.last_backup.time > {began}'"), |output| {
+        output.code == 0
+    });
     cluster.agents[1] = None;
     kill_service(&cluster.server);
+    let url = cluster.target_url();
     cluster.run(&format!(
-        "env $(cat s3.env) restic -r {}/path-bank -p right restore latest --tag volume=/bank/data --target plain",
-        cluster.target_url()
+        "env $(cat s3.env) restic -r {url}/path-bank -p right restore latest --tag volume=/bank/data --target plain"
     ));
-    cluster.server = cluster.site.restore();
+    // The commands of the manual.
+    let server = cluster.site.host(1);
+    let files = cluster.site.user.path("");
+    let flags = "--env_file=s3.env --target_passphrase_file=right --passphrase_file=cluster";
+    server.run(&format!("cd {} && tepui restore {url} {flags}", files.display()));
+    cluster.server = server;
     cluster.start_server();
     cluster.add_agent();
     cluster.site.wait_for("tepui status --json | jq -e '.agents.ready == 1'", |output| output.code == 0);
-    cluster.run("tepui agents remove a1 --force");
+    cluster.run("tepui agents remove --all_down --force --powered_off");
+    cluster.run("tepui volume restore / --missing --yes");
+    cluster.site.wait_for(&format!("{PSQL} -c ''"), |output| output.code == 0);
     assert!(cluster.run("tepui volume schedule").contains("/bank/data"));
-    restore_database(cluster, "a2");
-    let found = cluster.list("tepui volume backups map --scan", "volumes");
-    assert_eq!(found[0]["volume"]["name"], map["volume"], "{found:?}");
-    assert_eq!([&found[0]["state"], &found[1]["state"]], ["gone", "replaced"]);
-    cluster.run(&format!("tepui volume restore {} --backup=latest --to=a2 --yes", map["volume"]));
 }

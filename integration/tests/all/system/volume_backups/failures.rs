@@ -6,15 +6,14 @@ use integration::eventually;
 use integration::eventually::assert_stays;
 use serde_json::json;
 
-use super::cluster::{Backend, Cluster, Hold};
-use super::{teams, writer};
+use super::cluster::{Backend, Cluster};
+use super::{protection, teams, writer};
 use crate::server::site::Size;
 use crate::system::whole_system::kill_service;
 
 const BACKUP: &str = "tepui volume backup /log/data";
 const RESTORE: &str = "tepui volume restore /log/data --backup=latest --yes";
 const IMPORT: &str = "tepui volume import /log/data --yes";
-const MOVE: &str = "tepui volume move /log/data a1";
 const CHECK_TIMEOUT_SECS: u64 = 3;
 /// Longer than two health checks that time out, with their intervals.
 const LONG_PAUSE_SECS: u64 = 2 * (CHECK_TIMEOUT_SECS + 1) + 1;
@@ -44,17 +43,20 @@ fn failures_leave_the_app_running_and_teams_see_only_their_backups() {
     }
     cluster.run(BACKUP);
     assert_eq!(cluster.list("tepui volume backups /log/data", "backups").len(), 2);
+    protection::check_all(&cluster);
     cluster.site.wait_until_healthy(Size { servers: 1, agents: 2 });
     cluster.run("tepui compose exec -T writer sh -c 'cd /data && md5sum -c sums'");
     teams::check_isolation(&cluster);
+    protection::stop_after_removal(&mut cluster);
 }
 
 fn pause_beyond_health_checks(cluster: &mut Cluster) {
     let data = writer::data_on(cluster, 0);
     let checks = || fs::read(data.join("checks")).map_or(0, |lines| lines.len());
-    let hold = Hold::at(&cluster.agent(0).path(""), "copy");
+    let hold = writer::hold_copy(cluster, 0);
     let backup = cluster.site.user.spawn(&format!("{BACKUP} --max_pause=10mins"));
     eventually("the copy begins", || hold.is_reached().then_some(()));
+    writer::wait_for_silence(&data);
     let log = writer::read_log(&data);
     let before = checks();
     assert_stays(testkit::timeout_secs(LONG_PAUSE_SECS), "the app is frozen", || {
@@ -66,7 +68,7 @@ fn pause_beyond_health_checks(cluster: &mut Cluster) {
 }
 
 fn exceed_max_pause(cluster: &mut Cluster) {
-    let _hold = Hold::at(&cluster.agent(0).path(""), "copy");
+    let _hold = writer::hold_copy(cluster, 0);
     cluster.assert_fails(&format!("{BACKUP} --max_pause=1secs"), "max_pause");
 }
 
@@ -83,7 +85,7 @@ fn give_wrong_passphrase(cluster: &mut Cluster) {
 
 fn stop_target(cluster: &mut Cluster) {
     kill_service(&cluster.target);
-    for command in [BACKUP, RESTORE, MOVE, &cluster.set_target_command("right")] {
+    for command in [BACKUP, RESTORE, &cluster.set_target_command("right")] {
         cluster.assert_fails(command, "unreachable");
     }
     cluster.site.wait_for("tepui status --json", |status| {

@@ -1,5 +1,5 @@
 //! Kills the agent, the leader or the command at a step of a backup, a restore or a move. Nothing stays frozen, no task
-//! sees a partial volume, and repeating the command completes it.
+//! sees a partial volume, and the servers finish or undo a restore or move by themselves.
 
 use std::fs;
 
@@ -16,16 +16,14 @@ enum Operation {
     Backup,
     Restore,
     Move,
-    DirectMove,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
-    /// The app is frozen.
+    /// The last pass. The app is frozen, or for a move stopped.
     Copy,
     Upload,
     Download,
-    Stream,
     /// The app has received its signal.
     Stop,
     /// The data has just been put in place. Nothing holds the command there, so the kill hits any of its last requests.
@@ -41,17 +39,15 @@ enum Victim {
 }
 
 /// Each step, with the victims outside of soak runs: every kind of operation loses each of the three.
-const STEPS: [(Operation, Step, &[Victim]); 10] = [
+const STEPS: [(Operation, Step, &[Victim]); 8] = [
     (Operation::Backup, Step::Copy, &[Victim::Command, Victim::Agent]),
     (Operation::Backup, Step::Upload, &[Victim::Leader]),
     (Operation::Restore, Step::Download, &[Victim::Agent, Victim::Leader]),
     (Operation::Restore, Step::Stop, &[Victim::Command]),
     (Operation::Restore, Step::Install, &[]),
-    (Operation::Move, Step::Upload, &[Victim::Agent]),
-    (Operation::Move, Step::Download, &[]),
-    (Operation::DirectMove, Step::Stop, &[Victim::Leader]),
-    (Operation::DirectMove, Step::Stream, &[Victim::Command]),
-    (Operation::DirectMove, Step::Install, &[]),
+    (Operation::Move, Step::Stop, &[Victim::Leader]),
+    (Operation::Move, Step::Copy, &[Victim::Command, Victim::Agent, Victim::Leader]),
+    (Operation::Move, Step::Install, &[]),
 ];
 const ALL_VICTIMS: &[Victim] = &[Victim::Command, Victim::Agent, Victim::Leader];
 
@@ -89,7 +85,6 @@ impl Case {
             Operation::Backup => "tepui volume backup /log/data".to_owned(),
             Operation::Restore => "tepui volume restore /log/data --backup=latest --yes".to_owned(),
             Operation::Move => format!("tepui volume move /log/data a{}", self.to),
-            Operation::DirectMove => format!("tepui volume move /log/data a{} --direct", self.to),
         }
     }
 
@@ -107,7 +102,12 @@ impl Case {
         let output = self.interrupt(cluster, &before).wait();
         cluster.log(&format!("exit code {}: {}", output.code, output.stderr));
         wait_for_recovery(cluster);
-        if output.code != 0 {
+        let is_undone = self.operation == Operation::Backup || self.victim == Victim::Agent;
+        if output.code != 0 && is_undone {
+            // The app runs again without a command. An agent that was killed as it installed may have finished that.
+            if self.step != Step::Install {
+                wait_for_writes(cluster, self.from);
+            }
             cluster.run(&self.command());
         }
         if self.operation == Operation::Backup {
@@ -127,9 +127,7 @@ impl Case {
             assert!(log.starts_with(&kept), "the move has lost writes");
             assert!(!data_on(cluster, self.from).exists());
         }
-        // A move through the target starts over with a new backup.
-        let resumes = self.victim != Victim::Agent && self.operation != Operation::Move;
-        if resumes && matches!(self.step, Step::Download | Step::Stream) {
+        if self.victim != Victim::Agent && self.step == Step::Download {
             assert_eq!(fs::read_to_string(calls).or_fail("the list of calls").lines().count(), 1);
         }
         cluster.volume_in_use("/log/data", self.to);
@@ -140,10 +138,11 @@ impl Case {
         let name = format!("{:?}", self.step).to_lowercase();
         let hold = match self.step {
             Step::Stop => Hold::at(&data_on(cluster, self.from), &name),
+            Step::Copy => writer::hold_copy(cluster, self.from),
             _ => Hold::at(&cluster.agent(self.agent()).path(""), &name),
         };
         let mut line = format!("{RECORD_PID} {}", self.command());
-        if self.step == Step::Copy && self.victim == Victim::Agent {
+        if self.operation == Operation::Backup && self.step == Step::Copy && self.victim == Victim::Agent {
             // The keeper thaws the app at this deadline.
             line += &format!(" --max_pause={}secs", testkit::timeout_secs(3).as_secs());
         }
@@ -157,6 +156,9 @@ impl Case {
             };
             is_reached.then_some(())
         });
+        if self.step == Step::Copy {
+            writer::wait_for_silence(&data_on(cluster, self.from));
+        }
         match self.victim {
             Victim::Agent => kill_service(cluster.agent(self.agent())),
             Victim::Leader => kill_service(&cluster.server),
@@ -182,6 +184,8 @@ impl Case {
 fn wait_for_recovery(cluster: &Cluster) {
     let line = "tepui status --json | jq -e '.agents.ready == 2' && tepui app list && tepui volume list";
     cluster.site.wait_for(line, |output| {
-        output.code == 0 && output.stderr.is_empty() && !output.stdout.contains("unreachable")
+        output.code == 0
+            && output.stderr.is_empty()
+            && !["unreachable", "moving", "restoring"].iter().any(|state| output.stdout.contains(state))
     });
 }

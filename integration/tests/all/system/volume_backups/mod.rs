@@ -4,5 +4,6 @@ mod cluster;
 mod databases;
 mod failures;
 mod interruptions;
+mod protection;
 mod teams;
 mod writer;

@@ -24,9 +24,12 @@ pub fn check_isolation(cluster: &Cluster) {
     cluster.assert_fails("tepui volume target remove", "not allowed");
 
     // Links stay links through a stream, and through a backup and its restore.
-    cluster.run("tepui volume move files a1 --direct && tepui volume move files a0");
+    cluster.run("tepui volume move files a1 --direct && tepui volume backup files");
+    cluster.run("tepui volume restore files --to=a0 --yes");
     cluster.run("mkdir out && tepui volume export files | tar -C out -x && diff -r --no-dereference in out");
     assert!(cluster.run("tepui volume backups").contains("/shop/files"));
+    delay_purge(cluster);
+    bound_share(cluster);
 
     cluster.run("tepui context use blog");
     assert!(!cluster.run("tepui volume backups --json && tepui volume list --json").contains("/shop"));
@@ -47,6 +50,25 @@ pub fn check_isolation(cluster: &Cluster) {
     assert!(refusal.contains("--backups"), "{refusal}");
     cluster.run("tepui volume purge /shop/files --backups --yes && tepui team delete shop");
     assert_eq!(cluster.target.run("find store/bucket/path-shop/snapshots -type f"), "");
+}
+
+fn delay_purge(cluster: &Cluster) {
+    cluster.run("tepui volume purge files --backups --yes");
+    assert_eq!(cluster.list("tepui volume backups files", "backups").len(), 1);
+    let is_pending = || cluster.run("tepui status --json").contains("volume_purge_pending");
+    assert!(is_pending());
+    cluster.run("tepui volume purge /shop/files --cancel --context=default");
+    assert!(!is_pending());
+}
+
+/// The share is as large as the disk quota, until an admin sets it.
+fn bound_share(cluster: &Cluster) {
+    assert_eq!(cluster.run("tepui team show shop --json | jq .backups.limit"), (4 << 20).to_string());
+    cluster.assert_fails("tepui volume quota shop 1GiB", "not allowed");
+    cluster.run("tepui volume quota shop 100KiB --context=default");
+    cluster.run("mkdir big && head -c 200K /dev/urandom >big/file && tar -C big -c . | tepui volume import big --to=a0");
+    cluster.assert_fails("tepui volume backup big", "tepui volume quota");
+    cluster.run("tepui volume delete big && tepui volume purge /shop/big --backups --yes --context=default");
 }
 
 fn refuse_archives(cluster: &Cluster) {

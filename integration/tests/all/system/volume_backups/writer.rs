@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use integration::eventually;
 use integration::images::{Layer, busybox};
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, HOLD_FUNCTION};
+use super::cluster::{Cluster, HOLD_FUNCTION, Hold};
 
 const SCRIPT: &str = r#"cd /data
 trap 'hold stop; echo stop >>log; exit' TERM
@@ -27,7 +28,7 @@ pub fn deploy(cluster: &Cluster, mut service: Value) {
     service["volumes"] = json!(["data:/data"]);
     let stack = json!({"name": "log", "services": {"writer": service}, "volumes": {"data": {}}});
     cluster.write("compose.yaml", &stack.to_string());
-    // Three chunks of a stream, so that one can be interrupted in the middle.
+    // Three chunks of a stream.
     cluster.run("mkdir data && cd data && head -c 9M /dev/urandom >large && md5sum large >sums");
     cluster
         .run("tar -C data -cf data.tar . && tepui volume import /log/data data.tar --to=a0 && tepui apply");
@@ -36,6 +37,24 @@ pub fn deploy(cluster: &Cluster, mut service: Value) {
 
 pub fn data_on(cluster: &Cluster, agent: usize) -> PathBuf {
     cluster.volumes_of(agent).join("named/log%2Fdata/data")
+}
+
+/// Holds the last pass over the volume on an agent.
+pub fn hold_copy(cluster: &Cluster, agent: usize) -> Hold {
+    Hold::of_copy(&cluster.agent(agent).path(""), &data_on(cluster, agent).join("large"))
+}
+
+/// Waits until the app has been frozen or stopped for a while.
+#[track_caller]
+pub fn wait_for_silence(data: &Path) {
+    let mut last = (read_log(data), Instant::now());
+    eventually("the app stops writing", || {
+        let log = read_log(data);
+        if log != last.0 {
+            last = (log, Instant::now());
+        }
+        (last.1.elapsed() > testkit::timeout_secs(1)).then_some(())
+    });
 }
 
 /// The data of the copies in an agent's trash.

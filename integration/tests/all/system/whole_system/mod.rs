@@ -68,6 +68,7 @@ impl Run {
             Step::RecreateStack => self.recreate_stack(),
             Step::Drain(target) => self.drain(self.agent_of(target)),
             Step::RestoreOldBackup => self.restore_old_backup(),
+            Step::ReadOnlyDisk => self.fail_disk(),
             Step::MoveVolume => self.move_volume(),
             Step::LoseHost => self.lose_host(),
             Step::KillServer => self.kill_server(),

@@ -43,6 +43,7 @@ pub enum Step {
     Rename(Target),
     Reinstall(Target),
     DetachDisk(Disk),
+    ReadOnlyDisk,
     MoveVolume,
     LoseHost,
 }
@@ -84,7 +85,8 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     random.shuffle(&mut steps);
     // Late, so that much has happened since the backup.
     steps.insert(steps.len().saturating_sub(pick(&mut random, [0, 1, 3])), Step::RestoreOldBackup);
-    // In addition and last, because these separate the stateful apps. Only a move after a loss has a backup target.
+    // In addition and last, because these separate the stateful apps.
+    steps.extend(seed.is_multiple_of(2).then_some(Step::ReadOnlyDisk));
     steps.extend(match seed % 2 {
         0 => [Step::MoveVolume, Step::LoseHost],
         _ => [Step::LoseHost, Step::MoveVolume],

@@ -1,4 +1,4 @@
-//! The database's volume changes its host: by a move, and by a restore after the loss of the host.
+//! The database's volume changes its host: by a move, and by a restore after the loss of the host. And its disk fails.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,15 +6,17 @@ use std::path::Path;
 use std::time::Instant;
 
 use integration::{OrFail, eventually, within};
+use model::volumes::DISK_FAILED;
 
-use super::Run;
 use super::cluster::{WORKERS, wait_for_exit};
 use super::plan::Target;
 use super::workloads::{App, DATABASE_VOLUME, find_instance};
+use super::{RECORD_PID, Run};
 use crate::server::site::CHANGE_TIMEOUT;
 
 /// The database's volume below an agent's volumes.
 const DIRECTORY: &str = "named/shop%2Fdata";
+const MAY_WRITE: &str = "removed_host_may_write";
 
 fn read_lines(volume: &Path) -> BTreeSet<u64> {
     let lines = fs::read_to_string(volume.join("data/lines")).unwrap_or_default();
@@ -22,12 +24,17 @@ fn read_lines(volume: &Path) -> BTreeSet<u64> {
 }
 
 impl Run {
+    /// The command is killed as soon as the database stops.
     pub fn move_volume(&mut self) {
         let old = find_instance(&self.system, App::Database);
         let new = (old.agent + 1) % WORKERS;
-        self.system
-            .member
-            .run(&format!("tepui volume move {DATABASE_VOLUME} {}", self.system.hostnames[new]));
+        let member = &self.system.member;
+        let command = member.spawn(&format!(
+            "{RECORD_PID} tepui volume move {DATABASE_VOLUME} {}",
+            self.system.hostnames[new]
+        ));
+        eventually("the move stops the database", || command.stderr().contains("stopping").then_some(()));
+        member.try_run("kill -KILL $(cat service.pid)");
         self.wait_until_kept(old.agent, &old.identity.task);
         self.converge();
         assert_eq!(self.agent_of(Target::HostOf(App::Database)), new);
@@ -60,6 +67,7 @@ impl Run {
         assert!(refusal.contains("tepui agents remove"), "{refusal}");
         admin.run(&format!("tepui agents remove {} --force", self.system.hostnames[old.agent]));
         member.run(&restore);
+        assert!(self.is_critical(MAY_WRITE));
         self.apply_expected();
         self.wait_for_new_line();
 
@@ -72,10 +80,27 @@ impl Run {
 
         self.system.site.network.heal();
         wait_for_exit(&self.system.agents[old.agent]);
+        assert!(!self.is_critical(MAY_WRITE), "the host has not reported that its tasks have stopped");
         self.rejoin_with_volumes(old.agent);
         self.wait_until_kept(old.agent, &old.identity.task);
         self.converge();
         assert_eq!(self.agent_of(Target::HostOf(App::Database)), new);
+    }
+
+    /// The agent's view of its disk turns read-only, and nothing else shows it.
+    pub fn fail_disk(&mut self) {
+        let host = &self.system.agents[self.agent_of(Target::HostOf(App::Database))];
+        let volumes = "/var/lib/tepui/agent/volumes";
+        host.run(&format!("mount --bind {volumes} {volumes} && mount -o remount,bind,ro {volumes}"));
+        eventually("the disk is reported", || self.is_critical(DISK_FAILED).then_some(()));
+        host.run(&format!("umount -l {volumes}"));
+        eventually("the disk works again", || (!self.is_critical(DISK_FAILED)).then_some(()));
+    }
+
+    /// Whether `tepui status` fails, and lists a problem of this kind.
+    fn is_critical(&self, kind: &str) -> bool {
+        let status = self.system.admin().try_run("tepui status --json");
+        status.code == 1 && status.stdout.contains(kind)
     }
 
     /// Returns the number of a line that was sent and acknowledged during this call.

@@ -130,7 +130,7 @@ impl<'a> ClusterPage<'a> {
         apps: Option<Result<Apps, RequestError>>,
         jobs: Option<Result<Jobs, RequestError>>,
     ) -> Self {
-        let found = problems.len();
+        let found = problems.iter().filter(|problem| !problem.is_advice()).count();
         let mut deploying = Vec::new();
         match apps {
             Some(Ok(apps)) => {
@@ -159,7 +159,7 @@ impl<'a> ClusterPage<'a> {
                 counted(tasks, "task", "tasks"),
                 counted(cluster.agents.active, "agent", "agents")
             ),
-            more: found.saturating_sub(MAX_PROBLEMS),
+            more: problems.len().saturating_sub(MAX_PROBLEMS),
             problems: problems.iter().take(MAX_PROBLEMS).map(problems::row).collect(),
             cluster,
             few_agents: if agents.len() > FEW_AGENTS { &[] } else { agents },

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::delegated::{RequestError, Server};
 use client::status::STATUS_PATH;
 use http::StatusCode;
-use model::problems::{PROBLEMS_PATH, Problem, ProblemList, Subject};
+use model::problems::{PROBLEMS_PATH, Problem, ProblemList, Severity, Subject};
 
 use super::Row;
 use crate::pages::{agent_link, app_link, job_link};
@@ -48,9 +48,10 @@ pub(super) fn row(problem: &Problem) -> Row {
         ("agent" | "host", Some(id)) => (agent_link(id), "View agent"),
         _ => (String::new(), ""),
     };
-    let status = match problem.is_critical() {
-        true => Status::new(Look::Bad, "Critical"),
-        false => Status::new(Look::Warn, "Warning"),
+    let status = match problem.severity {
+        Severity::Critical => Status::new(Look::Bad, "Critical"),
+        Severity::Warning => Status::new(Look::Warn, "Warning"),
+        Severity::Advice => Status::new(Look::Off, "Advice"),
     };
     let name = if href.is_empty() { problem.subject.to_string() } else { name.clone() };
     Row { status, name, href, text: problem.details(), next }

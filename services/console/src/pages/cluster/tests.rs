@@ -42,6 +42,13 @@ fn problems_are_linked_escaped_and_counted() {
 }
 
 #[test]
+fn advice_is_listed_but_not_counted() {
+    let advice = [Problem::advice("volume_unprotected", Subject::new("volume", "/a"), "no schedule", "")];
+    let html = ClusterPage::new(frame(), &Cluster::default(), &advice, None, None).render().unwrap();
+    assert!(html.contains("Everything runs as it should") && html.contains("no schedule"), "{html}");
+}
+
+#[test]
 fn hosts_have_short_names() {
     assert_eq!(
         ["node-01.fra.example", "10.0.0.12", "fe80::7", ""].map(short_name),

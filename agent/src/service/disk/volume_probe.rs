@@ -1,0 +1,121 @@
+//! Writes to the disks of the agent's volumes. A disk that has failed may still look mounted, writable and half empty.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use background::spawn_blocking;
+use model::Resources;
+use model::problems::{Problem, Subject};
+use model::volumes::DISK_FAILED;
+use model::volumes::transfers::VolumeRef;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::api::AgentContext;
+use crate::service::named_volumes::NamedVolumes;
+use crate::service::paths::Paths;
+use crate::service::volume_dirs::VolumeDir;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A disk that takes longer counts as failed until it answers.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Leaves room for the host's other problems.
+const MAX_REPORTED: usize = 20;
+/// The errors of a failed disk. A full one and a missing volume have their own problems.
+const FAILURES: [Errno; 6] =
+    [Errno::IO, Errno::ROFS, Errno::UCLEAN, Errno::BADMSG, Errno::NODEV, Errno::NXIO];
+
+/// The directories of the volumes. They are remembered, since a failed disk can't be listed.
+type Directories = BTreeMap<VolumeRef, PathBuf>;
+
+/// Runs until the agent stops. `refusal` gets the reason why it takes no new tasks.
+pub(crate) async fn probe_volumes(context: AgentContext, refusal: watch::Sender<Option<String>>) {
+    let mut known = Directories::new();
+    loop {
+        sleep(INTERVAL).await;
+        let Some(total) = context.reader.view().await.map(|view| view.total.clone()) else { return };
+        let paths = context.paths.clone();
+        let before = known.clone();
+        let mut probe = spawn_blocking(move || {
+            let directories = find_directories(&paths, &total, before);
+            let failures = find_failures(&directories);
+            (directories, failures)
+        });
+        let probed = match timeout(PROBE_TIMEOUT, &mut probe).await {
+            Ok(probed) => probed,
+            Err(_) => {
+                let why = "a write has not finished in two minutes";
+                report(
+                    &refusal,
+                    &Vec::from_iter(known.keys().map(|volume| (volume.clone(), why.to_owned()))),
+                );
+                probe.await
+            }
+        };
+        let Ok((directories, failures)) = probed else { return };
+        known = directories;
+        report(&refusal, &failures);
+    }
+}
+
+fn report(refusal: &watch::Sender<Option<String>>, failures: &[(VolumeRef, String)]) {
+    let problem = |(volume, why): &(VolumeRef, String)| {
+        let remedy = format!(
+            "see the kernel's log there; if the disk is lost, stop the volume's users and try `tepui volume backup \
+             {volume}`, then run `tepui agents remove AGENT --force` and `tepui volume restore {volume} --to=OTHER`"
+        );
+        let cause = format!("its disk fails to write: {why}");
+        Problem::critical(DISK_FAILED, Subject::new("volume", &volume.name), cause, remedy)
+            .owned_by(&volume.role)
+    };
+    serving::problems::set("volume disks", failures.iter().take(MAX_REPORTED).map(problem));
+    refusal
+        .send_replace(failures.first().map(|(_, why)| format!("a disk with volumes fails to write: {why}")));
+}
+
+fn find_directories(paths: &Paths, total: &Resources, before: Directories) -> Directories {
+    let store = NamedVolumes::new(paths);
+    let Ok(named) = store.all() else { return before };
+    let mut all = Directories::new();
+    all.extend(named.iter().map(|path| (VolumeRef::named(path), store.directory(path).join("data"))));
+    for resource in total.volumes() {
+        let name = resource.volume_id().unwrap_or_default().to_owned();
+        let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
+        let found = VolumeDir::of(paths, resource).ok().and_then(|directory| directory.find().ok());
+        all.extend(found.or_else(|| before.get(&volume).cloned()).map(|directory| (volume, directory)));
+    }
+    all
+}
+
+/// Probes each disk once.
+fn find_failures(directories: &Directories) -> Vec<(VolumeRef, String)> {
+    let failure = |error: io::Error| {
+        Errno::from_io_error(&error).is_some_and(|errno| FAILURES.contains(&errno)).then(|| error.to_string())
+    };
+    let mut devices: BTreeMap<u64, Option<String>> = BTreeMap::new();
+    let mut failures = Vec::new();
+    for (volume, directory) in directories {
+        let why = match fs::metadata(directory) {
+            Ok(about) => {
+                devices.entry(about.dev()).or_insert_with(|| failure(write_probe(directory).err()?)).clone()
+            }
+            Err(error) => failure(error),
+        };
+        failures.extend(why.map(|why| (volume.clone(), why)));
+    }
+    failures
+}
+
+/// The file has no name, so the volume stays as it is.
+fn write_probe(directory: &Path) -> io::Result<()> {
+    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+    let mut file = File::from(rustix::fs::open(directory, flags, Mode::RUSR)?);
+    file.write_all(b"probe")?;
+    file.sync_all()
+}

@@ -1,0 +1,133 @@
+//! Plans which instance of an app gets restored or moved persistent volumes, and under which names.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, bail, ensure};
+use api::{PathId, ReservationId, Uuid};
+use client::{AppVolumes, Volumes};
+use command_line::print::visible;
+use model::CollectTree as _;
+use model::volumes::operations::{Handover, Part};
+use model::volumes::transfers::VolumeRef;
+
+use super::REPLACED;
+use super::named::Records;
+use super::session::Session;
+use super::users::retry;
+
+api::responses! {
+    #[serde(rename_all = "camelCase")]
+    struct Features { takes_handovers: bool }
+}
+
+pub(super) fn new_reservation(app: &PathId) -> anyhow::Result<ReservationId> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(|error| anyhow::anyhow!("failed to get random bytes: {error}"))?;
+    Ok(ReservationId { app: app.clone(), uuid: Uuid::from_bytes(model::random::uuid_v4(bytes)) })
+}
+
+pub(super) async fn fetch_app(session: &Session<'_>, app: &PathId) -> anyhow::Result<AppVolumes> {
+    let known: Volumes = retry(|| session.marathon.get("/v2/volumes")).await?;
+    let found = known.apps.into_iter().find(|one| one.id == app.as_str());
+    found.with_context(|| format!("there is no app {app} with persistent volumes; create it first"))
+}
+
+/// Gives the persistent ones among some parts their successors. `instance` is the one that the user has named.
+pub(super) async fn plan(
+    session: &Session<'_>,
+    app: &PathId,
+    instance: Option<&str>,
+    parts: &mut [Part],
+) -> anyhow::Result<Handover> {
+    let features: Features = retry(|| session.marathon.get("/v2/volumes")).await?;
+    ensure!(features.takes_handovers, "the leading Marathon is older than this command; upgrade it");
+    let own = fetch_app(session, app).await?;
+    let reservation = new_reservation(app)?;
+    let mut parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.volume.path().is_none()).collect();
+    ensure!(own.names.len() <= parts.len(), "{app} has further volumes, which would start empty");
+    let is_only = parts.len() == 1;
+    for part in &mut parts {
+        let old = part.volume.name.split('#').nth(1);
+        let name = own.names.iter().find(|name| is_only || old == Some(name.as_str()));
+        let name = name.with_context(|| {
+            format!("{app} has the volumes {}; none matches {}", visible(&own.names.join(", ")), part.volume)
+        })?;
+        part.successor = Some(VolumeRef { role: own.role.clone(), name: reservation.volume_id(name) });
+    }
+    let first = &parts[0].volume.name;
+    let count = session.marathon.app(app).await?.instances;
+    let displaced = choose_displaced(&own, count, first, instance)?;
+    let down = Records::fetch(&session.master()).await?.list.down;
+    let is_lost_source =
+        |id: &str, state: &str| state == "lost" && parts.iter().any(|part| part.volume.name == id);
+    let mut replaces = Vec::new();
+    for row in &own.volumes {
+        if displaced == Some(row.instance.as_str()) || is_lost_source(&row.persistence_id, &row.state) {
+            ensure!(
+                !down.contains(&row.agent_id),
+                "{} doesn't respond, and may still run {app}; wait for it, or remove it",
+                visible(&row.host)
+            );
+            replaces.push(VolumeRef { role: own.role.clone(), name: row.persistence_id.clone() });
+        }
+    }
+    Ok(Handover { app: app.to_string(), reservation: reservation.name(), replaces })
+}
+
+/// The instance whose volumes are replaced: the named one, that of the volume itself, or else the only one. `None` if the
+/// app lacks an instance anyway.
+fn choose_displaced<'a>(
+    own: &'a AppVolumes,
+    count: u64,
+    volume: &str,
+    named: Option<&str>,
+) -> anyhow::Result<Option<&'a str>> {
+    if let Some(named) = named {
+        let found = own.volumes.iter().find(|row| row.instance == named);
+        let row =
+            found.with_context(|| format!("{} has no instance {} with volumes", own.id, visible(named)))?;
+        return Ok(Some(&row.instance));
+    }
+    let rows = || own.volumes.iter().filter(|row| !["lost", REPLACED].contains(&row.state.as_str()));
+    if let Some(row) = rows().find(|row| row.persistence_id == volume) {
+        return Ok(Some(&row.instance));
+    }
+    let active: BTreeSet<(&str, &str)> = rows()
+        .filter(|row| row.state != "kept")
+        .map(|row| (row.instance.as_str(), row.host.as_str()))
+        .collect_tree();
+    if active.len() < 2 || (active.len() as u64) < count {
+        return Ok(active.first().filter(|_| active.len() as u64 >= count).map(|(instance, _)| *instance));
+    }
+    let choices =
+        active.iter().map(|(instance, host)| visible(&format!("--instance={instance} (on {host})")));
+    bail!(
+        "{} has several instances; choose the one whose data is replaced, usually the newest in `tepui app show`: {}",
+        visible(&own.id),
+        Vec::from_iter(choices).join(", ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn restored_volumes_displace_an_instance_only_if_none_is_missing() {
+        let displaced = |states: &[&str], count, volume, named| {
+            let rows = states.iter().enumerate().map(|(index, state)| {
+                json!({"instance": format!("i{index}"), "persistence_id": format!("v{index}"), "state": state})
+            });
+            let app: AppVolumes = client::view(&json!({"id": "/db", "volumes": Vec::from_iter(rows)}));
+            choose_displaced(&app, count, volume, named).map(|found| found.map(str::to_owned)).ok()
+        };
+        let instance = |name: &str| Some(Some(name.to_owned()));
+        assert_eq!(displaced(&["in use", "in use"], 2, "v1", None), instance("i1"));
+        assert_eq!(displaced(&["in use", "in use"], 2, "v1", Some("i0")), instance("i0"));
+        assert_eq!(displaced(&["lost", "in use"], 1, "v0", None), instance("i1"));
+        assert_eq!(displaced(&["lost", "in use"], 2, "v0", None), Some(None));
+        assert_eq!(displaced(&["in use", "in use"], 2, "other", None), None);
+    }
+}

@@ -1,0 +1,145 @@
+//! Follows the volumes that the master has moved or restored: host pins go where the data is, and new persistent volumes
+//! take the place of an instance's old ones. The master repeats what it wants for a while, so each step can be repeated.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::{InstanceId, PathId, ReservationId};
+use model::replicas::for_replica;
+use model::volumes::operations::{Arrival, Handover, is_host_pin};
+use model::volumes::transfers::VolumeRef;
+use model::{AgentId, CollectTree as _, CowMap, Timestamp};
+use scheduling::Agent;
+
+use super::reservations::{ReservationState, Stage, reservations_of};
+use super::restore::{Adoption, Creation};
+use super::spec::{Constraint, Spec};
+use super::state::{InstanceState, State};
+use super::{Effect, RequestError};
+
+/// The persistent volumes of an app that are gone and have backups, one for each instance that has to wait for them.
+pub(super) fn awaited_backups(
+    backed_up: &BTreeMap<String, bool>,
+    reservations: &CowMap<ReservationId, ReservationState>,
+    app: &PathId,
+) -> Vec<String> {
+    let mut awaited = Vec::new();
+    let mut known = Vec::new();
+    for (id, one) in reservations_of(reservations, app) {
+        known.push(id.uuid.to_string());
+        if one.lost && one.released.is_none() && !one.replaced && !one.suspended {
+            let mut ids = one.volumes.keys().map(|name| one.label(id).volume_id(name));
+            awaited.extend(ids.find(|volume| backed_up.contains_key(volume)));
+        }
+    }
+    let prefix = format!("{}#", app.flat());
+    let own = backed_up.range(prefix.clone()..).take_while(|(volume, _)| volume.starts_with(&prefix));
+    for (volume, _) in own.filter(|(_, is_foreign)| **is_foreign) {
+        let uuid = volume.rsplit('#').next().unwrap_or_default().to_owned();
+        if !known.contains(&uuid) {
+            known.push(uuid);
+            awaited.push(volume.clone());
+        }
+    }
+    awaited
+}
+
+/// The constraints with their pins on this host.
+fn repin(spec: &Spec, host: &str) -> Vec<Constraint> {
+    let follow = |constraint: &Constraint| match Vec::from_iter(constraint.items())[..] {
+        [field, operator, value] if is_host_pin(field, operator, value) => {
+            Constraint::new(field, operator, Some(host)).ok()
+        }
+        _ => None,
+    };
+    spec.constraints
+        .iter()
+        .map(|constraint| follow(constraint).unwrap_or_else(|| constraint.clone()))
+        .collect()
+}
+
+impl State {
+    /// Whether the master stops an instance to move or restore one of its volumes.
+    pub(super) fn uses_held_volume(&self, id: &InstanceId, instance: &InstanceState) -> bool {
+        let map = &self.volumes.known.map;
+        if map.context.held.is_empty() {
+            return false;
+        }
+        let own = instance.record.reservation_id(id);
+        let is_held = |id: &ReservationId| self.reservations.get(id)?.record.find_hold(id, &map.context);
+        let named = self.volumes.resolve(&self.settings, &id.app, &instance.spec).mounts;
+        let mut copies = named
+            .keys()
+            .flat_map(|path| map.copies(&for_replica(path, instance.record.replica.unwrap_or(1))));
+        own.as_ref().and_then(is_held).is_some() || copies.any(|copy| map.context.held.contains_key(&copy.id))
+    }
+
+    pub(super) fn follow_arrivals(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+        let context = self.volumes.known.map.context.clone();
+        for arrival in &context.arrivals {
+            if let Some(handover) = &arrival.handover
+                && let Err(error) = self.take_over(now, arrival, handover, out)
+            {
+                tracing::warn!(app = handover.app, "can't take the new persistent volumes: {error:?}");
+            }
+        }
+        if context.arrivals.iter().all(|arrival| arrival.paths.is_empty()) {
+            return;
+        }
+        for (id, app) in self.apps.clone().iter() {
+            let Some(goal) = &app.record.desired else { continue };
+            let demand = self.volumes.demand(&self.settings, id, goal, 1);
+            if let Some(host) = self.volumes.known.map.destination(&demand).map(str::to_owned) {
+                self.move_pins(id, &host, out);
+            }
+        }
+    }
+
+    /// Makes no new version, so a deployment that is under way goes on.
+    fn move_pins(&mut self, id: &PathId, host: &str, out: &mut Vec<Effect>) {
+        for (config, spec) in self.apps.get(id).map(|app| app.specs.clone()).unwrap_or_default() {
+            let constraints = repin(&spec, host);
+            if constraints != spec.constraints {
+                tracing::info!(app = %id, host, "the app's host pin follows its volumes");
+                self.edit_in_place(id, config, out, |spec| spec.constraints = constraints);
+            }
+        }
+    }
+
+    fn take_over(
+        &mut self,
+        now: Timestamp,
+        arrival: &Arrival,
+        handover: &Handover,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), RequestError> {
+        let id = ReservationId::of_name(&handover.reservation).filter(|id| id.app.as_str() == handover.app);
+        // The app may be one of another Marathon.
+        let Some(id) = id.filter(|id| self.desired(&id.app).is_some()) else { return Ok(()) };
+        let Some(new) = self.reservations.get(&id).map(|known| known.record.clone()) else {
+            if !arrival.is_final {
+                let agent =
+                    Arc::new(Agent::new(AgentId::from(arrival.agent_id.as_str()), arrival.host.clone()));
+                self.create_volumes(now, Creation { id, agent, roots: BTreeMap::new() }, out)?;
+            }
+            return Ok(());
+        };
+        // Once it was adopted, a user may have gone back to other volumes.
+        if !arrival.is_final || new.stage == Stage::Used {
+            return Ok(());
+        }
+        let is_replaced = |old: &ReservationId| {
+            let uuid = old.uuid.to_string();
+            handover.replaces.iter().filter_map(VolumeRef::instance).any(|(_, replaced)| replaced == uuid)
+        };
+        let replaces =
+            reservations_of(&self.reservations, &id.app).map(|(old, _)| old.clone()).find(is_replaced);
+        let sizes = new.volumes.iter().map(|(name, volume)| (name.clone(), volume.size)).collect_tree();
+        let app = id.app.clone();
+        let adoption =
+            Adoption { app: app.clone(), label: id, agent: new.agent, role: new.role, sizes, replaces };
+        self.adopt_volumes(now, adoption, out)?;
+        self.move_pins(&app, &arrival.host, out);
+        Ok(())
+    }
+}

@@ -1,0 +1,159 @@
+//! Lists the volumes that are not known to be restorable, and the changes that will reduce their protection.
+
+use std::time::Duration;
+
+use model::problems::{Problem, Subject};
+use model::volumes::backups::{BackupStatus, DuePurge, History, ShareLimit};
+use model::volumes::transfers::{Member, VolumeRef};
+use model::{AgentId, Timestamp};
+use security::access::Path;
+
+use super::backups::{BackupSource, unix_secs};
+use super::entries::BackupEntry;
+use super::is_up;
+use crate::logic::state::State;
+
+/// How long after an agent's removal the backups of its persistent volumes are pointed out.
+const LOSS_NOTICE: Duration = Duration::from_secs(7 * 86_400);
+/// Maximum number of volumes that are listed for having no schedule.
+const MAX_UNPROTECTED: usize = 1000;
+
+pub(super) fn problems(state: &State) -> Vec<Problem> {
+    let table = &state.volumes;
+    let mut problems: Vec<Problem> =
+        table.backups.values().filter_map(|entry| of_entry(state, entry)).collect();
+    let sources = table.sources(state.agents.values().map(|row| &**row));
+    if table.target().is_some() {
+        problems.extend(sources.iter().filter_map(|source| problem_of(state, source)));
+        problems.extend(table.statuses().filter_map(|status| loss_of(state, status, &sources)));
+    }
+    problems
+        .extend(sources.iter().filter_map(|source| lack_of_schedule(state, source)).take(MAX_UNPROTECTED));
+    problems
+}
+
+fn time(secs: u64) -> Timestamp {
+    Timestamp::ZERO + Duration::from_secs(secs)
+}
+
+fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
+    let table = &state.volumes;
+    let repository = |volume: &VolumeRef| Subject::new("repository", volume.repository());
+    let problem = match entry {
+        BackupEntry::Schedule { path, .. } if table.target().is_none() => {
+            let cause = "its volumes have a backup schedule, but the cluster has no backup target";
+            let remedy = "have an admin run `tepui volume target set`";
+            Problem::warning("volume_backup_target", Subject::new("path", path), cause, remedy)
+        }
+        BackupEntry::Repository { volume, history: History { error: Some(why), .. } }
+            if !table.is_damaged(volume) =>
+        {
+            let cause = format!("its daily check has failed: {why}");
+            let remedy = "examine it with `restic check`";
+            return Some(Problem::warning("volume_backup_target", repository(volume), cause, remedy));
+        }
+        BackupEntry::Target(target)
+            if target.cluster_passphrase.is_none() && state.settings.server_ports.is_some() =>
+        {
+            let cause =
+                "the backup target gets the volumes, but not the apps, secrets and keys that a restore needs";
+            let remedy = "repeat `tepui volume target set` with --cluster_passphrase_file";
+            return Some(Problem::advice("target_lacks_cluster", Subject::cluster(), cause, remedy));
+        }
+        BackupEntry::Damage { volume, cause } => {
+            let cause = format!("its backups, even new ones, may be impossible to restore: {cause}");
+            let remedy =
+                "once an admin has repaired it, `tepui volume backups --verify` reads all data again";
+            Problem::critical("volume_backups_damaged", repository(volume), cause, remedy)
+        }
+        BackupEntry::Purge(DuePurge { volume, id, due, author, .. }) => {
+            let what = id.as_ref().map_or_else(|| "backups".to_owned(), |id| format!("backup {id:.8}"));
+            let cause = format!("{author} has purged its {what}, which takes effect at {}", time(*due));
+            let remedy = format!("`tepui volume purge {volume} --cancel` prevents that");
+            Problem::warning("volume_purge_pending", Subject::new("volume", volume), cause, remedy)
+        }
+        BackupEntry::FormerSchedule { path, due, author, .. } => {
+            let cause =
+                format!("{author} has weakened its backup schedule, which takes effect at {}", time(*due));
+            let remedy = format!("an admin's `tepui volume schedule {path}` sets either one at once");
+            Problem::warning("volume_purge_pending", Subject::new("path", path), cause, remedy)
+        }
+        BackupEntry::Usage { volume, .. } => {
+            let team = Path::of_role(&volume.role, None).top_level();
+            let name = team.as_str().trim_start_matches('/');
+            let is_chosen = table.share_limit(name) == Some(ShareLimit::Unlimited);
+            state.policy.grants.team_id(&team)?;
+            if is_chosen || table.share(&state.roles.stored, volume).limit.is_some() {
+                return None;
+            }
+            let cause = "its backups may fill the target of all teams";
+            let remedy = format!("bound them with `tepui volume quota {name} SIZE`");
+            return Some(Problem::advice(
+                "backup_share_unbounded",
+                Subject::new("team", name),
+                cause,
+                remedy,
+            ));
+        }
+        _ => return None,
+    };
+    Some(problem.owned_by(entry.owner()?))
+}
+
+fn lack_of_schedule(state: &State, source: &BackupSource) -> Option<Problem> {
+    let Member { volume, schedule, .. } = &source.member;
+    if !source.is_in_use || schedule.is_some() || state.volumes.needs_no_backups(volume) {
+        return None;
+    }
+    let path = volume.instance().map_or_else(|| volume.name.clone(), |(app, _)| app);
+    let path = if path.starts_with('/') { path } else { format!("/{}", volume.role) };
+    let first = if state.volumes.target().is_none() { "`tepui volume target set` and " } else { "" };
+    let remedy =
+        format!("run {first}`tepui volume schedule {path} --every=1days`, or give --never if it needs none");
+    let subject = Subject::new("volume", volume);
+    let advice = Problem::advice("volume_unprotected", subject, "it has no backup schedule", remedy);
+    Some(advice.owned_by(Path::of_role(&volume.role, None)))
+}
+
+/// A persistent volume that was lost with its agent, while its app has other volumes.
+fn loss_of(state: &State, status: &BackupStatus, sources: &[BackupSource]) -> Option<Problem> {
+    let BackupStatus { volume, copy, history } = status;
+    let (app, _) = volume.instance()?;
+    let removed = state.agents.gone().get(&AgentId::from(copy.as_str()))?;
+    let is_lost = history.succeeded.is_some()
+        && !history.is_replaced
+        && !history.was_idle
+        && !history.is_given_up
+        && state.now.since(*removed) < LOSS_NOTICE
+        && sources.iter().any(|one| one.users.contains(&app))
+        && sources.iter().all(|one| one.member.volume != *volume);
+    is_lost.then(|| {
+        let cause = format!("its agent was removed, so {app} lacks its data, which has a backup");
+        let remedy = format!("run `tepui volume restore {volume} --to=AGENT`");
+        Problem::warning("volume_not_restored", Subject::new("volume", volume), cause, remedy)
+            .owned_by(Path::of_role(&volume.role, None))
+    })
+}
+
+fn problem_of(state: &State, source: &BackupSource) -> Option<Problem> {
+    let Member { volume, schedule, .. } = &source.member;
+    let never = History::default();
+    // A new volume's first backup begins as soon as its agent is free.
+    let history =
+        state.volumes.history(&source.member).or_else(|| (!is_up(state, &source.agent)).then_some(&never))?;
+    if history.is_replaced && source.member.is_idle {
+        return None;
+    }
+    let subject = Subject::new("volume", volume);
+    let remedy = format!("remove the cause, and run `tepui volume backup {volume}`");
+    let problem = if schedule
+        .is_some_and(|it| history.is_overdue(unix_secs(state.now), it.every_secs, source.scheduled))
+    {
+        let why = history.error.as_deref().unwrap_or("its agent is down or busy with other backups");
+        Problem::critical("volume_backup_overdue", subject, format!("its backup is overdue: {why}"), remedy)
+    } else {
+        let cause = format!("its last backup has failed: {}", history.error.as_ref()?);
+        Problem::warning("volume_backup_failed", subject, cause, remedy)
+    };
+    Some(problem.owned_by(Path::of_role(&volume.role, None)).on_agent(&source.agent))
+}

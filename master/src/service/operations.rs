@@ -1,0 +1,273 @@
+//! Carries out the steps of moves, restores and imports, which `logic::volumes::operations` orders. The data of a move
+//! passes through this master, since agents accept no connections from each other for it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use background::JoinSet;
+use bytes::Bytes;
+use http::StatusCode;
+use model::AgentId;
+use model::volumes::transfers::{Progress, Step, Transfer};
+use serde::Deserialize;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use wire::query::encode;
+
+use super::TunnelError;
+use super::transfers::{Result, TransferError, Transfers, refused};
+use crate::lock;
+use crate::logic::{AgentJob, BackupChange, Extent, OperationOrder, StepResult, Work};
+
+/// How often a new leader looks for the operations of the last one.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the next step is looked for. The volume's users may be waiting.
+const ORDER_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a running step is checked for a cancellation, and the pause before a retry.
+const CHECK_INTERVAL: Duration = Duration::from_millis(300);
+/// An agent waits up to 10 s for its job to take or give a chunk.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// What the API shares with the running operations.
+#[derive(Clone, Debug, Default)]
+pub struct OperationBoard {
+    /// Notified when one has begun.
+    pub begun: Arc<Notify>,
+    /// The bytes that the current step of each has copied, and those that it expects.
+    progress: Arc<Mutex<BTreeMap<String, (u64, u64)>>>,
+}
+
+impl OperationBoard {
+    pub fn progress(&self, id: &str) -> (u64, u64) {
+        lock(&self.progress).get(id).copied().unwrap_or_default()
+    }
+}
+
+/// An agent's `/trash`.
+#[derive(Deserialize)]
+struct Trash {
+    volumes: Vec<TrashEntry>,
+}
+
+#[derive(Deserialize)]
+struct TrashEntry {
+    id: String,
+    #[serde(default)]
+    is_restored: bool,
+}
+
+/// Never returns.
+pub(super) async fn run(transfers: Transfers, board: OperationBoard) {
+    let mut drivers: JoinSet<String> = JoinSet::new();
+    let mut driven = Vec::new();
+    loop {
+        let _ = timeout(SEARCH_INTERVAL, board.begun.notified()).await;
+        while let Some(Ok(ended)) = drivers.try_join_next() {
+            driven.retain(|id| *id != ended);
+        }
+        if transfers.handle.epoch().is_none() {
+            continue;
+        }
+        let Ok(view) = transfers.handle.view().await else { continue };
+        for operation in view.volumes.operations().filter(|operation| operation.is_running()) {
+            let id = operation.plan.id.clone();
+            if !driven.contains(&id) {
+                driven.push(id.clone());
+                drivers.spawn(Driver { transfers: transfers.clone(), board: board.clone(), id }.drive());
+            }
+        }
+    }
+}
+
+struct Driver {
+    transfers: Transfers,
+    board: OperationBoard,
+    id: String,
+}
+
+/// All requests about a job of an operation follow the same run.
+fn transfer(job: &AgentJob, step: Step) -> Transfer {
+    let AgentJob { agent_id, volume, name } = job.clone();
+    Transfer { agent_id, volume, job: name, request: 1, step, max_pause: None }
+}
+
+/// `None` while the job runs.
+fn result_of(progress: &Progress) -> Option<StepResult> {
+    Some(match progress.outcome.clone()? {
+        Ok(outcome) => StepResult::Done { run: progress.run.clone(), outcome },
+        Err(why) => StepResult::Failed(why),
+    })
+}
+
+fn done() -> StepResult {
+    StepResult::Done { run: String::new(), outcome: String::new() }
+}
+
+impl Driver {
+    /// Returns the id once the operation needs no further steps from this master.
+    async fn drive(self) -> String {
+        while let Some(order) = self.current_order().await {
+            let Some(order) = order else {
+                sleep(ORDER_INTERVAL).await;
+                continue;
+            };
+            let withdrawn = async {
+                while self.current_order().await.flatten().as_ref() == Some(&order) {
+                    sleep(CHECK_INTERVAL).await;
+                }
+            };
+            let result = tokio::select! {
+                result = Box::pin(self.carry_out(&order.work)) => result,
+                () = withdrawn => continue,
+            };
+            self.show(0, 0);
+            if self.transfers.record(BackupChange::StepEnded(order, result)).await.is_err() {
+                sleep(CHECK_INTERVAL).await;
+            }
+        }
+        lock(&self.board.progress).remove(&self.id);
+        self.id
+    }
+
+    /// The inner option is `None` between two steps.
+    async fn current_order(&self) -> Option<Option<OperationOrder>> {
+        self.transfers.handle.epoch()?;
+        let view = self.transfers.handle.view().await.ok()?;
+        view.volumes.operation(&self.id).filter(|operation| operation.is_running())?;
+        Some(view.volumes.orders.get(&self.id).map(|order| OperationOrder::clone(order)))
+    }
+
+    fn show(&self, bytes: u64, total: u64) {
+        lock(&self.board.progress).insert(self.id.clone(), (bytes, total));
+    }
+
+    /// Retries while an agent is away. The logic decides when that has lasted too long.
+    async fn carry_out(&self, work: &Work) -> StepResult {
+        loop {
+            match self.attempt(work).await {
+                Ok(result) => return result,
+                Err(TransferError::Unavailable(_)) => sleep(CHECK_INTERVAL).await,
+                Err(TransferError::TooOld) => return StepResult::TooOld,
+                Err(error @ TransferError::Refused(_)) => return StepResult::Failed(error.summary()),
+            }
+        }
+    }
+
+    async fn attempt(&self, work: &Work) -> Result<StepResult> {
+        match work {
+            Work::Run(job, step) => self.complete(job, step).await,
+            Work::Pipe { from, to, extent } => self.pipe(from, to, *extent).await,
+            Work::Assign { agent_id, entry, volume } => {
+                let [id, role, name] = [entry, &volume.role, &volume.name].map(|text| encode(text));
+                let path = format!("/api/trash?action=restore&id={id}&role={role}&volume={name}");
+                self.post(agent_id, &path, Bytes::new()).await.map(|_| done())
+            }
+            Work::AwaitFill { agent_id, entry } => {
+                while !self.is_restored(agent_id, entry).await? {
+                    sleep(CHECK_INTERVAL / 3).await;
+                }
+                Ok(done())
+            }
+            Work::Retire(replacement) => {
+                self.transfers.mark_successor(replacement).await;
+                self.transfers.retire(Some(&replacement.path)).await;
+                Ok(done())
+            }
+        }
+    }
+
+    async fn poll(&self, job: &AgentJob, step: &Step) -> Result<Progress> {
+        Box::pin(self.transfers.poll(transfer(job, step.clone()))).await
+    }
+
+    /// Follows a job to its end. The agent delays its answers meanwhile.
+    async fn complete(&self, job: &AgentJob, step: &Step) -> Result<StepResult> {
+        loop {
+            let progress = self.poll(job, step).await?;
+            if let Some(result) = result_of(&progress) {
+                return Ok(result);
+            }
+            if progress.is_new && matches!(step, Step::Import | Step::Receive) {
+                return Err(refused("the destination's agent has restarted"));
+            }
+            self.show(progress.bytes, progress.total);
+        }
+    }
+
+    /// `None` if the agent asks for the same request again.
+    async fn post(&self, agent: &str, path: &str, body: Bytes) -> Result<Option<Bytes>> {
+        let Transfers { handle, tunnels } = &self.transfers;
+        let sent = Box::pin(tunnels.post(handle, AgentId::from(agent), path, body));
+        match timeout(CHUNK_TIMEOUT, sent).await.map_err(|_| TunnelError::Late)?? {
+            (StatusCode::OK, body) => Ok(Some(body)),
+            (StatusCode::ACCEPTED, _) => Ok(None),
+            (StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS, _) => {
+                Err(TunnelError::Away.into())
+            }
+            (_, body) => Err(refused(String::from_utf8_lossy(&body).trim())),
+        }
+    }
+
+    async fn is_restored(&self, agent: &str, entry: &str) -> Result<bool> {
+        let Transfers { handle, tunnels } = &self.transfers;
+        let pages = Box::pin(tunnels.fetch(handle, AgentId::from(agent), &["/trash"])).await?;
+        let page = pages.into_iter().flatten().next().ok_or(TransferError::TooOld)?;
+        let trash: Trash = serde_json::from_slice(&page).map_err(refused)?;
+        Ok(trash.volumes.iter().any(|one| one.id == entry && one.is_restored))
+    }
+
+    async fn chunk(
+        &self,
+        action: &str,
+        job: &AgentJob,
+        run: &str,
+        offset: u64,
+        data: Bytes,
+    ) -> Result<Option<Bytes>> {
+        let [role, volume] = [&job.volume.role, &job.volume.name].map(|text| encode(text));
+        let path =
+            format!("/api/volumes?action={action}&role={role}&volume={volume}&run={run}&offset={offset}");
+        self.post(&job.agent_id, &path, data).await
+    }
+
+    /// Continues at the receiver's offset. If either job has started over, the sender refuses that offset.
+    async fn pipe(&self, from: &AgentJob, to: &AgentJob, extent: Extent) -> Result<StepResult> {
+        let (send, receive) =
+            if extent == Extent::Whole { (Step::Export, Step::Import) } else { (Step::Send, Step::Receive) };
+        let receiver = self.poll(to, &receive).await?;
+        if let Some(result) = result_of(&receiver) {
+            return Ok(result);
+        }
+        let sender = match self.poll(from, &send).await {
+            Err(TransferError::TooOld) => {
+                self.poll(to, &Step::Cancel).await?;
+                return Err(TransferError::TooOld);
+            }
+            sender => sender?,
+        };
+        let mut total = sender.total;
+        let mut offset = receiver.bytes;
+        loop {
+            let Some(data) = self.chunk("read", from, &sender.run, offset, Bytes::new()).await? else {
+                if extent == Extent::Ahead {
+                    let receiver = self.poll(to, &receive).await?;
+                    if receiver.is_ahead || receiver.outcome.is_some() {
+                        return Ok(result_of(&receiver).unwrap_or_else(done));
+                    }
+                }
+                continue;
+            };
+            while self.chunk("write", to, &receiver.run, offset, data.clone()).await?.is_none() {}
+            if data.is_empty() {
+                return self.complete(to, &receive).await;
+            }
+            // The sender has measured the volume by now.
+            if total == 0 {
+                total = self.poll(from, &send).await?.total.max(1);
+            }
+            offset += data.len() as u64;
+            self.show(offset, total);
+        }
+    }
+}

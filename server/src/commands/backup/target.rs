@@ -1,0 +1,240 @@
+//! Saves the cluster's backup file in the backup target of the volumes, and finds it there again. The file has its own
+//! passphrase, since agents know the target's.
+//!
+//! The server with the leading master saves it at each interval, and after volumes were backed up. So the restored apps
+//! are about as recent as their data.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use cluster::{Backup, Handle};
+use commands::backup::archive::{self, Archive};
+use commands::backup::passphrase::{Passphrase, Purpose};
+use model::problems::{Problem, Subject};
+use model::volumes::backups::{ClusterTarget, ROOT_REPOSITORY, Target};
+use serde::Deserialize;
+use tokio::sync::{oneshot, watch};
+
+use super::api::fetch_snapshot;
+use super::schedule::Cadence;
+use crate::commands::server::Stores;
+
+/// Its name at the target, beside those of the volumes.
+const REPOSITORY: &str = "cluster";
+const FILE: &str = "cluster.backup";
+const PROBLEM_SOURCE: &str = "backup to the target";
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a failure, in seconds like the following.
+const RETRY: u64 = 60;
+const DAY: u64 = 86_400;
+/// Backups of volumes cause at most one backup of the cluster in this time, after a burst of [`BURST`].
+const SPACING: u64 = 15 * 60;
+const BURST: u64 = 20;
+
+/// When the next backup is due. Times are Unix seconds.
+#[derive(Default)]
+struct Timing {
+    /// When the last backup began, and the last backup of a volume that was known then.
+    saved: Option<(u64, u64)>,
+    /// The time up to which the spacing is used up.
+    used_until: u64,
+    retry_at: u64,
+    expired: u64,
+}
+
+impl Timing {
+    fn is_due(&self, now: u64, interval: u64, last_volume_backup: u64) -> bool {
+        let is_outdated = |(time, volumes): (u64, u64)| {
+            now >= time.saturating_add(interval)
+                || last_volume_backup > volumes && self.used_until < now + BURST * SPACING
+        };
+        now >= self.retry_at && self.saved.is_none_or(is_outdated)
+    }
+
+    fn on_saved(&mut self, began: u64, last_volume_backup: u64) {
+        self.saved = Some((began, last_volume_backup));
+        self.used_until = self.used_until.clamp(began, began + BURST * SPACING) + SPACING;
+    }
+}
+
+/// Never returns.
+pub async fn keep_saving(
+    cadence: Cadence,
+    targets: watch::Receiver<Option<ClusterTarget>>,
+    handle: Handle,
+    stores: Stores,
+) {
+    let mut timing = Timing::default();
+    let mut last = None;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let current = targets.borrow().clone();
+        let volumes = current.as_ref().map_or(0, |current| current.last_volume_backup);
+        let place = current.and_then(|current| Some((current.target, current.passphrase?)));
+        if place != last {
+            serving::problems::clear(PROBLEM_SOURCE);
+            timing = Timing::default();
+            last.clone_from(&place);
+        }
+        let now = authority::now();
+        let Some((target, passphrase)) = place else { continue };
+        if !timing.is_due(now, cadence.interval.as_secs(), volumes) {
+            continue;
+        }
+        let keep = (cadence.keep > 0 && now >= timing.expired + DAY).then_some(cadence.keep);
+        let saved = Box::pin(save(&handle, &stores, target, &passphrase, keep)).await;
+        serving::problems::set(PROBLEM_SOURCE, saved.as_ref().err().map(failure));
+        if saved.is_err() {
+            timing.retry_at = authority::now() + RETRY;
+            continue;
+        }
+        timing.on_saved(now, volumes);
+        timing.expired = if keep.is_some() { now } else { timing.expired };
+        let backup =
+            Backup { time: now, server: handle.address(), interval: Some(cadence.interval.as_secs()) };
+        if let Err(error) = handle.record_backup(backup).await {
+            tracing::warn!("`tepui status` will not show the backup: {}", model::error_chain(&error));
+        }
+    }
+}
+
+fn failure(error: &anyhow::Error) -> Problem {
+    let cause = format!("it can't save the cluster's state in the backup target: {error:#}");
+    let remedy = "each server needs restic, and access to that target; the backup is retried within a minute";
+    Problem::critical("backup_failed", Subject::this_host(), cause, remedy)
+}
+
+/// With `keep`, it then lets older backups expire.
+async fn save(
+    handle: &Handle,
+    stores: &Stores,
+    target: Target,
+    passphrase: &str,
+    keep: Option<usize>,
+) -> anyhow::Result<()> {
+    let passphrase = Passphrase::parse(passphrase.as_bytes(), Purpose::Decrypt)?;
+    let json = fetch_snapshot(handle, stores).await?;
+    let dir = handle.layout().root().join("target-backup");
+    let host = format!("--host={}", handle.view().borrow().id);
+    let upload = move || {
+        let run = |repository, arguments: &[&str]| agent::run_restic(&target, repository, &dir, arguments);
+        authority::files::create_dir(&dir)?;
+        archive::write(&dir.join(FILE), &json, &passphrase)?;
+        let backup = ["backup", "--json", &host, FILE];
+        if let Err(error) = run(REPOSITORY, &backup) {
+            // Without the root repository, the target is not mounted here.
+            run(ROOT_REPOSITORY, &["cat", "config", "--no-lock"])?;
+            run(REPOSITORY, &["init"]).map_err(|_| error)?;
+            run(REPOSITORY, &backup)?;
+        }
+        if let Some(keep) = keep {
+            let [last, daily] = ["last", "daily"].map(|kind| format!("--keep-{kind}={keep}"));
+            if let Err(error) =
+                run(REPOSITORY, &["forget", &host, "--group-by=host", &last, &daily, "--prune"])
+            {
+                tracing::warn!("keeping expired backups of the cluster for now: {error}");
+            }
+        }
+        anyhow::Ok(fs::remove_file(dir.join(FILE))?)
+    };
+    let (sender, uploaded) = oneshot::channel();
+    // A blocking task of the runtime would delay the server's shutdown.
+    std::thread::Builder::new().spawn(move || drop(sender.send(upload())))?;
+    uploaded.await?
+}
+
+/// An entry in the output of `restic snapshots`.
+#[derive(Deserialize)]
+struct Saved {
+    id: String,
+    /// The cluster's id.
+    hostname: String,
+    /// RFC 3339, in the server's time zone.
+    time: String,
+}
+
+/// The latest backup of the cluster whose id begins with `cluster`. A new cluster may have been given the same target.
+fn choose(mut all: Vec<Saved>, cluster: &str) -> anyhow::Result<Saved> {
+    all.sort_unstable_by_key(|saved| saved.time.parse::<jiff::Timestamp>().ok());
+    let mut latest = BTreeMap::new();
+    latest.extend(
+        all.into_iter()
+            .filter(|one| one.hostname.starts_with(cluster))
+            .map(|one| (one.hostname.clone(), one)),
+    );
+    if latest.len() > 1 {
+        let lines = latest
+            .values()
+            .map(|one| format!("\n  --cluster={} (last saved {:.19})", one.hostname, one.time));
+        bail!("the target has the state of several clusters; choose one:{}", String::from_iter(lines));
+    }
+    latest.into_values().next().context("the target has no backup of such a cluster")
+}
+
+/// Removes the directory when it is dropped.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        // What stays behind is encrypted.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Downloads the latest backup of a cluster. Blocks.
+pub(super) fn download(target: &Target, cluster: &str) -> anyhow::Result<Archive> {
+    let name = format!("tepui-restore-{:x}", u64::from_le_bytes(authority::random()?));
+    let scratch = Scratch(std::env::temp_dir().join(name));
+    authority::files::create_dir(&scratch.0)?;
+    let dir: &Path = &scratch.0;
+    let run = |repository, arguments: &[&str]| agent::run_restic(target, repository, dir, arguments);
+    let listed = match run(REPOSITORY, &["snapshots", "--json", "--no-lock"]) {
+        Err(_) if run(ROOT_REPOSITORY, &["cat", "config", "--no-lock"]).is_ok() => bail!(
+            "the target has backups of volumes, but none of the cluster's state; restore a backup file, or start a new \
+             cluster and run `tepui volume target set`"
+        ),
+        listed => listed?,
+    };
+    let saved = choose(serde_json::from_str::<Option<_>>(&listed)?.unwrap_or_default(), cluster)?;
+    run(REPOSITORY, &["restore", &saved.id, "--no-lock", "--target=."])?;
+    Ok(Archive::open(&dir.join(FILE))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backups_of_volumes_cause_a_bounded_number_of_backups() {
+        let mut timing = Timing::default();
+        let mut count = |seconds: std::ops::Range<u64>, has_volumes: bool| {
+            let saves = seconds.filter(|now| {
+                let volumes = if has_volumes { *now } else { 0 };
+                timing.is_due(*now, DAY, volumes) && {
+                    timing.on_saved(*now, volumes);
+                    true
+                }
+            });
+            saves.count() as u64
+        };
+        assert_eq!(count(0..2 * DAY, false), 2);
+        assert_eq!(count(2 * DAY..2 * DAY + 60, true), BURST + 1);
+        assert_eq!(count(2 * DAY + 60..3 * DAY + 60, true), DAY / SPACING);
+    }
+
+    #[test]
+    fn a_restore_never_guesses_the_cluster() {
+        let chosen = |cluster| {
+            let all = [("old", 2), ("new", 3), ("old", 1)].map(|(host, time)| Saved {
+                id: format!("{host}{time}"),
+                hostname: host.to_owned(),
+                time: jiff::Timestamp::from_second(time).unwrap().to_string(),
+            });
+            choose(all.into(), cluster).map(|saved| saved.id).ok()
+        };
+        assert_eq!(["", "ol", "other"].map(chosen), [None, Some("old2".to_owned()), None]);
+    }
+}
