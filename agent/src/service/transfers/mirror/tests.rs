@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{XattrFlags, getxattr, setxattr};
@@ -81,6 +81,29 @@ fn only_changed_blocks_are_sent_again() {
         mirror.source.path(),
         "touch -r a b; echo x | dd of=a bs=1 seek=3000000 conv=notrunc; touch -r b a",
     );
+    assert_eq!(mirror.pass(Writers::Stopped), BLOCK);
+    mirror.assert_same();
+}
+
+/// Such a write changes no time if its page is already dirty.
+#[test]
+#[ignore = "needs python3"]
+fn a_write_through_mmap_after_a_pass_is_copied() {
+    integration::needs!("python3");
+    let mut mirror = Mirror::of("head -c 1M /dev/urandom >map");
+    let map = mirror.source.path().join("map");
+    let script = "import mmap, sys; f = open(sys.argv[1], 'r+b'); m = mmap.mmap(f.fileno(), 0); m[:3] = b'one'; \
+        sys.stdin.read(); m[:3] = b'two'";
+    let mut writer =
+        Command::new("python3").args(["-c", script]).arg(&map).stdin(Stdio::piped()).spawn().unwrap();
+    integration::eventually("the first write is old enough to be trusted", || {
+        let is_written = std::fs::read(&map).unwrap().starts_with(b"one");
+        (is_written && map.metadata().unwrap().modified().unwrap().elapsed().ok()?.as_secs() > 3)
+            .then_some(())
+    });
+    mirror.pass(Writers::Running);
+    // This closes its input.
+    assert!(writer.wait().unwrap().success());
     assert_eq!(mirror.pass(Writers::Stopped), BLOCK);
     mirror.assert_same();
 }

@@ -100,7 +100,11 @@ impl Cluster {
             self.target.path("store").display()
         );
         fs::write(host.path("wrapper"), wrapper).or_fail("the wrapper");
-        host.run(&format!("{INSTALL_WRAPPERS}; {MOUNT_DISK}"));
+        host.run(INSTALL_WRAPPERS);
+        // The long form of the databases' test needs a real disk: on tmpfs, no file counts as unchanged.
+        if !(testkit::is_soak() && matches!(self.backend, Backend::S3)) {
+            host.run(MOUNT_DISK);
+        }
         self.agents.push(Some(host));
         self.start_agent(agent, &self.site.join_command("agent"));
     }

@@ -40,6 +40,12 @@ fn busy_databases_come_back_from_s3_after_the_loss_of_one_and_all_hosts() {
     for round in 0..testkit::rounds(ROUNDS, SOAK_ROUNDS) {
         transfers = check_database_copy(&cluster, &format!("db{round}"), transfers);
         counter = check_mmap_copy(&cluster, &format!("map{round}"), counter);
+        // The first copies stay, as volumes that are lost without a backup.
+        if round > 0 {
+            cluster.run(&format!(
+                "tepui volume delete /db{round} --yes && tepui volume delete /map{round} --yes"
+            ));
+        }
     }
     assert_eq!(query(&cluster, "select pg_postmaster_start_time()"), started);
     assert_eq!(load.stderr(), "");
@@ -66,7 +72,7 @@ fn busy_databases_come_back_from_s3_after_the_loss_of_one_and_all_hosts() {
 
     lose_all_hosts(&mut cluster);
     assert_eq!(count_transfers(&cluster), transfers + 1);
-    assert!(wait_for_mmap_starts(&cluster, 2, 4).starts_with(&starts));
+    assert!(wait_for_mmap_starts(&cluster, 2, 3).starts_with(&starts));
 
     cluster.run("tar -C plain/data -c . | tepui volume import /plain");
     assert_eq!(recover_database(&cluster, "plain"), transfers + 1);
@@ -189,6 +195,12 @@ fn restore_database(cluster: &Cluster, host: &str) {
 
 /// Only the target and the passphrases remain. Plain restic restores the database to `plain` while no host is left.
 fn lose_all_hosts(cluster: &mut Cluster) {
+    if testkit::is_soak() {
+        // After so many backups, this process would save the cluster's state only in 15 minutes.
+        kill_service(&cluster.server);
+        cluster.start_server();
+        cluster.site.wait_for(&format!("{PSQL} -c ''"), |output| output.code == 0);
+    }
     // The persistent volume has no backup under its current name.
     wait_for_backup(cluster);
     query(cluster, "update a set n = n + sign(n)");
