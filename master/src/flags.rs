@@ -76,7 +76,7 @@ model::flags! {
         /// Subnet of the virtual IPs (VIPs) for tasks whose ports have labels such as VIP_0=/web:80, or none to turn
         /// VIPs off. Hosts can't reach other servers in it.
         virtual_addresses: String = "11.0.0.0/8",
-        /// Time until a purge of volume backups, or a weaker backup schedule, takes effect if its author is no admin.
+        /// Time until a purge of volume backups, or a weaker backup schedule, takes effect if its author is not an admin.
         backup_purge_delay: Duration = "7days",
         /// Peer-to-peer image distribution. all: agents get layers from each other, and resolve tags for each other while
         /// a registry is down; digests: only the registry resolves tags; none: agents use only registries.

@@ -111,7 +111,7 @@ impl Transfers {
     fn export(&self, transfer: &Transfer, job: &Job, stream: &UnixStream) -> Result<()> {
         let volume = &transfer.volume;
         let was_sealed = self.is_sealed(volume);
-        // A stream can't start over, so it gives way to a launch only if there is no room for a copy.
+        // A launch aborts a read in place, and a stream can't be retried, so a copy is preferred.
         let reading = if was_sealed { Reading::InPlace } else { Reading::CopyIfRoom };
         let copies =
             self.snapshot(job, &[volume], transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE), reading)?;

@@ -51,7 +51,7 @@ pub enum BackupChange {
         may_shrink: bool,
     },
     Purged(VolumeRef),
-    /// A user who is no admin deletes one backup of a volume, or all.
+    /// A user who is not an admin deletes one backup of a volume, or all.
     DelayPurge {
         volume: VolumeRef,
         id: Option<String>,

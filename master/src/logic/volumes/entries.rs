@@ -52,7 +52,7 @@ pub enum BackupEntry {
     Unneeded {
         path: String,
     },
-    /// A schedule that still counts at a path, because the user who has weakened it is no admin.
+    /// A schedule that still counts at a path, because the user who has weakened it is not an admin.
     FormerSchedule {
         path: String,
         schedule: Schedule,
