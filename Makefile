@@ -4,13 +4,13 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:
 .DEFAULT_GOAL := help
-.PHONY: help build release install packages demo check test test-system test-frameworks test-upgrade lint docs deny bench soak deps
+.PHONY: help build release install packages demo check test test-system test-frameworks test-applications test-upgrade lint docs deny bench soak deps
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
 
 help: ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-15s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-17s %s\n", $$1, $$2}'
 
 deps: ## install what building and testing need (Debian, Ubuntu)
 	@tools/scripts/deps.sh test
@@ -46,6 +46,9 @@ test-system: ## the slow tests: virtual machines, three servers, faults; ONLY se
 
 test-frameworks: ## run Spark, Airflow, Toil and other real frameworks; ONLY='toil spark' selects some
 	@tools/scripts/test_frameworks.sh $(ONLY)
+
+test-applications: ## run PostgreSQL, etcd and other real applications on tepui and on Docker; ONLY='redis etcd' selects some
+	@tools/scripts/test_applications.sh $(ONLY)
 
 test-upgrade: ## upgrade a running cluster of the last release, which is built once; FROM=COMMIT starts from another
 	@tools/scripts/test_upgrade.sh $(FROM)

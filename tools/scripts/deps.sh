@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs what is missing on this Debian or Ubuntu machine, and says what and why.
-# Use: deps.sh build|demo|test|frameworks|bench|deny|docs
+# Use: deps.sh build|demo|test|frameworks|applications|bench|deny|docs
 set -euo pipefail
 # shellcheck source=tools/scripts/common.sh
 . "$(dirname "$0")/common.sh"
@@ -18,8 +18,9 @@ python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart
 libsvn1|/usr/share/doc/libsvn1|libmesos is linked with it
 libcurl4|/usr/lib/$(uname -m)-linux-gnu/libcurl.so.4|libmesos is linked with it
 libsasl2-modules|/usr/share/doc/libsasl2-modules|libmesos logs in with it"
-docker="iptables|/usr/sbin/iptables-nft|writes rules as ufw and Docker do
-libdevmapper1.02.1|/usr/lib/$(uname -m)-linux-gnu/libdevmapper.so.1.02.1|Docker is linked with it
+docker_engine="iptables|/usr/sbin/iptables-nft|writes rules as ufw and Docker do
+libdevmapper1.02.1|/usr/lib/$(uname -m)-linux-gnu/libdevmapper.so.1.02.1|Docker is linked with it"
+docker="$docker_engine
 buildah|/usr/bin/buildah|builds the images of Compose projects"
 tests="$demo
 $docker
@@ -70,6 +71,14 @@ iproute2|/sbin/ip|sets up the tests' network namespaces
 prometheus|/usr/bin/prometheus|discovers Marathon's tasks
 curl|/usr/bin/curl|calls the APIs
 jq|/usr/bin/jq|reads their responses"
+applications="$docker_engine
+docker-registry|/usr/bin/docker-registry|serves the applications' images
+iproute2|/sbin/ip|networks of test hosts
+procps|/usr/bin/pgrep|finds the processes of a container
+openssl|/usr/bin/openssl|makes certificates
+openssh-client|/usr/bin/scp|the client of an SFTP server
+curl|/usr/bin/curl|calls the applications
+jq|/usr/bin/jq|writes image manifests"
 deny='python3|/usr/bin/python3|fetches cargo-deny
 python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart'
 bench="$demo
@@ -97,9 +106,10 @@ build | docs) wanted=$build ;;
 demo) wanted=$demo ;;
 test) wanted=$tests ;;
 frameworks) wanted=$frameworks ;;
+applications) wanted=$applications ;;
 bench) wanted=$bench ;;
 deny) wanted=$deny ;;
-*) die "use: $0 build|demo|test|frameworks|bench|deny|docs" ;;
+*) die "use: $0 build|demo|test|frameworks|applications|bench|deny|docs" ;;
 esac
 
 missing=()
@@ -136,6 +146,9 @@ if [ "${#missing[@]}" -gt 0 ]; then
         fi
     done
 fi
+
+# These tests can run a prebuilt binary, without Rust.
+[ "$1" != applications ] || exit 0
 
 if [ -n "${SUDO_USER:-}" ] && ! command -v cargo >/dev/null; then
     die "cargo is not on sudo's PATH; run make without sudo, and it calls sudo where it needs root. \
@@ -179,6 +192,8 @@ if [ "$1" = test ]; then
         echo "the clients that others wrote could not be installed" >&2
     "$(dirname "$0")/../../integration/clients/cosign/install.sh" "$(target_dir)/clients/cosign" ||
         echo "cosign could not be installed; it needs micromamba" >&2
+    "$(dirname "$0")/../../integration/docker/install_current.sh" "$(target_dir)/clients/current-docker" ||
+        echo "Debian 13's Docker could not be installed; it needs a Debian host" >&2
     rclone=$(target_dir)/clients/rclone
     [ -x "$rclone/bin/rclone" ] ||
         micromamba create --quiet --yes --prefix "$rclone" --override-channels --channel conda-forge rclone=1.73.3 ||
