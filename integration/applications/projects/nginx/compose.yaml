@@ -3,7 +3,7 @@ services:
     image: nginx
     restart: always
     ports:
-      - "8000:80"
+      - "8081:80"
     volumes:
       - ./proxy.conf:/etc/nginx/conf.d/default.conf:ro
     depends_on:

@@ -24,8 +24,15 @@ has_quorum() {
     sentinel ckquorum main | grep '^OK 3 usable'
 }
 
-has_one_live_replica() {
-    sentinel replicas main | field flags | paste -sd ' ' | grep -x slave
+list_replicas() {
+    sentinel replicas main | field ip
+}
+
+# Compares addresses, because Sentinel takes a while to flag a dead one.
+lists_only_the_replica() {
+    local address
+    address=$(inside master redis-cli info replication | sed -n 's/^slave0:ip=\([^,]*\),.*/\1/p')
+    [ -n "$address" ] && prints "$address" list_replicas
 }
 
 has_timeout() {
@@ -40,8 +47,8 @@ edit() {
 }
 
 crash() {
-    await "Sentinel knows the replica" has_one_live_replica
+    await "Sentinel knows the replica" lists_only_the_replica
     kill_container replica
-    await "the replica is back" prints PONG inside replica redis-cli ping
-    await "Sentinel lists the replica once, as connected" has_one_live_replica
+    await "the replica has reconnected" inside replica sh -c 'redis-cli info replication | grep master_link_status:up'
+    await "Sentinel lists no dead replica" lists_only_the_replica
 }
