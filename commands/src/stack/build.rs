@@ -18,7 +18,7 @@ use model::cluster_images::{self, Repository};
 use tempfile::TempDir;
 
 use super::agents::AgentState;
-use super::builder::Builder;
+use super::builder::{Builder, BuiltImage, Request};
 use super::prepare::Options;
 use super::{Clients, Findings, pack, warn};
 use crate::cluster_images::local::{LocalImage, scratch_parent};
@@ -93,6 +93,11 @@ impl Building {
             made: None,
         })
     }
+
+    /// Whether the command may still start a build.
+    pub fn is_allowed(&self) -> bool {
+        self.is_wanted != Some(false) && self.made.is_none()
+    }
 }
 
 /// Whether a service's image may not be in its registry yet.
@@ -124,12 +129,13 @@ struct Made<'a> {
     scratch: TempDir,
 }
 
+#[derive(Clone)]
 enum Content {
-    Exported(LocalImage),
+    Exported(Arc<LocalImage>),
     /// With the directory's fingerprint.
     Packed(Arc<LocalImage>, String),
-    /// With its id. The builder pushes it to an outside registry.
-    InBuilder(Builder, String),
+    /// For an outside registry, whose credentials, certificates and proxy only the builder knows.
+    InBuilder(Arc<BuiltImage>),
 }
 
 /// The results for a directory, which several services may mount.
@@ -159,6 +165,8 @@ impl Work {
             stack.builds.iter().filter(|one| one.users.iter().any(|user| selected.contains(user.as_str())))
         {
             let problem = |text: &str| build.location.problem(format!("service {}: {text}", build.service));
+            let is_for_agents = build.inputs.platform.is_none();
+            let agents = Vec::from_iter(work.platforms.iter().cloned()).join(" and ");
             match options.building.is_wanted {
                 Some(false) => {}
                 wanted if options.is_dry_run && options.settings.build_registry.is_some() => {
@@ -172,10 +180,16 @@ impl Work {
                 None if options.is_dry_run => {
                     findings.notes.push(problem("its sources were not compared; --build does that"));
                 }
-                _ if build.platform.is_none() && work.platforms.len() > 1 => {
-                    let all = Vec::from_iter(work.platforms.iter().cloned()).join(" and ");
+                _ if is_for_agents && work.platforms.len() > 1 => {
                     findings.errors.push(problem(&format!(
-                        "the agents are {all}; set platform, and a placement constraint for agents of that platform"
+                        "the agents are {agents}; set platform, and a placement constraint for agents of that platform"
+                    )));
+                }
+                _ if is_for_agents
+                    && !work.platforms.iter().all(|platform| build.is_allowed_on(platform)) =>
+                {
+                    findings.errors.push(problem(&format!(
+                        "build.platforms lacks the agents' platform, {agents}; add it"
                     )));
                 }
                 _ => work.builds.push(build.clone()),
@@ -217,9 +231,11 @@ impl Work {
         let mut all = Vec::new();
         if !self.builds.is_empty() {
             let builder = Builder::find(options.building.builder).await?;
-            for build in &self.builds {
-                let made = Box::pin(self.build(builder, build, project, &options.building)).await;
-                all.push(made.with_context(|| format!("failed to build {}", build.service))?);
+            builder.remove_stale_tags().await;
+            for group in self.shared_builds() {
+                let services = Vec::from_iter(group.iter().map(|build| build.service.as_str())).join(", ");
+                let made = Box::pin(self.build(builder, &group, project, &options.building)).await;
+                all.extend(made.with_context(|| format!("failed to build {services}"))?);
             }
         }
         let mut packings = BTreeMap::<_, Packing>::new();
@@ -238,31 +254,65 @@ impl Work {
         Ok(names)
     }
 
+    /// Groups the builds that have the same inputs, in the order of each group's first.
+    fn shared_builds(&self) -> Vec<Vec<&Build>> {
+        let mut groups: Vec<Vec<&Build>> = Vec::new();
+        for build in &self.builds {
+            match groups.iter_mut().find(|group| group[0].inputs == build.inputs) {
+                Some(group) => group.push(build),
+                None => groups.push(vec![build]),
+            }
+        }
+        groups
+    }
+
+    /// Builds one image for a group. Each service keeps its own repository, so that it doesn't restart when another
+    /// one is renamed or gets other inputs.
     async fn build<'a>(
         &self,
         builder: Builder,
-        build: &'a Build,
+        group: &[&'a Build],
         project: &Project,
         building: &Building,
-    ) -> anyhow::Result<Made<'a>> {
-        if let Some(name) = build.variables.iter().find(|name| !project.environment.contains_key(*name)) {
+    ) -> anyhow::Result<Vec<Made<'a>>> {
+        let Build { inputs, repository, platforms, .. } = group[0];
+        if let Some(name) = inputs.variables.iter().find(|name| !project.environment.contains_key(*name)) {
             bail!("the variable {} of a build secret is not set", visible(name));
         }
-        let scratch = scratch()?;
-        let platform =
-            build.platform.as_ref().or(self.platforms.first().filter(|name| !builder.is_native(name)));
-        let mut arguments = Vec::from_iter(platform.map(|platform| format!("--platform={platform}")));
-        arguments.extend_from_slice(&building.arguments);
-        let id = builder.build(build, project, &arguments, scratch.path()).await?;
-        let content = if cluster_images::split(&build.repository).is_some() {
-            let file = scratch.path().join("image.tar");
-            builder.export(&id, &file).await?;
-            Content::Exported(LocalImage::open(&file, None).context("can't read the exported image")?)
-        } else {
-            Content::InBuilder(builder, id)
+        for build in group {
+            if let Some(why) = &build.pull_failure {
+                print::note(visible(&format!("{}: {why}. Building it instead", build.service)));
+            }
+        }
+        let default_platform = self.platforms.first().or(platforms.first());
+        let platform = inputs.platform.as_ref().or(default_platform.filter(|name| !builder.is_native(name)));
+        let names = group.iter().flat_map(|build| [&build.repository].into_iter().chain(&build.local_name));
+        let request = Request {
+            inputs,
+            project,
+            platform: platform.map(String::as_str),
+            names: names.map(String::as_str).collect(),
+            arguments: &building.arguments,
         };
-        let origin = format!("built with {}", builder.name());
-        Ok(Made { service: &build.service, repository: &build.repository, origin, content, scratch })
+        let directories = group.iter().map(|_| scratch()).collect::<anyhow::Result<Vec<_>>>()?;
+        let image = builder.build(&request, directories[0].path()).await?;
+        let content = if cluster_images::split(repository).is_some() {
+            let file = directories[0].path().join("image.tar");
+            image.export(&file).await?;
+            Content::Exported(Arc::new(
+                LocalImage::open(&file, None).context("can't read the exported image")?,
+            ))
+        } else {
+            Content::InBuilder(Arc::new(image))
+        };
+        let made = group.iter().zip(directories).map(|(build, scratch)| Made {
+            service: &build.service,
+            repository: &build.repository,
+            origin: format!("built with {}", builder.name()),
+            content: content.clone(),
+            scratch,
+        });
+        Ok(made.collect())
     }
 
     /// None if the deployed image will do, or in a dry run, which only names a changed directory.
@@ -316,12 +366,12 @@ impl Made<'_> {
             print::note(visible(&format!("{service}: {origin}; pushed {repository}@{digest:.15}{rest}")));
         };
         let (image, target, comment) = match &self.content {
-            Content::InBuilder(builder, id) => {
-                let digest = builder.push(id, repository, self.scratch.path()).await?;
+            Content::InBuilder(image) => {
+                let digest = image.push(repository, self.scratch.path()).await?;
                 report(&digest, "");
                 return Ok(format!("{repository}@{digest}"));
             }
-            Content::Exported(image) => (image, "latest", String::new()),
+            Content::Exported(image) => (&**image, "latest", String::new()),
             // Without a tag in the registry, it is collected when nothing uses it.
             Content::Packed(image, fingerprint) => {
                 (&**image, image.root.digest.as_str(), format!(":{fingerprint}"))

@@ -63,7 +63,7 @@ async fn build(
     let translation = translate::Options { build, ..translate::Options::default() };
     let mut stack = translate_builds(project, &translation).map_err(|problems| invalid(problems.0))?;
     for build in &mut stack.builds {
-        build.flags.extend_from_slice(flags);
+        build.inputs.flags.extend_from_slice(flags);
     }
     let agents = agents::fetch(&clients.master, &Records::default()).await?;
     let mut findings = Findings { warnings: std::mem::take(&mut stack.warnings), ..Findings::default() };

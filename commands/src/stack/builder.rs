@@ -1,20 +1,47 @@
 //! Runs the user's Docker, podman or buildah. It never gets credentials of the cluster.
+//!
+//! A build is a function from absolute inputs to one archive. Its result is addressed by a tag that only this build
+//! has: what an image id means depends on Docker's image store, and another build may move any shared name.
 
 use std::ffi::OsString;
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use command_line::print::visible;
 use compose::Project;
-use compose::build::Build;
+use compose::build::BuildInputs;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+const UNTAG_TIMEOUT: Duration = Duration::from_secs(10);
+/// Has the unique tags, which are `SECONDS-RANDOM`.
+const RESULT_REPOSITORY: &str = "localhost/tepui-build";
+/// The age at which a unique tag is taken for that of a killed command.
+const STALE_TAG_SECONDS: i64 = 24 * 3600;
+/// The builders' variables that name a file or a directory.
+const PATH_VARIABLES: [&str; 9] = [
+    "BUILDX_CONFIG",
+    "CONTAINERS_CONF",
+    "CONTAINERS_REGISTRIES_CONF",
+    "CONTAINERS_STORAGE_CONF",
+    "DOCKER_CERT_PATH",
+    "DOCKER_CONFIG",
+    "REGISTRY_AUTH_FILE",
+    "SSH_AUTH_SOCK",
+    "TMPDIR",
+];
+/// Flags that Docker's classic builder lacks.
+const BUILDKIT_FLAGS: [&str; 5] =
+    ["--allow=", "--build-context=", "--no-cache-filter=", "--secret=", "--ssh="];
+/// Flags that podman and buildah lack, with their Compose keys.
+const DOCKER_FLAGS: [(&str, &str); 2] =
+    [("--allow=", "build.entitlements or build.privileged"), ("--no-cache-filter=", "build.no_cache_filter")];
 const INSTALL: &str = if cfg!(target_os = "macos") {
     "`brew install podman && podman machine init --now`"
 } else {
@@ -45,6 +72,23 @@ pub(super) enum Builder {
     Docker,
     Podman,
     Buildah,
+}
+
+/// One run of a builder.
+pub(super) struct Request<'a> {
+    pub inputs: &'a BuildInputs,
+    pub project: &'a Project,
+    pub platform: Option<&'a str>,
+    /// The lasting names of the result. They keep `image prune` from removing the cache.
+    pub names: Vec<&'a str>,
+    /// `--builder_args`.
+    pub arguments: &'a [String],
+}
+
+/// The result of a build, by its unique tag. Dropping it removes that tag.
+pub(super) struct BuiltImage {
+    builder: Builder,
+    name: String,
 }
 
 impl Builder {
@@ -85,6 +129,12 @@ impl Builder {
     fn command(self, verb: &str) -> Command {
         let mut command = Command::new(self.name());
         command.arg(verb).stdin(Stdio::null()).kill_on_drop(true);
+        // A build has another working directory than this process.
+        for name in PATH_VARIABLES {
+            if let Some(path) = std::env::var_os(name).and_then(|path| std::path::absolute(path).ok()) {
+                command.env(name, path);
+            }
+        }
         // podman and buildah refuse even an export if this variable names a directory without logins.
         let has_no_logins = |directory: OsString| !Path::new(&directory).join("config.json").exists();
         if self != Builder::Docker && std::env::var_os("DOCKER_CONFIG").is_some_and(has_no_logins) {
@@ -156,86 +206,157 @@ impl Builder {
         minor.is_some_and(|minor| minor >= 24)
     }
 
-    /// Builds an image, and returns its id. `scratch` is an empty directory.
-    pub async fn build(
-        self,
-        build: &Build,
-        project: &Project,
-        arguments: &[String],
-        scratch: &Path,
-    ) -> anyhow::Result<String> {
-        let context = Path::new(&build.context);
-        let mut dockerfile = Path::new(&build.dockerfile).to_owned();
+    /// Removes the unique tags that killed commands have left. A failure only leaves them to the next command.
+    pub async fn remove_stale_tags(self) {
+        let mut list = self.command("images");
+        list.arg("--format={{.Tag}}").arg(format!("--filter=reference={RESULT_REPOSITORY}"));
+        let Ok(tags) = self.output(&mut list).await else { return };
+        let limit = jiff::Timestamp::now().as_second() - STALE_TAG_SECONDS;
+        for tag in tags.split_whitespace() {
+            let started = tag.split_once('-').and_then(|(seconds, _)| seconds.parse::<i64>().ok());
+            if started.is_some_and(|started| started < limit) {
+                let _ = self.output(self.command("rmi").arg(format!("{RESULT_REPOSITORY}:{tag}"))).await;
+            }
+        }
+    }
+
+    /// Builds an image. `scratch` is an empty directory with an absolute path.
+    pub async fn build(self, request: &Request<'_>, scratch: &Path) -> anyhow::Result<BuiltImage> {
+        let Request { inputs, project, arguments, .. } = *request;
+        let context = Path::new(&inputs.context);
+        let mut dockerfile = Path::new(&inputs.dockerfile).to_owned();
         ensure!(
             context.is_relative() || context.is_dir(),
             "the context {} is not a directory",
             context.display()
         );
-        if let Some(text) = &build.dockerfile_inline {
+        if let Some(text) = &inputs.dockerfile_inline {
             dockerfile = scratch.join("Dockerfile");
             fs::write(&dockerfile, text)?;
         } else if context.is_absolute() {
-            dockerfile = find_dockerfile(context, &build.dockerfile)?;
+            dockerfile = find_dockerfile(context, &inputs.dockerfile)?;
         }
-        let id_file = scratch.join("id");
         let mut command = self.command("build");
-        command.current_dir(&project.directory).arg("--file").arg(&dockerfile).arg("--iidfile").arg(&id_file);
-        // The name keeps `image prune` from removing the cache.
-        command.arg("--tag").arg(&build.repository);
-        command.envs(project.environment.iter().filter(|(name, _)| build.variables.contains(*name)));
+        command.current_dir(self.prepare_directory(request, &dockerfile, scratch)?);
+        command.arg("--file").arg(&dockerfile);
+        command.envs(project.environment.iter().filter(|(name, _)| inputs.variables.contains(*name)));
+        self.add_flags(&mut command, request).await?;
+        command.args(request.platform.map(|platform| format!("--platform={platform}")));
+        let image = BuiltImage::new(self)?;
+        let names = request.names.iter().copied().chain([image.name.as_str()]);
+        command.args(names.map(|name| format!("--tag={name}")));
+        self.show(command.args(arguments).arg(context)).await?;
+        Ok(image)
+    }
+
+    /// Returns the working directory of a build. It is empty unless there are `--builder_args`, in which any word may
+    /// be a path relative to the project.
+    fn prepare_directory(
+        self,
+        request: &Request<'_>,
+        dockerfile: &Path,
+        scratch: &Path,
+    ) -> anyhow::Result<PathBuf> {
+        let project = &request.project.directory;
+        let directory = scratch.join("work");
+        fs::create_dir(&directory)?;
+        if request.arguments.is_empty() {
+            return Ok(directory);
+        }
+        // podman and buildah look for the Dockerfile of a remote context in the working directory first.
+        let rival = project.join(dockerfile);
+        if self == Builder::Docker || dockerfile.is_absolute() || !rival.exists() {
+            return Ok(project.clone());
+        }
+        for entry in fs::read_dir(project)? {
+            let entry = entry?;
+            if !rival.starts_with(entry.path()) {
+                std::os::unix::fs::symlink(entry.path(), directory.join(entry.file_name()))?;
+            }
+        }
+        Ok(directory)
+    }
+
+    /// Adds the flags of the inputs in this builder's spelling, and what makes it build as Compose does.
+    async fn add_flags(self, command: &mut Command, request: &Request<'_>) -> anyhow::Result<()> {
+        let flags = &request.inputs.flags;
+        let has = |prefix: &str| flags.iter().any(|flag| flag.starts_with(prefix));
         if self == Builder::Docker {
             // Attestations differ in each build. The classic builder would refuse `--provenance=false`.
-            command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1").args(&build.flags);
-            if build.flags.iter().any(|flag| flag.starts_with("--secret=") || flag.starts_with("--ssh="))
+            command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1").args(flags);
+            if BUILDKIT_FLAGS.into_iter().any(has)
                 || std::env::var_os("DOCKER_BUILDKIT").is_none() && self.has_optional_buildkit().await
             {
                 command.env("DOCKER_BUILDKIT", "1");
             }
-        } else {
-            // The OCI format drops HEALTHCHECK and SHELL.
-            command.args(["--layers", "--format=docker"]);
-            let has_policy = build.flags.iter().chain(arguments).any(|flag| flag.starts_with("--pull"));
-            if self == Builder::Buildah && !has_policy && self.has_pull_policies().await {
-                command.arg("--pull=missing");
-            }
-            command.args(
-                build.flags.iter().map(|flag| if flag == "--pull" { "--pull-always" } else { flag.as_str() }),
-            );
+            return Ok(());
         }
-        self.show(command.args(arguments).arg(context)).await?;
-        let id = fs::read_to_string(id_file).context("the builder has reported no image")?;
-        Ok(id.trim().trim_start_matches("sha256:").to_owned())
+        if let Some((_, keys)) = DOCKER_FLAGS.iter().find(|(flag, _)| has(flag)) {
+            bail!("{} has no flag for {keys}; remove the key, or use --builder=docker", self.name());
+        }
+        // The OCI format drops HEALTHCHECK and SHELL.
+        command.args(["--layers", "--format=docker"]);
+        let has_policy = flags.iter().chain(request.arguments).any(|flag| flag.starts_with("--pull"));
+        if self == Builder::Buildah && !has_policy && self.has_pull_policies().await {
+            command.arg("--pull=missing");
+        }
+        command.args(flags.iter().map(|flag| if flag == "--pull" { "--pull-always" } else { flag.as_str() }));
+        Ok(())
+    }
+}
+
+impl BuiltImage {
+    fn new(builder: Builder) -> anyhow::Result<BuiltImage> {
+        let random = getrandom::u64().ok().context("failed to get random bytes")?;
+        let name = format!("{RESULT_REPOSITORY}:{}-{random:016x}", jiff::Timestamp::now().as_second());
+        Ok(BuiltImage { builder, name })
     }
 
-    /// Writes an image to a new file in the format of `docker save`.
-    pub async fn export(self, id: &str, file: &Path) -> anyhow::Result<()> {
-        let mut command = self.command(if self == Builder::Buildah { "push" } else { "save" });
-        if self == Builder::Buildah {
+    /// Writes the image to a new file in the format of `docker save`.
+    pub async fn export(&self, file: &Path) -> anyhow::Result<()> {
+        let builder = self.builder;
+        let mut command = builder.command(if builder == Builder::Buildah { "push" } else { "save" });
+        if builder == Builder::Buildah {
             let mut target = OsString::from("docker-archive:");
             target.push(file);
-            command.arg(id).arg(target);
+            command.arg(&self.name).arg(target);
         } else {
-            command.arg("--output").arg(file).arg(id);
+            command.arg("--output").arg(file).arg(&self.name);
         }
-        self.output(&mut command).await.map(drop)
+        builder.output(&mut command).await.map(drop)
     }
 
-    /// Pushes an image to an outside registry with the builder's own login, and returns its digest.
-    pub async fn push(self, id: &str, repository: &str, scratch: &Path) -> anyhow::Result<String> {
-        let name = format!("{repository}:latest");
-        if self != Builder::Docker {
+    /// Pushes the image to an outside registry with the builder's own credentials, and returns its digest.
+    pub async fn push(&self, repository: &str, scratch: &Path) -> anyhow::Result<String> {
+        let builder = self.builder;
+        let target = format!("{repository}:latest");
+        if builder != Builder::Docker {
             let file = scratch.join("digest");
-            let target = format!("docker://{name}");
-            self.show(self.command("push").arg("--digestfile").arg(&file).arg(id).arg(target)).await?;
+            let mut push = builder.command("push");
+            push.arg("--digestfile").arg(&file).arg(&self.name).arg(format!("docker://{target}"));
+            builder.show(&mut push).await?;
             return Ok(fs::read_to_string(file)?.trim().to_owned());
         }
-        self.output(self.command("tag").arg(id).arg(&name)).await?;
-        self.show(self.command("push").arg(&name)).await?;
-        let names = self.output(self.command("inspect").args(["--format={{json .RepoDigests}}", id])).await?;
-        let names: Vec<String> = serde_json::from_str(&names)?;
+        builder.output(builder.command("tag").arg(&self.name).arg(&target)).await?;
+        builder.show(builder.command("push").arg(&target)).await?;
+        let mut inspect = builder.command("inspect");
+        inspect.arg("--format={{json .RepoDigests}}").arg(&self.name);
+        let names: Vec<String> = serde_json::from_str(&builder.output(&mut inspect).await?)?;
         let prefix = format!("{}@", repository.trim_start_matches("docker.io/"));
         let digest = names.iter().find_map(|name| name.strip_prefix(&prefix));
         digest.map(str::to_owned).context("docker has reported no digest")
+    }
+}
+
+impl Drop for BuiltImage {
+    /// Blocks, because it must also run when a signal cancels the command. The lasting names keep the image.
+    fn drop(&mut self) {
+        let mut command = self.builder.command("rmi");
+        command.arg(&self.name).stdout(Stdio::null()).stderr(Stdio::null());
+        let Ok(mut child) = command.as_std_mut().spawn() else { return };
+        let (exited, exit) = mpsc::channel();
+        std::thread::spawn(move || exited.send(child.wait()));
+        let _ = exit.recv_timeout(UNTAG_TIMEOUT);
     }
 }
 

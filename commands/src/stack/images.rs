@@ -276,6 +276,14 @@ impl Images {
         }
     }
 
+    /// The names that their registry has refused and that the stack has never run, with the reason. Compose builds
+    /// those. An outage doesn't count, since the registry's image may differ from the sources.
+    pub(super) fn missing(&self) -> BTreeMap<String, String> {
+        let refused = self.0.iter().filter(|one| one.is_selected && one.choice.is_refused);
+        let unknown = refused.filter(|one| one.choice.image.is_none() && one.wanted == one.image);
+        unknown.filter_map(|one| Some((one.image.clone(), one.choice.warning.clone()?))).collect_tree()
+    }
+
     /// The names of which jobs get a new build. They count as pulled until all their services have it, so that a failed
     /// `apply` doesn't leave an app behind its migration.
     pub(super) fn moved_for_jobs(&self) -> BTreeSet<String> {

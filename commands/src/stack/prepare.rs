@@ -197,6 +197,7 @@ pub(super) async fn define(
             has_cluster_registry: clients.registry.is_some(),
             kept: options.settings.images.clone(),
             made: options.building.made.clone().unwrap_or_default(),
+            ..BuildOptions::default()
         },
     };
     if !options.is_old_cluster {
@@ -207,10 +208,20 @@ pub(super) async fn define(
     // At once, since the first refused request ends the command.
     advise_home(&name, &homes).into_iter().for_each(warn);
     let mut findings = Findings::default();
-    let inputs = images::Inputs { project, draft: &stack, translation: &translation, agents, options };
-    let images = Box::pin(Images::choose(clients, &inputs)).await?;
-    translation.images = images.declared();
-    stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
+    let images = loop {
+        let inputs = images::Inputs { project, draft: &stack, translation: &translation, agents, options };
+        let images = Box::pin(Images::choose(clients, &inputs)).await?;
+        translation.images = images.declared();
+        if options.building.is_allowed() {
+            translation.build.missing.extend(images.missing());
+        }
+        let builds = stack.builds.len();
+        stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
+        // A build that replaces a missing image has another name.
+        if stack.builds.len() == builds {
+            break images;
+        }
+    };
     images.pin(&mut stack);
     options.selection.complete(&mut stack, project, snapshot);
     removal::label_external_volumes(&mut stack);

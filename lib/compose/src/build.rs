@@ -23,6 +23,8 @@ pub struct BuildOptions {
     pub made: BTreeMap<String, String>,
     /// What deleted apps and jobs last ran, by their ids.
     pub kept: BTreeMap<String, String>,
+    /// The image names that their registry lacks or denies, each with the reason. They are built if a service can.
+    pub missing: BTreeMap<String, String>,
 }
 
 /// The `build` of a service.
@@ -34,6 +36,28 @@ pub struct Build {
     pub users: BTreeSet<String>,
     /// Where the result is pushed, with the registry.
     pub repository: String,
+    /// The service's `image`. The result gets this name in the builder, since other Dockerfiles may start from it.
+    pub local_name: Option<String>,
+    /// Why that image can't be pulled, if it is built only for this reason.
+    pub pull_failure: Option<String>,
+    /// `build.platforms`. If it isn't empty, the result must be for one of them.
+    pub platforms: Vec<String>,
+    /// What the builder gets.
+    pub inputs: BuildInputs,
+    /// Where it is defined.
+    pub location: Location,
+}
+
+impl Build {
+    /// Whether `build.platforms` admits this platform.
+    pub fn is_allowed_on(&self, platform: &str) -> bool {
+        self.platforms.is_empty() || self.platforms.iter().any(|listed| is_same_platform(listed, platform))
+    }
+}
+
+/// All that decides the content of a built image, so services with equal inputs share one build. Local paths are absolute.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct BuildInputs {
     /// A directory or a URL.
     pub context: String,
     /// Relative to the context.
@@ -42,12 +66,25 @@ pub struct Build {
     pub dockerfile_inline: Option<String>,
     /// The service's `platform`.
     pub platform: Option<String>,
-    /// Flags that Docker, podman and buildah share, such as `--target=test`.
+    /// Flags in Docker's spelling, such as `--target=test`.
     pub flags: Vec<String>,
     /// The variables of the project that those flags name as secrets.
     pub variables: BTreeSet<String>,
-    /// Where it is defined.
-    pub location: Location,
+}
+
+/// Compares two names such as `linux/arm64` and `linux/aarch64/v8`.
+fn is_same_platform(one: &str, other: &str) -> bool {
+    let canonical = |name: &str| {
+        let name = name.trim().to_ascii_lowercase();
+        match name.strip_prefix("linux/").unwrap_or(&name) {
+            "x86_64" | "x86-64" | "amd64/v1" => "amd64",
+            "aarch64" | "aarch64/v8" | "arm64/v8" => "arm64",
+            "armhf" | "arm/v7" => "arm",
+            rest => rest,
+        }
+        .to_owned()
+    };
+    canonical(one) == canonical(other)
 }
 
 /// A directory of the project, or a single file, as one service mounts it.

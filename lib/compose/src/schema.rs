@@ -123,9 +123,13 @@ const BUILD: Shape = Record(&[
     ("dockerfile dockerfile_inline isolation network target", Text),
     ("args", Before(short::environment, &Any)),
     ("labels", LABELS),
-    ("no_cache pull", Flag),
-    ("additional_contexts cache_from cache_to entitlements extra_hosts no_cache_filter platforms", Any),
-    ("privileged provenance sbom secrets shm_size ssh tags ulimits", Any),
+    ("no_cache privileged pull", Flag),
+    ("additional_contexts", Before(short::labels, &Named(&After(&Text, short::additional_context)))),
+    ("entitlements no_cache_filter platforms", OneOrList(&Text)),
+    ("extra_hosts", HOSTS),
+    ("shm_size", Size),
+    ("ulimits", Named(&Before(short::ulimit, &Any))),
+    ("cache_from cache_to provenance sbom secrets ssh tags", Any),
 ]);
 
 const DEPENDENCY: Shape = Record(&[

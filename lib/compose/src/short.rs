@@ -46,6 +46,17 @@ pub(crate) fn build_context(checker: &mut Checker<'_>, node: &mut Node) -> Resul
     Ok(())
 }
 
+/// Like [`build_context`], but it may also name a service or an OCI layout.
+pub(crate) fn additional_context(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
+    let text = node.as_str().unwrap_or_default();
+    if let Some(path) = text.strip_prefix("oci-layout://") {
+        node.value = Value::Text(format!("oci-layout://{}", checker.resolve(path)));
+    } else if !text.starts_with("service:") {
+        build_context(checker, node)?;
+    }
+    Ok(())
+}
+
 pub(crate) fn refuse_url(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     match node.as_str().filter(|path| path.contains("://") || path.starts_with("git@")) {
         Some(_) => {

@@ -1,17 +1,18 @@
 //! Translates `build` into a description for a builder, and names the image that each service runs.
 
+use std::path::Path;
+
 use model::CollectTree as _;
 use model::cluster_images::HOST;
 
 use super::keys::others;
-use super::service::{Context, Service, Services, app_segment, scalar};
-use crate::Node;
-use crate::build::{Build, is_in};
+use super::service::{Context, Service, Services, app_segment, scalar, texts};
+use crate::build::{Build, BuildInputs, is_in};
+use crate::{Node, Project};
 
-const HANDLED: &str =
-    "args context dockerfile dockerfile_inline labels network no_cache pull secrets ssh target";
-/// Keys that don't change the content of the image.
-const HINTS: [&str; 5] = ["cache_from", "cache_to", "provenance", "sbom", "tags"];
+/// The other keys, such as `cache_from` and `tags`, don't change the content of a Linux image.
+const HANDLED: &str = "additional_contexts args context dockerfile dockerfile_inline entitlements extra_hosts labels \
+                       network no_cache no_cache_filter platforms privileged pull secrets shm_size ssh target ulimits";
 
 fn repository(context: &Context<'_>, service: &str) -> String {
     let registry = context.options.build.registry.as_deref().unwrap_or(HOST);
@@ -22,9 +23,25 @@ fn named_image(node: &Node) -> Option<&str> {
     node.text("image").filter(|image| !image.is_empty())
 }
 
-fn is_built(context: &Context<'_>, node: &Node) -> bool {
-    let is_requested = context.options.build.builds_all || node.text("pull_policy") == Some("build");
-    node.get("build").is_some() && (is_requested || named_image(node).is_none())
+fn without_default_tag(image: &str) -> &str {
+    image.trim_end_matches(":latest")
+}
+
+/// Why the registry doesn't provide a service's `image`.
+fn pull_failure<'a>(context: &Context<'a>, node: &Node) -> Option<&'a String> {
+    let image = without_default_tag(named_image(node)?);
+    let mut missing = context.options.build.missing.iter();
+    missing.find(|(name, _)| without_default_tag(name) == image).map(|(_, why)| why)
+}
+
+fn is_built(context: &Context<'_>, name: &str, node: &Node) -> bool {
+    let options = &context.options.build;
+    node.get("build").is_some()
+        && (named_image(node).is_none()
+            || options.builds_all
+            || node.text("pull_policy") == Some("build")
+            || pull_failure(context, node).is_some()
+            || options.made.contains_key(&repository(context, name)))
 }
 
 /// The service whose `build` makes this one's image: itself, or another with the same `image`.
@@ -32,7 +49,7 @@ fn maker<'a>(context: &Context<'a>, name: &'a str, node: &'a Node) -> Option<(&'
     if node.get("build").is_some() {
         return Some((name, node));
     }
-    let plain = |node: &'a Node| named_image(node).map(|image| image.trim_end_matches(":latest"));
+    let plain = |node: &'a Node| named_image(node).map(without_default_tag);
     let image = plain(node)?;
     let mut all = context.project.services.iter().map(|(name, node)| (name.as_str(), node));
     all.find(|&(_, other)| other.get("build").is_some() && plain(other) == Some(image))
@@ -57,7 +74,7 @@ pub(super) fn image(service: &Service<'_>) -> String {
     let Some((name, node)) = maker(context, service.name, service.node) else { return named };
     let repository = repository(context, name);
     let mut earlier = [service.name, name].into_iter().filter_map(|name| last_image(context, name));
-    if is_built(context, node) {
+    if is_built(context, name, node) {
         // The last build may be in another registry.
         let path = format!("/{}/{}@", context.stack, app_segment(name));
         let made = context.options.build.made.get(&repository).cloned();
@@ -83,48 +100,49 @@ pub(super) fn read_all(services: &Services<'_>) -> Vec<Build> {
 
 fn read(service: &Service<'_>) -> Option<Build> {
     let context = service.context;
-    let node = service.node.get("build").filter(|_| is_built(context, service.node))?;
+    let node = service.node.get("build").filter(|_| is_built(context, service.name, service.node))?;
     for (key, value) in others(node, HANDLED) {
-        if HINTS.contains(&key) {
-            service.warn(value, &format!("build.{key} has no effect"));
-        } else if key == "platforms" {
-            service.refuse(
-                value,
-                "build.platforms is not supported: the image is built for the agents' platform",
-            );
-        } else {
-            service.refuse(
-                value,
-                &format!("build.{key} is not supported; give the builder's flag in --builder_args"),
-            );
-        }
+        service.warn(value, &format!("build.{key} has no effect"));
     }
     let users =
         context.project.services.iter().filter(|&(name, other)| {
             maker(context, name, other).is_some_and(|(maker, _)| maker == service.name)
         });
     let text = |node: &Node, key: &str| node.text(key).filter(|text| !text.is_empty()).map(str::to_owned);
-    let mut build = Build {
-        service: service.name.to_owned(),
-        users: users.map(|(name, _)| name.clone()).collect_tree(),
-        repository: repository(context, service.name),
+    let mut inputs = BuildInputs {
         context: text(node, "context").unwrap_or_default(),
         dockerfile: text(node, "dockerfile").unwrap_or_else(|| "Dockerfile".to_owned()),
         dockerfile_inline: text(node, "dockerfile_inline"),
         platform: text(service.node, "platform"),
-        flags: flags(node, context.project.environment.get("HOME").map_or("~", String::as_str)),
-        location: node.at.clone(),
-        ..Build::default()
+        flags: flags(node),
+        ..BuildInputs::default()
     };
-    let name = named_image(service.node).filter(|name| !name.contains('@'));
-    build.flags.extend(name.map(|name| format!("--tag={name}")));
+    inputs.flags.extend(ssh_flags(node, context.project));
+    for (name, source) in node.map("additional_contexts") {
+        add_context(service, name, source, &mut inputs);
+    }
     for item in node.list("secrets") {
-        add_secret(service, item, &mut build);
+        add_secret(service, item, &mut inputs);
+    }
+    let build = Build {
+        service: service.name.to_owned(),
+        users: users.map(|(name, _)| name.clone()).collect_tree(),
+        repository: repository(context, service.name),
+        local_name: text(service.node, "image").filter(|name| !name.contains('@')),
+        pull_failure: pull_failure(context, service.node).cloned(),
+        platforms: texts(node, "platforms").map(|(platform, _)| platform.to_owned()).collect(),
+        inputs,
+        location: node.at.clone(),
+    };
+    if let Some(platform) = &build.inputs.platform
+        && !build.is_allowed_on(platform)
+    {
+        service.refuse(node, &format!("build.platforms lacks the service's platform, {platform}; add it"));
     }
     Some(build)
 }
 
-fn flags(node: &Node, home: &str) -> Vec<String> {
+fn flags(node: &Node) -> Vec<String> {
     let mut flags = Vec::new();
     for (key, flag) in [("args", "--build-arg"), ("labels", "--label")] {
         let set = node.map(key).filter(|(_, value)| !value.is_null());
@@ -133,28 +151,70 @@ fn flags(node: &Node, home: &str) -> Vec<String> {
     for key in ["target", "network"] {
         flags.extend(node.text(key).filter(|text| !text.is_empty()).map(|text| format!("--{key}={text}")));
     }
-    for (key, flag) in [("no_cache", "--no-cache"), ("pull", "--pull")] {
+    for (key, flag) in
+        [("no_cache", "--no-cache"), ("pull", "--pull"), ("privileged", "--allow=security.insecure")]
+    {
         flags.extend(node.flag(key).then(|| flag.to_owned()));
     }
-    let listed = node.list("ssh").iter().filter_map(Node::as_str).chain(node.text("ssh"));
-    let ssh = |entry: &str| format!("--ssh={}", entry.replacen("=~/", &format!("={home}/"), 1));
-    flags.extend(listed.map(ssh));
-    flags.extend(node.map("ssh").map(|(id, path)| match path.as_str() {
-        None | Some("") => ssh(id),
-        Some(path) => ssh(&format!("{id}={path}")),
-    }));
+    for (key, flag) in [("entitlements", "--allow"), ("no_cache_filter", "--no-cache-filter")] {
+        flags.extend(texts(node, key).map(|(value, _)| format!("{flag}={value}")));
+    }
+    // Only newer versions of Docker also take HOST=ADDRESS.
+    flags.extend(
+        texts(node, "extra_hosts").map(|(entry, _)| format!("--add-host={}", entry.replacen('=', ":", 1))),
+    );
+    // Docker: a size of 0 means the default.
+    let shm_size = node.get("shm_size").and_then(Node::bytes).filter(|bytes| *bytes > 0);
+    flags.extend(shm_size.map(|bytes| format!("--shm-size={bytes}")));
+    for (name, limit) in node.map("ulimits") {
+        let part = |key| scalar(limit.get(key).unwrap_or(limit));
+        flags.push(format!("--ulimit={name}={}:{}", part("soft"), part("hard")));
+    }
     flags
 }
 
-fn add_secret(service: &Service<'_>, item: &Node, build: &mut Build) {
+/// An entry of `ssh` is `ID` for the user's agent, or `ID=PATH,…`.
+fn ssh_flags(node: &Node, project: &Project) -> Vec<String> {
+    let absolute = |path: &str| {
+        let path = match (path.strip_prefix("~/"), project.environment.get("HOME")) {
+            (Some(rest), Some(home)) => Path::new(home).join(rest),
+            _ => project.directory.join(path),
+        };
+        path.to_string_lossy().into_owned()
+    };
+    let listed = node.list("ssh").iter().filter_map(Node::as_str).chain(node.text("ssh"));
+    let listed = listed.map(|entry| entry.split_once('=').unwrap_or((entry, "")));
+    let mapped = node.map("ssh").map(|(id, paths)| (id, paths.as_str().unwrap_or_default()));
+    let flag = |(id, paths): (&str, &str)| match paths {
+        "" => format!("--ssh={id}"),
+        _ => format!("--ssh={id}={}", paths.split(',').map(absolute).collect::<Vec<_>>().join(",")),
+    };
+    listed.chain(mapped).map(flag).collect()
+}
+
+fn add_context(service: &Service<'_>, name: &str, source: &Node, inputs: &mut BuildInputs) {
+    let text = source.as_str().unwrap_or_default();
+    if let Some(other) = text.strip_prefix("service:") {
+        service.refuse(
+            source,
+            &format!(
+                "a service can't be a build context; give {other} an image and `pull_policy: build`, add it to \
+                 depends_on, and write docker-image://IMAGE"
+            ),
+        );
+    }
+    inputs.flags.push(format!("--build-context={name}={text}"));
+}
+
+fn add_secret(service: &Service<'_>, item: &Node, inputs: &mut BuildInputs) {
     let key = item.as_str().or(item.text("source")).unwrap_or_default();
     let id = item.text("target").unwrap_or(key);
     let text = |field: &str| service.context.project.secrets.get(key)?.text(field);
     if let Some(file) = text("file") {
-        build.flags.push(format!("--secret=id={id},src={file}"));
+        inputs.flags.push(format!("--secret=id={id},src={file}"));
     } else if let Some(variable) = text("environment") {
-        build.flags.push(format!("--secret=id={id},env={variable}"));
-        build.variables.insert(variable.to_owned());
+        inputs.flags.push(format!("--secret=id={id},env={variable}"));
+        inputs.variables.insert(variable.to_owned());
     } else {
         service.refuse(
             item,

@@ -358,9 +358,9 @@ fn settings_that_cannot_work_get_one_error_with_their_line() {
             "{keys}: {errors:?}"
         );
     }
-    let yaml = "services: {a_b: {image: x, volumes: ['v:/v']}, a-b: {build: {privileged: true}}}\nvolumes: {v: {driver: nfs}}";
+    let yaml = "services: {a_b: {image: x, volumes: ['v:/v']}, a-b: {build: {secrets: [s]}}}\nsecrets: {s: {external: true}}\nvolumes: {v: {driver: nfs}}";
     let errors = shop.translate(yaml, &Options::default()).unwrap_err().to_string();
-    for words in ["build.privileged is not supported", "both get the id a-b", "the only driver is local"] {
+    for words in ["needs file or environment", "both get the id a-b", "the only driver is local"] {
         assert!(errors.contains(words), "{errors}");
     }
 }
@@ -396,7 +396,7 @@ fn services_run_the_new_build_or_else_the_deployed_one() {
     let mut options = Options::default();
     let builds = shop.translate(yaml, &options).unwrap().builds;
     assert_eq!(builds.len(), 1);
-    assert_eq!(builds[0].flags, ["--build-arg=A=1", "--target=prod", "--secret=id=key,env=KEY"]);
+    assert_eq!(builds[0].inputs.flags, ["--build-arg=A=1", "--target=prod", "--secret=id=key,env=KEY"]);
     assert_eq!(images(&options), [a, json!("app"), json!("app:latest")]);
 
     options.build.kept.insert("/shop/a".to_owned(), "other.example/shop/a@sha256:0".to_owned());
@@ -416,7 +416,30 @@ fn ssh_key_of_a_build_may_be_in_the_home_directory() {
     for keys in ["[default, git=~/key]", "{default: null, git: ~/key}"] {
         let yaml = format!("services: {{a: {{build: {{pull: true, ssh: {keys}}}}}}}");
         let builds = shop.translate(&yaml, &Options::default()).unwrap().builds;
-        assert_eq!(builds[0].flags, ["--pull", "--ssh=default", "--ssh=git=/home/me/key"]);
+        assert_eq!(builds[0].inputs.flags, ["--pull", "--ssh=default", "--ssh=git=/home/me/key"]);
+    }
+}
+
+#[test]
+fn build_keys_become_flags_with_absolute_paths() {
+    let yaml = "services: {a: {build: {ssh: ['git=one,/two'], additional_contexts: [lib=lib, 'base=docker-image://x'], \
+                extra_hosts: {db: '::1'}, shm_size: 1m, ulimits: {nofile: {soft: 1, hard: 2}}, privileged: false, \
+                entitlements: [network.host], no_cache_filter: test}}}";
+    let inputs = Shop::with(&[]).translate(yaml, &Options::default()).unwrap().builds.remove(0).inputs;
+    assert_eq!(
+        inputs.flags.join(" ").replace(&inputs.context, "/shop"),
+        "--allow=network.host --no-cache-filter=test --add-host=db:::1 --shm-size=1048576 --ulimit=nofile=1:2 \
+         --ssh=git=/shop/one,/two --build-context=base=docker-image://x --build-context=lib=/shop/lib"
+    );
+}
+
+#[test]
+fn build_platforms_must_include_the_platform_of_the_service() {
+    for (platform, is_listed) in [("linux/arm64/v8", true), ("linux/x86_64", true), ("linux/arm/v7", false)] {
+        let yaml = format!(
+            "services: {{a: {{platform: {platform}, build: {{platforms: [linux/amd64, linux/arm64]}}}}}}"
+        );
+        assert_eq!(Shop::with(&[]).translate(&yaml, &Options::default()).is_ok(), is_listed, "{platform}");
     }
 }
 
