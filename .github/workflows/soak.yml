@@ -49,7 +49,7 @@ jobs:
       CARGO_PROFILE_DEV_DEBUG: 0
       PART: ${{ matrix.part }}
       # Hosted runners have only cgroup v2, and no micromamba to install cosign, rclone and Compose.
-      TEST_MAY_SKIP: hybrid cgroups,cosign,rclone,Docker
+      TEST_MAY_SKIP: hybrid cgroups,cosign,rclone,Docker,current Docker
       TEST_TIMEOUT_SCALE: 2
     steps:
       - uses: actions/checkout@v6

@@ -16,7 +16,7 @@ concurrency:
 
 env:
   # Hosted runners have only cgroup v2, and no micromamba to install cosign, rclone and Compose. Any other skipped test fails the run.
-  TEST_MAY_SKIP: hybrid cgroups,cosign,rclone,Docker
+  TEST_MAY_SKIP: hybrid cgroups,cosign,rclone,Docker,current Docker
   TEST_TIMEOUT_SCALE: 2
 
 jobs:

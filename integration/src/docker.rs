@@ -1,6 +1,8 @@
-//! Debian's Docker Engine with Docker Compose, which tests and benchmarks compare tepui with.
+//! Debian's Docker Engine with Docker Compose, which tests and benchmarks compare tepui with, and a current one
+//! for builds.
 
 use std::fs::{self, File};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -16,6 +18,7 @@ const SANDBOX: &str = r#"exec bash "$0" nsenter --net=/proc/self/fd/9 "$@" 9</pr
 pub struct Docker {
     sandbox: Child,
     env: TestEnv,
+    programs: PathBuf,
 }
 
 /// The directory of the scripts and the scenarios.
@@ -36,17 +39,37 @@ impl Docker {
     #[track_caller]
     pub fn start(host: &Host, flags: &[&str]) -> Docker {
         assert!(is_installed(), "{} lacks Docker; `make deps` installs it", programs().display());
+        Docker::launch(host, TestEnv::new(), programs(), flags)
+    }
+
+    /// Starts Debian 13's daemon with the containerd image store, the default since Docker 29. Its client has buildx.
+    #[track_caller]
+    pub fn start_current(host: &Host, flags: &[&str]) -> Docker {
+        let root = target_dir().join("clients/current-docker");
+        assert!(root.join("stamp").exists(), "{} lacks Docker; `make deps` installs it", root.display());
         let env = TestEnv::new();
+        let settings = env.dir().join("daemon.json");
+        fs::write(&settings, r#"{"features": {"containerd-snapshotter": true}}"#).or_fail("daemon.json");
+        fs::create_dir(env.dir().join("client")).or_fail("the client's directory");
+        symlink(root.join("cli-plugins"), env.dir().join("client/cli-plugins")).or_fail("linking buildx");
+        let settings = format!("--config-file={}", settings.display());
+        Docker::launch(host, env, root.join("bin"), &[flags, &[&settings]].concat())
+    }
+
+    #[track_caller]
+    fn launch(host: &Host, env: TestEnv, programs: PathBuf, flags: &[&str]) -> Docker {
         let log = env.dir().join("log");
         let mut command = host.command("bash");
         command.args(["-c", SANDBOX]).arg(scripts().join("../../tools/bench/src/peers/confine.sh"));
         command.arg(scripts().join("daemon.sh")).arg(env.dir()).args(flags);
-        command
-            .env("PATH", format!("{}:{}", programs().display(), std::env::var("PATH").unwrap_or_default()));
+        command.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default()));
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(File::create(&log).or_fail(log.display()));
-        let docker = Docker { sandbox: command.spawn().or_fail("starting Docker"), env };
+        let docker = Docker { sandbox: command.spawn().or_fail("starting Docker"), env, programs };
         eventually("Docker answers", || {
-            docker.compose().arg("ls").output().ok()?.status.success().then_some(())
+            let [env, host, config, _] = docker.compose_words();
+            let mut client = Command::new(env);
+            client.args([host, config]).arg(docker.programs.join("docker")).env_remove("DOCKER_CONTEXT");
+            client.arg("version").output().ok()?.status.success().then_some(())
         });
         docker
     }
@@ -65,7 +88,7 @@ impl Docker {
     /// Assignments for a shell line, with which `docker` is the client of this daemon.
     pub fn variables(&self) -> String {
         let [_, host, config, _] = self.compose_words();
-        format!("{host} {config} PATH={}:$PATH", programs().display())
+        format!("{host} {config} PATH={}:$PATH", self.programs.display())
     }
 
     pub fn compose(&self) -> Command {

@@ -31,6 +31,7 @@ missing_features() {
     [ -x "$(target_dir)/clients/cosign/3.0.4/bin/cosign" ] || echo "cosign"
     [ -x "$(target_dir)/clients/rclone/bin/rclone" ] || echo "rclone"
     [ -e "$(target_dir)/clients/docker/stamp" ] || echo "Docker"
+    [ -e "$(target_dir)/clients/current-docker/stamp" ] || echo "current Docker"
 }
 
 # Prints the names of the tests that need a feature.

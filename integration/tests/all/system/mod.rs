@@ -1,6 +1,7 @@
 //! Heavy tests: virtual machines, clusters of many hosts, browsers and steady load. `make test-system` runs each alone,
 //! unless `.config/nextest.toml` says that it needs fewer processors.
 
+mod builders;
 mod builds;
 mod chaos;
 mod docker;
