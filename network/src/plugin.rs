@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use crate::bridge::VethNetwork;
 use crate::dns::forwarder;
 use crate::nat;
-use crate::ports::{PortMapping, Protocol, Published, PublishedPorts, Service};
+use crate::ports::{PortMapping, Protocol, Published, PublishedPorts, TransportAddress};
 use crate::services::resolver;
 
 /// Runs [`runtime::supervise_main`] with the hooks that the containers of a [`NetworkManager`](crate::NetworkManager) need.
@@ -121,11 +121,11 @@ fn refused(port: PortMapping, error: &io::Error) -> io::Error {
 }
 
 fn reserve(port: PortMapping) -> io::Result<OwnedFd> {
-    hold(Service { address: Ipv4Addr::UNSPECIFIED, protocol: port.protocol, port: port.host_port })
+    hold(TransportAddress { address: Ipv4Addr::UNSPECIFIED, protocol: port.protocol, port: port.host_port })
 }
 
 /// Binds a port, so that no other program can.
-pub(crate) fn hold(port: Service) -> io::Result<OwnedFd> {
+pub(crate) fn hold(port: TransportAddress) -> io::Result<OwnedFd> {
     // A server that only listens on IPv6 would be hidden, too. On a host without IPv6 there is none.
     if port.address.is_unspecified()
         && let Err(Errno::ADDRINUSE) = bind_at(port, Ipv6Addr::UNSPECIFIED.into())
@@ -135,7 +135,7 @@ pub(crate) fn hold(port: Service) -> io::Result<OwnedFd> {
     Ok(bind_at(port, port.address.into())?)
 }
 
-fn bind_at(port: Service, address: IpAddr) -> Result<OwnedFd, Errno> {
+fn bind_at(port: TransportAddress, address: IpAddr) -> Result<OwnedFd, Errno> {
     let address = SocketAddr::new(address, port.port);
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let kind = match port.protocol {

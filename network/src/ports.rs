@@ -33,9 +33,9 @@ impl Protocol {
     }
 }
 
-/// A port of an address, such as a VIP.
+/// An address with a protocol and a port, such as those of a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Service {
+pub(crate) struct TransportAddress {
     pub address: Ipv4Addr,
     pub protocol: Protocol,
     pub port: u16,

@@ -51,7 +51,7 @@ mod tests {
 
     use super::*;
     use crate::bridge::{VethNetwork, host::HostNetwork};
-    use crate::ports::{PortMapping, Protocol, Service};
+    use crate::ports::{PortMapping, Protocol, TransportAddress};
     use crate::testing::on_another_host;
     use crate::vip::table::{Instances, VipChanges, VipTable};
 
@@ -63,7 +63,8 @@ mod tests {
 
     /// Sets a VIP with this backend for each protocol, and one without any.
     fn set_backend(vips: &mut VipTable, backend: &str) {
-        let service = |protocol, port| Service { address: Ipv4Addr::new(11, 0, 0, 1), protocol, port };
+        let service =
+            |protocol, port| TransportAddress { address: Ipv4Addr::new(11, 0, 0, 1), protocol, port };
         let used = Instances { backends: [backend.parse().unwrap()].into(), ..Default::default() };
         let services = [
             (service(Protocol::Tcp, 80), Some(used.clone())),

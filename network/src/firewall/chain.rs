@@ -6,8 +6,9 @@ use rustix::io::Errno;
 
 use super::rule::{Action, Condition, Rule};
 use crate::kernel::links::DEVICES;
+use crate::kernel::netfilter::*;
 use crate::kernel::netlink::{Netlink, find, text};
-use crate::kernel::nftables::{Field, GET_CHAIN, GET_RULE, Hook, INET, IPV4, IPV6, RawElement};
+use crate::kernel::nftables::{Field, Hook, INET, IPV4, IPV6, RawElement};
 
 /// The kernel's limit of nested jumps.
 const MAX_DEPTH: usize = 16;
@@ -57,25 +58,29 @@ pub(super) type Packet<'a> = &'a [(Field, u128)];
 
 impl Chain {
     pub(super) fn read_all(filter: &Netlink, hook: Hook) -> Result<Vec<Chain>, Errno> {
-        const DROP: &[u8] = &[0; 4];
+        const DROP: &[u8] = &NF_DROP.to_be_bytes();
         let read = |message: &[u8]| {
-            let attributes = message.get(4..)?;
-            let is_filter = find(find(attributes, 4)?, 1)? == (hook as u32).to_be_bytes()
-                && text(find(attributes, 7)?) == "filter"
+            let attributes = body_of(message)?;
+            let is_filter = find(find(attributes, NFTA_CHAIN_HOOK)?, NFTA_HOOK_HOOKNUM)?
+                == (hook as u32).to_be_bytes()
+                && text(find(attributes, NFTA_CHAIN_TYPE)?) == "filter"
                 && [INET, IPV4, IPV6].contains(&message[0]);
             let chain = Chain {
                 family: message[0],
-                table: text(find(attributes, 1)?),
-                name: text(find(attributes, 3)?),
-                priority: i32::from_be_bytes(*find(find(attributes, 4)?, 2)?.first_chunk()?),
-                drops_by_default: find(attributes, 5) == Some(DROP),
+                table: text(find(attributes, NFTA_CHAIN_TABLE)?),
+                name: text(find(attributes, NFTA_CHAIN_NAME)?),
+                priority: i32::from_be_bytes(
+                    *find(find(attributes, NFTA_CHAIN_HOOK)?, NFTA_HOOK_PRIORITY)?.first_chunk()?,
+                ),
+                drops_by_default: find(attributes, NFTA_CHAIN_POLICY) == Some(DROP),
                 rules: BTreeMap::new(),
             };
             // firewalld has that table only during a reload.
             (is_filter && !chain.table.starts_with(DEVICES) && chain.table != "firewalld_policy_drop")
                 .then_some(chain)
         };
-        let mut chains = filter.dump(GET_CHAIN, &[0; 4], |_| (), read)?;
+        let mut chains =
+            filter.dump(nftables_message(NFT_MSG_GETCHAIN), &header(NFPROTO_UNSPEC), |_| (), read)?;
         chains.iter_mut().try_for_each(|chain| chain.read_rules(filter))?;
         Ok(chains)
     }
@@ -87,10 +92,10 @@ impl Chain {
                 continue;
             }
             let messages = filter.dump(
-                GET_RULE,
-                &[self.family, 0, 0, 0],
-                |to| _ = to.text(1, &self.table).text(2, &name),
-                |message| Some(message.get(4..)?.to_vec()),
+                nftables_message(NFT_MSG_GETRULE),
+                &header(self.family),
+                |to| _ = to.text(NFTA_RULE_TABLE, &self.table).text(NFTA_RULE_CHAIN, &name),
+                |message| Some(body_of(message)?.to_vec()),
             )?;
             // A set that is gone has taken its rule along.
             let read_set =

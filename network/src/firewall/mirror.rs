@@ -10,6 +10,7 @@ use rustix::io::Errno;
 
 use super::chain::{Chain, Decision};
 use super::rule::Rule;
+use crate::kernel::netfilter::*;
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{
     Field, Hook, RawElement, RawExpression, RawRule, RawSet, RawVerdict, Transaction, Verdict,
@@ -53,14 +54,23 @@ enum Role {
 fn role(one: &RawExpression) -> Role {
     match one.name.as_str() {
         "counter" | "log" | "last" => Role::Ignored,
-        // A named counter, or a conntrack helper.
-        "objref" if matches!(one.number(1), Some(1 | 3)) => Role::Ignored,
+        "objref"
+            if matches!(
+                one.number(NFTA_OBJREF_IMM_TYPE),
+                Some(NFT_OBJECT_COUNTER | NFT_OBJECT_CT_HELPER)
+            ) =>
+        {
+            Role::Ignored
+        }
         "reject" => Role::Verdict(RawVerdict::Drop),
-        "immediate" => one.get(2).and_then(RawVerdict::read).map_or(Role::Condition, Role::Verdict),
-        "lookup" if one.number(3) == Some(0) => Role::VerdictMap,
+        "immediate" => {
+            one.get(NFTA_IMMEDIATE_DATA).and_then(RawVerdict::read).map_or(Role::Condition, Role::Verdict)
+        }
+        "lookup" if one.number(NFTA_LOOKUP_DREG) == Some(NFT_REG_VERDICT) => Role::VerdictMap,
         "dynset" => Role::Update,
         // Without a destination register, they set their key.
-        "meta" | "ct" if one.get(1).is_none() => Role::Update,
+        "meta" if one.get(NFTA_META_DREG).is_none() => Role::Update,
+        "ct" if one.get(NFTA_CT_DREG).is_none() => Role::Update,
         "bitwise" | "byteorder" | "cmp" | "connlimit" | "ct" | "exthdr" | "fib" | "hash" | "limit"
         | "lookup" | "meta" | "numgen" | "osf" | "payload" | "range" | "xfrm" => Role::Condition,
         "match" => match one.subject().as_str() {

@@ -9,6 +9,7 @@ mod mirror;
 mod rule;
 #[cfg(test)]
 mod tests;
+mod xtables;
 
 use std::net::SocketAddrV4;
 

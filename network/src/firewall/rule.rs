@@ -1,10 +1,13 @@
 //! Decodes a rule of nftables or iptables-nft, as far as it concerns the first packet of a connection. Does no I/O.
 
+use super::xtables::{conntrack, multiport, tcp_udp};
+use crate::kernel::netfilter::*;
 use crate::kernel::netlink::{attributes, find, native, text};
-use crate::kernel::nftables::{Field, IPV4, IPV6, RawElement, RawExpression, RawVerdict};
+use crate::kernel::nftables::{Field, IPV4, IPV6, RawElement, RawExpression, RawVerdict, payload};
 
-/// The bit of new connections in a conntrack state.
-const NEW: u32 = 8;
+/// The index of the loopback interface.
+const LOOPBACK_INDEX: u32 = 1;
+const TCP_SYN: u8 = 0x02;
 /// A condition on a larger set, such as a block list, counts as unknown.
 const MAX_SET_SIZE: usize = 256;
 
@@ -94,12 +97,12 @@ impl Action {
 impl Rule {
     /// Decodes the attributes of a rule in a table of this family.
     pub(super) fn decode(family: u8, message: &[u8], read_set: &dyn Fn(&str) -> Vec<RawElement>) -> Rule {
-        let handle = find(message, 3).and_then(|bytes| bytes.first_chunk::<8>().copied());
+        let handle = find(message, NFTA_RULE_HANDLE).and_then(|bytes| bytes.first_chunk::<8>().copied());
         let rule = Rule { handle: handle.map_or(0, u64::from_be_bytes), ..Rule::default() };
         let mut decoder = Decoder { family, read_set, loaded: Loaded::Unknown, can_match: true, rule };
-        for (_, expression) in attributes(find(message, 4).unwrap_or_default()) {
-            let name = find(expression, 1).map(text).unwrap_or_default();
-            let data = find(expression, 2).unwrap_or_default();
+        for (_, expression) in attributes(find(message, NFTA_RULE_EXPRESSIONS).unwrap_or_default()) {
+            let name = find(expression, NFTA_EXPR_NAME).map(text).unwrap_or_default();
+            let data = find(expression, NFTA_EXPR_DATA).unwrap_or_default();
             if decoder.read(&name, data).is_none() {
                 decoder.loaded = Loaded::Unknown;
                 decoder.rule.is_partial = true;
@@ -137,7 +140,12 @@ fn number(data: &[u8], kind: u16) -> Option<u32> {
 }
 
 fn value(data: &[u8], kind: u16) -> Option<&[u8]> {
-    find(find(data, kind)?, 1)
+    find(find(data, kind)?, NFTA_DATA_VALUE)
+}
+
+/// The header and the offset in it from which a `payload` expression loads.
+fn payload_start(data: &[u8]) -> Option<(u32, u32)> {
+    number(data, NFTA_PAYLOAD_BASE).zip(number(data, NFTA_PAYLOAD_OFFSET))
 }
 
 /// Its methods return `None` for what isn't understood.
@@ -147,8 +155,8 @@ impl Decoder<'_> {
             "counter" | "log" => {}
             "meta" | "payload" | "ct" => self.loaded = self.load(name, data)?,
             "bitwise" => {
-                let mask = value(data, 4)?;
-                value(data, 5).filter(|xor| xor.iter().all(|byte| *byte == 0))?;
+                let mask = value(data, NFTA_BITWISE_MASK)?;
+                value(data, NFTA_BITWISE_XOR).filter(|xor| xor.iter().all(|byte| *byte == 0))?;
                 match &mut self.loaded {
                     Loaded::Field(field, bits) => {
                         *bits &= field.pad(mask, 0);
@@ -160,17 +168,24 @@ impl Decoder<'_> {
                     _ => {}
                 }
             }
-            "cmp" => self.compare(number(data, 2)?, value(data, 3)?)?,
+            "cmp" => self.compare(number(data, NFTA_CMP_OP)?, value(data, NFTA_CMP_DATA)?)?,
             "range" => {
                 let Loaded::Field(field, _) = self.loaded else { return None };
-                let range = (field.pad(value(data, 3)?, 0), field.pad(value(data, 4)?, 0xff));
-                self.require(field, vec![range], number(data, 2)? == 1);
+                let range = (
+                    field.pad(value(data, NFTA_RANGE_FROM_DATA)?, 0),
+                    field.pad(value(data, NFTA_RANGE_TO_DATA)?, 0xff),
+                );
+                self.require(field, vec![range], number(data, NFTA_RANGE_OP)? == NFT_RANGE_NEQ);
             }
             "lookup" => self.look_up(data)?,
-            "match" => self.read_extension(&text(find(data, 1)?), find(data, 3)?)?,
+            "match" => {
+                self.read_extension(&text(find(data, NFTA_MATCH_NAME)?), find(data, NFTA_MATCH_INFO)?)?;
+            }
             "reject" => self.rule.action = Some(Action::Deny),
-            "target" => self.rule.action = (text(find(data, 1)?) == "REJECT").then_some(Action::Deny),
-            "immediate" => self.rule.action = Action::of(RawVerdict::read(find(data, 2)?)?),
+            "target" => {
+                self.rule.action = (text(find(data, NFTA_TARGET_NAME)?) == "REJECT").then_some(Action::Deny);
+            }
+            "immediate" => self.rule.action = Action::of(RawVerdict::read(find(data, NFTA_IMMEDIATE_DATA)?)?),
             _ => return None,
         }
         Some(())
@@ -178,39 +193,53 @@ impl Decoder<'_> {
 
     fn load(&mut self, name: &str, data: &[u8]) -> Option<Loaded> {
         let loaded = self.identify(name, data);
-        let is_mac = name == "payload" && number(data, 2) == Some(0) && number(data, 3) == Some(6);
+        let is_mac = name == "payload" && payload_start(data) == Some(payload::MAC_SOURCE.start());
         self.rule.names_port |= matches!(loaded, Some(Loaded::Field(Field::Port, _)));
         self.rule.names_client |=
             is_mac || matches!(loaded, Some(Loaded::Field(Field::Source4 | Field::Source6, _)));
+        let register = match name {
+            "ct" => NFTA_CT_DREG,
+            "meta" => NFTA_META_DREG,
+            _ => NFTA_PAYLOAD_DREG,
+        };
         // Other registers hold parts of concatenations.
-        loaded.filter(|_| number(data, 1) == Some(1))
+        if number(data, register) == Some(NFT_REG_1) { loaded } else { None }
     }
 
     fn identify(&self, name: &str, data: &[u8]) -> Option<Loaded> {
-        let field = match (name, number(data, 2)?) {
-            ("ct", 0) => return Some(Loaded::State(u32::MAX)),
-            ("ct", 2) => return Some(Loaded::Status),
-            ("meta", 4) => return Some(Loaded::InterfaceIndex),
-            ("meta", 6) => Field::Interface,
-            ("meta", 7) => Field::OutputInterface,
-            ("meta", 15) => Field::Family,
-            ("meta", 16) => Field::Protocol,
-            ("payload", base) => match (base, self.family, number(data, 3)?) {
-                (1, IPV4, 9) | (1, IPV6, 6) => Field::Protocol,
-                (1, IPV4, 12) => Field::Source4,
-                (1, IPV4, 16) => Field::Destination4,
-                (1, IPV6, 8) => Field::Source6,
-                (1, IPV6, 24) => Field::Destination6,
-                (2, _, 0) => return Some(Loaded::Ports),
-                (2, _, 2) => Field::Port,
+        let field = match name {
+            "ct" => match number(data, NFTA_CT_KEY)? {
+                NFT_CT_STATE => return Some(Loaded::State(u32::MAX)),
+                NFT_CT_STATUS => return Some(Loaded::Status),
                 _ => return None,
             },
+            "meta" => match number(data, NFTA_META_KEY)? {
+                NFT_META_IIF => return Some(Loaded::InterfaceIndex),
+                NFT_META_IIFNAME => Field::Interface,
+                NFT_META_OIFNAME => Field::OutputInterface,
+                NFT_META_NFPROTO => Field::Family,
+                NFT_META_L4PROTO => Field::Protocol,
+                _ => return None,
+            },
+            "payload" => {
+                let start = payload_start(data)?;
+                match self.family {
+                    IPV4 if start == payload::IPV4_PROTOCOL.start() => Field::Protocol,
+                    IPV6 if start == payload::IPV6_NEXT_HEADER.start() => Field::Protocol,
+                    IPV4 if start == payload::IPV4_SOURCE.start() => Field::Source4,
+                    IPV4 if start == payload::IPV4_DESTINATION.start() => Field::Destination4,
+                    IPV6 if start == payload::IPV6_SOURCE.start() => Field::Source6,
+                    IPV6 if start == payload::IPV6_DESTINATION.start() => Field::Destination6,
+                    _ if start == payload::SOURCE_PORT.start() => return Some(Loaded::Ports),
+                    _ if start == payload::DESTINATION_PORT.start() => Field::Port,
+                    _ => return None,
+                }
+            }
             _ => return None,
         };
         Some(Loaded::Field(field, field.pad(&[], 0xff)))
     }
 
-    /// `operator` is an `nft_cmp_ops`: ==, !=, <, <=, > or >=.
     fn compare(&mut self, operator: u32, bytes: &[u8]) -> Option<()> {
         match self.loaded {
             Loaded::Field(field, bits) if bytes.len() <= field.width() => {
@@ -218,47 +247,50 @@ impl Decoder<'_> {
                 let first = field.pad(bytes, 0);
                 let last = field.pad(bytes, 0xff) | (max & !bits);
                 let range = match operator {
-                    0 | 1 => (first, last),
-                    2 | 5 => (first, max),
+                    NFT_CMP_EQ | NFT_CMP_NEQ => (first, last),
+                    NFT_CMP_LT | NFT_CMP_GTE => (first, max),
                     _ => (0, last),
                 };
-                if field == Field::Family && operator == 0 {
+                if field == Field::Family && operator == NFT_CMP_EQ {
                     self.family = *bytes.first()?;
                 }
-                self.require(field, vec![range], matches!(operator, 1 | 2 | 4));
+                self.require(field, vec![range], matches!(operator, NFT_CMP_NEQ | NFT_CMP_LT | NFT_CMP_GT));
             }
             // nft and iptables merge the comparisons of adjacent fields.
-            Loaded::Field(Field::Source4, _) if operator == 0 => {
+            Loaded::Field(Field::Source4, _) if operator == NFT_CMP_EQ => {
                 self.rule.conditions.push(Condition::prefix(Field::Source4, &bytes[..4]));
                 self.rule.conditions.push(Condition::prefix(Field::Destination4, &bytes[4..]));
             }
-            Loaded::Ports if operator == 0 && bytes.len() == 4 => {
+            Loaded::Ports if operator == NFT_CMP_EQ && bytes.len() == 4 => {
                 self.rule.conditions.push(Condition::prefix(Field::Port, &bytes[2..]));
                 self.rule.names_port = true;
                 self.rule.is_partial = true;
             }
-            Loaded::State(bits) => self.can_match &= (NEW & bits == native(bytes)?) == (operator == 0),
-            Loaded::Status => self.can_match &= (native(bytes)? == 0) == (operator == 0),
-            // The loopback interface.
-            Loaded::InterfaceIndex if native(bytes)? == 1 => self.can_match &= operator != 0,
+            Loaded::State(bits) => {
+                self.can_match &= (CT_STATE_NEW & bits == native(bytes)?) == (operator == NFT_CMP_EQ);
+            }
+            Loaded::Status => self.can_match &= (native(bytes)? == 0) == (operator == NFT_CMP_EQ),
+            Loaded::InterfaceIndex if native(bytes)? == LOOPBACK_INDEX => {
+                self.can_match &= operator != NFT_CMP_EQ;
+            }
             _ => return None,
         }
         Some(())
     }
 
     fn look_up(&mut self, data: &[u8]) -> Option<()> {
-        let is_map = number(data, 3) == Some(0);
-        if !is_map && (find(data, 3).is_some() || matches!(self.loaded, Loaded::Unknown)) {
+        let is_map = number(data, NFTA_LOOKUP_DREG) == Some(NFT_REG_VERDICT);
+        if !is_map && (find(data, NFTA_LOOKUP_DREG).is_some() || matches!(self.loaded, Loaded::Unknown)) {
             return None;
         }
-        let elements = (self.read_set)(&text(find(data, 1)?));
+        let elements = (self.read_set)(&text(find(data, NFTA_LOOKUP_SET)?));
         if is_map {
             self.rule.action = Some(Action::Map(self.branches(&elements)));
             return None;
         }
-        let is_negated = number(data, 5) == Some(1);
+        let is_negated = number(data, NFTA_LOOKUP_FLAGS) == Some(NFT_LOOKUP_F_INV);
         if let Loaded::State(_) = self.loaded {
-            self.can_match &= elements.iter().any(|one| native(&one.key) == Some(NEW)) != is_negated;
+            self.can_match &= elements.iter().any(|one| native(&one.key) == Some(CT_STATE_NEW)) != is_negated;
             return Some(());
         }
         let field = self.key_field(&elements)?;
@@ -282,7 +314,7 @@ impl Decoder<'_> {
                     rule.names_port = false;
                     rule.names_client = false;
                 }
-                (Loaded::State(_), _) => return (native(&element.key) == Some(NEW)).then_some(rule),
+                (Loaded::State(_), _) => return (native(&element.key) == Some(CT_STATE_NEW)).then_some(rule),
                 (_, Some(field)) => {
                     let ranges = vec![range_of(field, element, elements)];
                     rule.conditions.push(Condition { field, ranges, is_negated: false });
@@ -300,36 +332,43 @@ impl Decoder<'_> {
     /// Reads a match of iptables. `info` is its C struct, such as `xt_tcp`.
     fn read_extension(&mut self, name: &str, info: &[u8]) -> Option<()> {
         let short = |at: usize| Some(u128::from(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?)));
+        let port = |list: usize, index: usize| short(list + index * size_of::<u16>());
+        let range = |list: usize| port(list, 0).zip(port(list, 1));
         self.rule.names_client |= matches!(name, "geoip" | "iprange" | "mac" | "recent" | "set");
         match name {
             "comment" => {}
             "tcp" | "udp" => {
-                let all = (0, 0xffff);
-                let inverted = *info.get(if name == "tcp" { 11 } else { 8 })?;
-                let ports = (short(4)?, short(6)?);
+                let all = (0, u16::MAX.into());
+                let inverted =
+                    *info.get(if name == "tcp" { tcp_udp::TCP_INVERTED } else { tcp_udp::UDP_INVERTED })?;
+                let ports = range(tcp_udp::DESTINATION_PORTS)?;
                 if ports != all {
-                    self.require(Field::Port, vec![ports], inverted & 2 != 0);
+                    self.require(Field::Port, vec![ports], inverted & XT_TCP_INV_DSTPT != 0);
                 }
                 if name == "tcp" {
                     // The first packet has only the flag SYN.
-                    self.can_match &= (info[9] & 2 == info[10]) == (inverted & 4 == 0);
+                    self.can_match &= (info[tcp_udp::FLAG_MASK] & TCP_SYN == info[tcp_udp::FLAGS])
+                        == (inverted & XT_TCP_INV_FLAGS == 0);
                 }
-                self.rule.is_partial |= (short(0)?, short(2)?) != all;
+                self.rule.is_partial |= range(tcp_udp::SOURCE_PORTS)? != all;
             }
-            // `--dports`
-            "multiport" if info.first() == Some(&1) => {
+            "multiport" if info.get(multiport::DIRECTION) == Some(&XT_MULTIPORT_DESTINATION) => {
                 let mut ranges = Vec::new();
                 let mut index = 0;
-                while index < usize::from(*info.get(1)?) {
-                    let last = index + usize::from(*info.get(32 + index)?);
-                    ranges.push((short(2 + 2 * index)?, short(2 + 2 * last)?));
+                while index < usize::from(*info.get(multiport::COUNT)?) {
+                    let last = index + usize::from(*info.get(multiport::STARTS_RANGE + index)?);
+                    ranges.push((port(multiport::PORTS, index)?, port(multiport::PORTS, last)?));
                     index = last + 1;
                 }
-                self.require(Field::Port, ranges, *info.get(47)? != 0);
+                self.require(Field::Port, ranges, *info.get(multiport::INVERTED)? != 0);
             }
             // Only `--ctstate`, or its alias `--state`.
-            "conntrack" if short(146)? & !0x2000 == 1 => {
-                self.can_match &= (short(150)? & u128::from(NEW) != 0) == (short(148)? & 1 == 0);
+            "conntrack"
+                if short(conntrack::MATCHED)? & !u128::from(XT_CONNTRACK_STATE_ALIAS)
+                    == u128::from(XT_CONNTRACK_STATE) =>
+            {
+                self.can_match &= (short(conntrack::STATES)? & u128::from(CT_STATE_NEW) != 0)
+                    == (short(conntrack::INVERTED)? & u128::from(XT_CONNTRACK_STATE) == 0);
             }
             _ => return None,
         }

@@ -7,7 +7,7 @@ use model::CollectTree as _;
 use wire::link;
 
 use super::table::{IsolatedTeam, IsolationRules};
-use crate::ports::{Protocol, Service};
+use crate::ports::{Protocol, TransportAddress};
 use crate::range::parse_range;
 
 /// The key of ports that all teams reach.
@@ -25,14 +25,14 @@ pub(super) struct ClusterAddresses {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct OpenPort {
-    service: Service,
+    service: TransportAddress,
     /// As in [`link::OpenPort`].
     gateway: u32,
 }
 
 impl OpenPort {
     fn read(message: &link::OpenPort) -> OpenPort {
-        let service = Service {
+        let service = TransportAddress {
             address: Ipv4Addr::from_bits(message.address),
             protocol: if message.udp { Protocol::Udp } else { Protocol::Tcp },
             port: u16::try_from(message.port).unwrap_or_default(),
@@ -153,7 +153,7 @@ mod tests {
     fn blocks(cluster: &ClusterAddresses, team: &str, address: [u8; 4]) -> bool {
         let containers = [(team.to_owned(), BTreeSet::new())].into();
         let rules = cluster.rules(containers, &[OWN.into(), BRIDGE.into()].into());
-        rules.blocks(team, Service { address: address.into(), protocol: Protocol::Tcp, port: 80 })
+        rules.blocks(team, TransportAddress { address: address.into(), protocol: Protocol::Tcp, port: 80 })
     }
 
     #[test]

@@ -28,7 +28,7 @@ use crate::connections::Connections;
 use crate::dns::{self, DNS_PORT};
 use crate::error::Error;
 use crate::lock;
-use crate::ports::{Protocol, Service};
+use crate::ports::{Protocol, TransportAddress};
 use crate::records::RecordDir;
 use cluster::ClusterAddresses;
 pub(crate) use table::{IsolationRules, IsolationTable};
@@ -52,7 +52,8 @@ impl EgressFilter {
     #[must_use]
     pub fn blocks(&self, server: SocketAddr) -> bool {
         let IpAddr::V4(address) = server.ip().to_canonical() else { return true };
-        self.rules.blocks(&self.team, Service { address, protocol: Protocol::Tcp, port: server.port() })
+        self.rules
+            .blocks(&self.team, TransportAddress { address, protocol: Protocol::Tcp, port: server.port() })
     }
 }
 
@@ -229,7 +230,7 @@ impl Isolation {
         rules.hosts.extend(self.connections.cni_ports().iter().map(|container| container.address));
         let forwarder = *self.gateway.borrow();
         for address in dns::name_servers(settings, forwarder) {
-            let service = |protocol| Service { address, protocol, port: DNS_PORT };
+            let service = |protocol| TransportAddress { address, protocol, port: DNS_PORT };
             rules.open.extend([Protocol::Udp, Protocol::Tcp].map(service));
         }
         Ok(rules)

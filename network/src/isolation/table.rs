@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{self, BRIDGE, INET};
 use crate::kernel::routes;
-use crate::ports::Service;
+use crate::ports::TransportAddress;
 
 /// Blocked on all hosts: link-local addresses, at which clouds serve credentials, and multicast with broadcast.
 const ALWAYS_BLOCKED: [(Ipv4Addr, u8); 2] =
@@ -32,7 +32,7 @@ pub(crate) struct IsolationRules {
     /// The isolated containers, by team. Without any there are no rules.
     pub teams: BTreeMap<String, IsolatedTeam>,
     /// Ports that all teams reach.
-    pub open: BTreeSet<Service>,
+    pub open: BTreeSet<TransportAddress>,
     /// Addresses that are blocked, except for open ports.
     pub hosts: BTreeSet<Ipv4Addr>,
     /// The same for ranges. Each takes a rule.
@@ -44,7 +44,7 @@ pub(crate) struct IsolationRules {
 pub(crate) struct IsolatedTeam {
     pub containers: BTreeSet<Ipv4Addr>,
     /// Ports that only this team reaches.
-    pub open: BTreeSet<Service>,
+    pub open: BTreeSet<TransportAddress>,
     /// Whether addresses that aren't blocked are reachable. Not as long as the cluster's hosts are unknown.
     pub reaches_outside: bool,
 }
@@ -65,7 +65,7 @@ impl IsolationRules {
     }
 
     /// Whether the rules reject a team's connections to a port outside of its overlay networks.
-    pub(crate) fn blocks(&self, team: &str, to: Service) -> bool {
+    pub(crate) fn blocks(&self, team: &str, to: TransportAddress) -> bool {
         let Some(team) = self.teams.get(team) else { return false };
         let is_blocked =
             self.hosts.contains(&to.address) || self.ranges.iter().any(|range| range.contains(to.address));

@@ -3,6 +3,7 @@ use std::net::{IpAddr, UdpSocket};
 
 use rustix::io::Errno;
 
+use super::netfilter::*;
 use super::netlink::{Netlink, find, ignore};
 use super::nftables::IPV4;
 use crate::ports::Protocol;
@@ -15,9 +16,9 @@ pub(crate) struct End {
     pub port: u16,
 }
 
-/// `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_DELETE`.
-const GET: u16 = (1 << 8) | 1;
-const DELETE: u16 = (1 << 8) | 2;
+const GET: u16 = conntrack_message(IPCTNL_MSG_CT_GET);
+const DELETE: u16 = conntrack_message(IPCTNL_MSG_CT_DELETE);
+const GET_STATS: u16 = conntrack_message(IPCTNL_MSG_CT_GET_STATS);
 
 /// Removes tracked UDP flows to ports of this host. Otherwise a client that continues to send from the same port would
 /// never reach the container that now has the port. (TCP connections end by themselves.)
@@ -27,10 +28,10 @@ pub(crate) fn forget_udp(filter: &Netlink, ports: &[u16]) -> Result<(), Errno> {
     }
     let stale = filter.dump(
         GET,
-        &[0; 4],
+        &header(NFPROTO_UNSPEC),
         |_| (),
         |message| {
-            let original = find(message.get(4..)?, 1)?;
+            let original = find(body_of(message)?, CTA_TUPLE_ORIG)?;
             let End { protocol, address, port } = receiver(original)?;
             let is_stale = protocol == Protocol::Udp && ports.contains(&port) && is_own(address);
             is_stale.then(|| (message[0], original.to_vec()))
@@ -46,24 +47,22 @@ pub(crate) fn forget_stale(
     only_redirected: bool,
     is_stale: impl Fn(End, End) -> bool,
 ) -> Result<(), Errno> {
-    /// `IPS_DST_NAT`
-    const REDIRECTED: u32 = 0x20;
     if is_empty(filter) {
         return Ok(());
     }
     let stale = filter.dump(
         GET,
-        &[IPV4, 0, 0, 0],
-        // Status and mask. Older kernels ignore them and list all connections.
+        &header(IPV4),
+        // Older kernels ignore this filter and list all connections.
         |to| {
             if only_redirected {
-                to.big(3, REDIRECTED).big(26, REDIRECTED);
+                to.big(CTA_STATUS, IPS_DST_NAT).big(CTA_STATUS_MASK, IPS_DST_NAT);
             }
         },
         |message| {
-            let attributes = message.get(4..)?;
-            let original = find(attributes, 1)?;
-            let reply = find(attributes, 2)?;
+            let attributes = body_of(message)?;
+            let original = find(attributes, CTA_TUPLE_ORIG)?;
+            let reply = find(attributes, CTA_TUPLE_REPLY)?;
             is_stale(receiver(original)?, sender(reply)?).then(|| (message[0], original.to_vec()))
         },
     )?;
@@ -72,17 +71,17 @@ pub(crate) fn forget_stale(
 
 /// Whether the namespace has no connections. Listing them takes milliseconds even then, since all share one hash table.
 fn is_empty(filter: &Netlink) -> bool {
-    /// `IPCTNL_MSG_CT_GET_STATS`, whose first attribute is their number.
-    const GET_STATS: u16 = (1 << 8) | 5;
-    let stats = filter.request_one(GET_STATS, 0, &[0; 4], |_| ()).unwrap_or_default();
-    stats.get(4..).and_then(|attributes| find(attributes, 1)).is_some_and(|count| count == [0; 4])
+    let stats = filter.request_one(GET_STATS, 0, &header(NFPROTO_UNSPEC), |_| ()).unwrap_or_default();
+    body_of(&stats)
+        .and_then(|attributes| find(attributes, CTA_STATS_GLOBAL_ENTRIES))
+        .is_some_and(|count| count == [0; 4])
 }
 
 /// Removes tracked connections, each named by its address family and the addresses of its first packet.
 fn forget(filter: &Netlink, connections: Vec<(u8, Vec<u8>)>) -> Result<(), Errno> {
     for (family, original) in connections {
-        let deleted = filter.request_one(DELETE, 0, &[family, 0, 0, 0], |to| {
-            _ = to.nest(1, |tuple| _ = tuple.header(&original));
+        let deleted = filter.request_one(DELETE, 0, &header(family), |to| {
+            _ = to.nest(CTA_TUPLE_ORIG, |tuple| _ = tuple.header(&original));
         });
         // The connection may have expired meanwhile.
         ignore(Errno::NOENT, deleted)?;
@@ -91,18 +90,18 @@ fn forget(filter: &Netlink, connections: Vec<(u8, Vec<u8>)>) -> Result<(), Errno
 }
 
 fn sender(tuple: &[u8]) -> Option<End> {
-    end(tuple, [1, 3, 2])
+    end(tuple, [CTA_IP_V4_SRC, CTA_IP_V6_SRC, CTA_PROTO_SRC_PORT])
 }
 
 fn receiver(tuple: &[u8]) -> Option<End> {
-    end(tuple, [2, 4, 3])
+    end(tuple, [CTA_IP_V4_DST, CTA_IP_V6_DST, CTA_PROTO_DST_PORT])
 }
 
 /// Reads one end of a TCP or UDP connection: the attributes with its IPv4 address, IPv6 address and port.
 fn end(tuple: &[u8], [ipv4, ipv6, port]: [u16; 3]) -> Option<End> {
-    let addresses = find(tuple, 1)?;
-    let ports = find(tuple, 2)?;
-    let protocol = Protocol::from_number(*find(ports, 1)?.first()?)?;
+    let addresses = find(tuple, CTA_TUPLE_IP)?;
+    let ports = find(tuple, CTA_TUPLE_PROTO)?;
+    let protocol = Protocol::from_number(*find(ports, CTA_PROTO_NUM)?.first()?)?;
     let port = u16::from_be_bytes(*find(ports, port)?.first_chunk()?);
     let ipv4 = || find(addresses, ipv4)?.first_chunk::<4>().map(|ip| IpAddr::from(*ip));
     let ipv6 = || find(addresses, ipv6)?.first_chunk::<16>().map(|ip| IpAddr::from(*ip));
@@ -130,9 +129,10 @@ mod tests {
             // Connections are only tracked if a rule needs it.
             nat::create(&filter, "tepui-test").unwrap();
             let known = || {
-                let pick =
-                    |message: &[u8]| receiver(find(message.get(4..)?, 1)?).map(|end| (end.address, end.port));
-                let mut all = filter.dump(GET, &[0; 4], |_| (), pick).unwrap();
+                let pick = |message: &[u8]| {
+                    receiver(find(body_of(message)?, CTA_TUPLE_ORIG)?).map(|end| (end.address, end.port))
+                };
+                let mut all = filter.dump(GET, &header(NFPROTO_UNSPEC), |_| (), pick).unwrap();
                 all.sort();
                 all
             };

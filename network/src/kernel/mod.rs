@@ -5,6 +5,7 @@
 
 pub(crate) mod conntrack;
 pub(crate) mod links;
+pub(crate) mod netfilter;
 pub(crate) mod netlink;
 pub(crate) mod nftables;
 pub(crate) mod routes;

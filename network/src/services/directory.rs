@@ -11,7 +11,7 @@ use model::services::Publication;
 use wire::link::{self, ServiceInstance};
 
 use super::member::Member;
-use crate::ports::{Protocol, Service};
+use crate::ports::{Protocol, TransportAddress};
 
 /// How long the names of a service without instances resolve, so that no client caches their absence during a restart.
 const NAME_RETENTION: Duration = Duration::from_secs(10);
@@ -91,7 +91,7 @@ impl Directory {
 
     /// Whether a port is published only by earlier instances of the service at `path`, and by those of its stack that
     /// stop or are lost. Instances outlive their app while they stop, on a dead host, and after a restore.
-    pub(super) fn is_held_for(&self, port: Service, path: &str) -> bool {
+    pub(super) fn is_held_for(&self, port: TransportAddress, path: &str) -> bool {
         use EndpointStatus::{Draining, Silent, Unreachable};
         let wanted = Publication { port: port.port, address: Some(port.address) };
         let overlaps = |one: &link::ServicePort| {
@@ -295,7 +295,7 @@ mod tests {
         ] {
             let ports = vec![link::ServicePort { port: 5432, ..link::ServicePort::default() }];
             let holder = ServiceInstance { ports, ..instance(1, "/shop/db", &[], status) };
-            let port = Service { address: Ipv4Addr::LOCALHOST, protocol: Protocol::Tcp, port };
+            let port = TransportAddress { address: Ipv4Addr::LOCALHOST, protocol: Protocol::Tcp, port };
             assert_eq!(
                 Directory::from_snapshot(message(vec![holder])).is_held_for(port, path),
                 expected,

@@ -15,7 +15,7 @@ use super::directory::Backends;
 use crate::kernel::conntrack;
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{self, Hook, IPV4, SERVICE, Transaction, Verdict, service_key};
-use crate::ports::{Protocol, Service};
+use crate::ports::{Protocol, TransportAddress};
 use crate::vip::rules::read_key;
 
 /// Name prefix of the tables of all agents.
@@ -24,7 +24,7 @@ const TABLES: &str = "tepui-published-";
 const HELD: &str = "held";
 
 /// The address 0.0.0.0 stands for all of the namespace's.
-pub(super) type Routes = BTreeMap<Service, Backends<SocketAddrV4>>;
+pub(super) type Routes = BTreeMap<TransportAddress, Backends<SocketAddrV4>>;
 
 pub(super) struct PortTable {
     name: String,
@@ -33,7 +33,7 @@ pub(super) struct PortTable {
     written: Option<(Routes, Option<u64>)>,
 }
 
-fn held_in(filter: &Netlink, table: &str) -> Result<BTreeSet<Service>, Errno> {
+fn held_in(filter: &Netlink, table: &str) -> Result<BTreeSet<TransportAddress>, Errno> {
     Ok(nftables::elements(filter, IPV4, table, HELD)?
         .iter()
         .filter_map(|(key, _)| read_key(key))
@@ -46,7 +46,7 @@ impl PortTable {
     }
 
     /// Whether another agent of this host publishes a port.
-    pub(super) fn is_held_by_peer(&self, filter: &Netlink, port: Service) -> bool {
+    pub(super) fn is_held_by_peer(&self, filter: &Netlink, port: TransportAddress) -> bool {
         let tables = nftables::tables(filter, IPV4).unwrap_or_default();
         let mut peers = tables.iter().filter(|name| name.starts_with(TABLES) && **name != self.name);
         peers.any(|name| held_in(filter, name).is_ok_and(|held| held.contains(&port)))
@@ -102,7 +102,7 @@ impl PortTable {
     }
 }
 
-fn distribute(all: &mut Transaction<'_>, port: Service, receivers: &[SocketAddrV4]) {
+fn distribute(all: &mut Transaction<'_>, port: TransportAddress, receivers: &[SocketAddrV4]) {
     for (index, receiver) in receivers.iter().enumerate() {
         all.rule("ports", |rule| {
             if !port.address.is_unspecified() {
@@ -118,7 +118,7 @@ fn distribute(all: &mut Transaction<'_>, port: Service, receivers: &[SocketAddrV
 /// Drops the connections to receivers that are gone, and the UDP flows that began without a rule.
 fn drop_stale_connections(
     filter: &Netlink,
-    before: &BTreeSet<Service>,
+    before: &BTreeSet<TransportAddress>,
     routes: &Routes,
 ) -> Result<(), Errno> {
     let only_redirected = routes.keys().all(|port| port.protocol == Protocol::Tcp);
@@ -126,7 +126,7 @@ fn drop_stale_connections(
         let (IpAddr::V4(address), IpAddr::V4(receiver)) = (addressed.address, reached.address) else {
             return false;
         };
-        let ports = [address, Ipv4Addr::UNSPECIFIED].map(|address| Service {
+        let ports = [address, Ipv4Addr::UNSPECIFIED].map(|address| TransportAddress {
             address,
             protocol: addressed.protocol,
             port: addressed.port,

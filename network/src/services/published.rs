@@ -27,17 +27,17 @@ use crate::firewall::{self, NeededPorts, Obstacle, Outcome};
 use crate::kernel::netlink::{Netlink, filter_socket, route_socket};
 use crate::manager::Networks;
 use crate::plugin::hold;
-use crate::ports::{PortMapping, Protocol, Service};
+use crate::ports::{PortMapping, Protocol, TransportAddress};
 use crate::vip::host_ports::HostPorts;
 
 pub(super) struct Publisher {
-    held: BTreeMap<Service, OwnedFd>,
+    held: BTreeMap<TransportAddress, OwnedFd>,
     table: PortTable,
     relay_table: PortTable,
 }
 
 /// The instances behind each port that this host publishes, with their mapped ports.
-type Wanted<'a> = BTreeMap<Service, Vec<(&'a ServiceInstance, SocketAddrV4)>>;
+type Wanted<'a> = BTreeMap<TransportAddress, Vec<(&'a ServiceInstance, SocketAddrV4)>>;
 
 fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
     let mut all = Wanted::new();
@@ -48,7 +48,8 @@ fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
                 continue;
             };
             let protocol = if one.udp { Protocol::Udp } else { Protocol::Tcp };
-            let service = Service { address: Ipv4Addr::from_bits(one.address.unwrap_or(0)), protocol, port };
+            let service =
+                TransportAddress { address: Ipv4Addr::from_bits(one.address.unwrap_or(0)), protocol, port };
             all.entry(service).or_default().push((instance, SocketAddrV4::new(address, mapped)));
         }
     }
@@ -56,7 +57,7 @@ fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
 }
 
 /// The container ports to which a published port leads.
-fn targets(port: Service, wanted: &Wanted<'_>) -> Vec<PortMapping> {
+fn targets(port: TransportAddress, wanted: &Wanted<'_>) -> Vec<PortMapping> {
     let all = wanted.get(&port).into_iter().flatten().flat_map(|(instance, _)| &instance.ports);
     all.filter(|one| one.port == u32::from(port.port) && one.udp == (port.protocol == Protocol::Udp))
         .map(|one| u16::try_from(one.container_port).unwrap_or(port.port))
@@ -165,7 +166,7 @@ impl Publisher {
     }
 }
 
-fn problem(port: Service, path: &str, error: &io::Error) -> Problem {
+fn problem(port: TransportAddress, path: &str, error: &io::Error) -> Problem {
     let name = format!("{}/{}", port.port, port.protocol.as_str());
     let why = match error.kind() {
         io::ErrorKind::AddrInUse => "another program uses it".to_owned(),
@@ -190,7 +191,7 @@ pub(super) fn check(config: &Config, directory: &Directory, list: &str) -> Resul
         let protocol =
             [Protocol::Tcp, Protocol::Udp].into_iter().find(|one| name.eq_ignore_ascii_case(one.as_str()))?;
         let socket = Publication::parse(published)?.socket();
-        Some(Service { address: *socket.ip(), protocol, port: socket.port() })
+        Some(TransportAddress { address: *socket.ip(), protocol, port: socket.port() })
     };
     let own_addresses = serving::address::own_addresses();
     let mut report = PortReport::default();
@@ -202,7 +203,7 @@ pub(super) fn check(config: &Config, directory: &Directory, list: &str) -> Resul
                 "Expecting up to {MAX_CHECKED_PORTS} ports such as 80/tcp in 'ports', separated by commas"
             ))
         })?;
-        let Service { address, protocol, port } = service;
+        let TransportAddress { address, protocol, port } = service;
         // VXLAN binds its port only with the first overlay network.
         let is_vxlan = protocol == Protocol::Udp && port == config.settings.vxlan_port;
         let is_bound = hold(service).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse);

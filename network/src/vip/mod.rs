@@ -20,7 +20,7 @@ use wire::link;
 
 use crate::config::Config;
 use crate::lock;
-use crate::ports::{Protocol, PublishedPorts, Service};
+use crate::ports::{Protocol, PublishedPorts, TransportAddress};
 use crate::range::parse_range;
 use table::{Instances, VipChanges, VipTable};
 
@@ -110,7 +110,7 @@ fn read(message: link::VirtualAddresses) -> VipChanges {
     VipChanges { range, is_complete: message.complete, services: services.collect_tree() }
 }
 
-fn read_service(one: &link::VirtualAddress) -> Result<(Service, Option<Instances>), String> {
+fn read_service(one: &link::VirtualAddress) -> Result<(TransportAddress, Option<Instances>), String> {
     let address: Ipv4Addr = one.address.parse().map_err(|_| "agents support IPv4 only".to_owned())?;
     if address.is_link_local() || address.is_multicast() || address.is_broadcast() || address.is_unspecified()
     {
@@ -124,7 +124,7 @@ fn read_service(one: &link::VirtualAddress) -> Result<(Service, Option<Instances
         other => return Err(format!("agents don't support the protocol '{other}'")),
     };
     let port = u16::try_from(one.port).map_err(|_| "ports are 1 to 65535".to_owned())?;
-    let service = Service { address, protocol, port };
+    let service = TransportAddress { address, protocol, port };
     if one.removed {
         return Ok((service, None));
     }
@@ -167,7 +167,7 @@ mod tests {
                 link::VirtualAddress { port: 65_536, ..address("11.0.0.3", "tcp", backend) },
             ],
         };
-        let service = |protocol| Service { address: Ipv4Addr::new(11, 0, 0, 1), protocol, port: 80 };
+        let service = |protocol| TransportAddress { address: Ipv4Addr::new(11, 0, 0, 1), protocol, port: 80 };
         let parse = |instance: &str| -> BTreeSet<SocketAddrV4> { [instance.parse().unwrap()].into() };
         let instances = Instances { backends: parse(backend), draining: parse("192.0.2.8:31001") };
         let expected = VipChanges {

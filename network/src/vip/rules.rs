@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use super::table::Services;
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{self, Hook, IPV4, Part, SERVICE, Transaction, Verdict, service_key};
-use crate::ports::{Protocol, Service};
+use crate::ports::{Protocol, TransportAddress};
 
 /// The map from services to their chains, and the set of services without instances.
 const SERVICES: &str = "services";
@@ -112,7 +112,7 @@ pub(super) fn update(
     before: &Services,
     after: &Services,
 ) -> Result<(), Errno> {
-    let services: BTreeSet<&Service> = before.keys().chain(after.keys()).collect_tree();
+    let services: BTreeSet<&TransportAddress> = before.keys().chain(after.keys()).collect_tree();
     let changes = services.into_iter().map(|service| {
         let [before, after] = [before, after].map(|all| all.get(service).map(|all| &all.backends));
         (*service, before, after)
@@ -137,7 +137,7 @@ pub(super) fn update(
     all.commit(filter)
 }
 
-fn add(all: &mut Transaction<'_>, service: Service, backends: &BTreeSet<SocketAddrV4>) {
+fn add(all: &mut Transaction<'_>, service: TransportAddress, backends: &BTreeSet<SocketAddrV4>) {
     if backends.is_empty() {
         return all.add_element(IDLE, &service_key(service), &[]);
     }
@@ -147,12 +147,12 @@ fn add(all: &mut Transaction<'_>, service: Service, backends: &BTreeSet<SocketAd
     all.add_verdict(SERVICES, &service_key(service), Verdict::Goto(&chain));
 }
 
-fn distribute(all: &mut Transaction<'_>, service: Service, backends: &BTreeSet<SocketAddrV4>) {
+fn distribute(all: &mut Transaction<'_>, service: TransportAddress, backends: &BTreeSet<SocketAddrV4>) {
     let backends: Vec<SocketAddrV4> = backends.iter().copied().collect();
     all.distribute(&chain_name(service), service.protocol, &backends);
 }
 
-fn remove(all: &mut Transaction<'_>, service: Service, backends: &BTreeSet<SocketAddrV4>) {
+fn remove(all: &mut Transaction<'_>, service: TransportAddress, backends: &BTreeSet<SocketAddrV4>) {
     if backends.is_empty() {
         return all.delete_element(IDLE, &service_key(service));
     }
@@ -162,20 +162,20 @@ fn remove(all: &mut Transaction<'_>, service: Service, backends: &BTreeSet<Socke
     all.delete_chain(&chain);
 }
 
-fn chain_name(service: Service) -> String {
+fn chain_name(service: TransportAddress) -> String {
     format!("{}-{}-{}", service.protocol.as_str(), service.address, service.port)
 }
 
 /// The services in a table; none if it doesn't exist.
-pub(super) fn services(filter: &Netlink, table: &str) -> Result<Vec<Service>, Errno> {
+pub(super) fn services(filter: &Netlink, table: &str) -> Result<Vec<TransportAddress>, Errno> {
     let mut all = nftables::elements(filter, IPV4, table, SERVICES)?;
     all.extend(nftables::elements(filter, IPV4, table, IDLE)?);
     Ok(all.iter().filter_map(|(key, _)| read_key(key)).collect())
 }
 
-pub(crate) fn read_key(key: &[u8]) -> Option<Service> {
+pub(crate) fn read_key(key: &[u8]) -> Option<TransportAddress> {
     let address = Ipv4Addr::from(*key.first_chunk::<4>()?);
     let protocol = Protocol::from_number(*key.get(4)?)?;
     let port = u16::from_be_bytes(*key.get(8..)?.first_chunk()?);
-    Some(Service { address, protocol, port })
+    Some(TransportAddress { address, protocol, port })
 }

@@ -3,52 +3,112 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 use model::networks::Subnet;
 
+use super::payload::{self, Payload};
 use super::{Field, INET, IPV4, IPV6, Verdict};
 use crate::kernel::links::DEVICES;
+use crate::kernel::netfilter::*;
 use crate::kernel::netlink::Attributes;
 use crate::ports::Protocol;
 
-/// The expressions of a rule. Register 1 has 16 bytes; register 9 is its second quarter, and register 2 follows it.
+/// The first byte of 127.0.0.0/8.
+const LOOPBACK_NETWORK: u8 = 127;
+/// The bits of an IPv4 header's first byte that hold its length in words, and that length without options.
+const HEADER_LENGTH_MASK: u8 = 0x0f;
+const PLAIN_HEADER_WORDS: u8 = 5;
+/// The bit of a MAC address that marks broadcasts and multicasts.
+const GROUP_BIT: [u8; 6] = [1, 0, 0, 0, 0, 0];
+
+/// The expressions of a rule. `NFT_REG_1` has 16 bytes, and `NFT_REG_2` follows it. `NFT_REG32_01` and `NFT_REG32_02`
+/// are its second and third quarter.
 #[derive(Debug)]
 pub(crate) struct Expressions<'l, 'b>(pub(super) &'l mut Attributes<'b>);
 
 impl Expressions<'_, '_> {
     pub(super) fn push(&mut self, name: &str, data: impl FnOnce(&mut Attributes<'_>)) -> &mut Self {
-        self.0.nest(1, |one| _ = one.text(1, name).nest(2, data));
+        self.0.nest(NFTA_LIST_ELEM, |one| _ = one.text(NFTA_EXPR_NAME, name).nest(NFTA_EXPR_DATA, data));
         self
     }
 
     fn meta(&mut self, key: u32, register: u32) -> &mut Self {
-        self.push("meta", |to| _ = to.big(1, register).big(2, key))
+        self.push("meta", |to| _ = to.big(NFTA_META_DREG, register).big(NFTA_META_KEY, key))
     }
 
-    fn payload(&mut self, base: u32, offset: u32, length: u32, register: u32) -> &mut Self {
-        self.push("payload", |to| _ = to.big(1, register).big(2, base).big(3, offset).big(4, length))
+    fn payload(&mut self, part: Payload, register: u32) -> &mut Self {
+        let Payload { base, offset, length } = part;
+        self.push("payload", |to| {
+            to.big(NFTA_PAYLOAD_DREG, register)
+                .big(NFTA_PAYLOAD_BASE, base)
+                .big(NFTA_PAYLOAD_OFFSET, offset)
+                .big(NFTA_PAYLOAD_LEN, length);
+        })
     }
 
     fn compare(&mut self, different: bool, value: &[u8]) -> &mut Self {
+        let operator = if different { NFT_CMP_NEQ } else { NFT_CMP_EQ };
         self.push("cmp", |to| {
-            _ = to.big(1, 1).big(2, different.into()).nest(3, |data| _ = data.bytes(1, value));
+            _ = to
+                .big(NFTA_CMP_SREG, NFT_REG_1)
+                .big(NFTA_CMP_OP, operator)
+                .nest(NFTA_CMP_DATA, |data| _ = data.bytes(NFTA_DATA_VALUE, value));
         })
+    }
+
+    fn immediate(&mut self, register: u32, value: &[u8]) -> &mut Self {
+        self.push("immediate", |to| {
+            to.big(NFTA_IMMEDIATE_DREG, register)
+                .nest(NFTA_IMMEDIATE_DATA, |data| _ = data.bytes(NFTA_DATA_VALUE, value));
+        })
+    }
+
+    /// Loads a random number below `count` into register 1.
+    fn random(&mut self, count: u32) -> &mut Self {
+        self.push("numgen", |to| {
+            to.big(NFTA_NG_DREG, NFT_REG_1).big(NFTA_NG_MODULUS, count).big(NFTA_NG_TYPE, NFT_NG_RANDOM);
+        })
+    }
+
+    /// Loads the result of a route lookup into register 1.
+    fn route(&mut self, result: u32, flags: u32) -> &mut Self {
+        self.push("fib", |to| {
+            to.big(NFTA_FIB_DREG, NFT_REG_1).big(NFTA_FIB_RESULT, result).big(NFTA_FIB_FLAGS, flags);
+        })
+    }
+
+    /// Translates to the address in register 1, and to the port in another register.
+    fn nat(&mut self, kind: u32, family: u8, port_register: Option<u32>) {
+        self.push("nat", |to| {
+            to.big(NFTA_NAT_TYPE, kind)
+                .big(NFTA_NAT_FAMILY, family.into())
+                .big(NFTA_NAT_REG_ADDR_MIN, NFT_REG_1);
+            if let Some(register) = port_register {
+                to.big(NFTA_NAT_REG_PROTO_MIN, register);
+            }
+        });
+    }
+
+    fn refuse(&mut self, kind: u32, icmp_code: u8) {
+        self.push("reject", |to| {
+            to.big(NFTA_REJECT_TYPE, kind).bytes(NFTA_REJECT_ICMP_CODE, &[icmp_code]);
+        });
     }
 
     /// Matches if the value in register 1 is an element of a set.
     pub(crate) fn lookup(&mut self, set: &str) -> &mut Self {
-        self.push("lookup", |to| _ = to.text(1, set).big(2, 1))
+        self.push("lookup", |to| _ = to.text(NFTA_LOOKUP_SET, set).big(NFTA_LOOKUP_SREG, NFT_REG_1))
     }
 
     /// Matches packets with a field in an inclusive range, or outside of it. A range of interface names is a prefix.
     pub(crate) fn has(&mut self, field: Field, range: (u128, u128), is_negated: bool) -> &mut Self {
         match field {
-            Field::Family => self.meta(15, 1),
-            Field::Protocol => self.meta(16, 1),
-            Field::Source4 => self.family(IPV4).payload(1, 12, 4, 1),
-            Field::Destination4 => self.family(IPV4).payload(1, 16, 4, 1),
-            Field::Source6 => self.family(IPV6).payload(1, 8, 16, 1),
-            Field::Destination6 => self.family(IPV6).payload(1, 24, 16, 1),
-            Field::Port => self.payload(2, 2, 2, 1),
-            Field::Interface => self.meta(6, 1),
-            Field::OutputInterface => self.meta(7, 1),
+            Field::Family => self.meta(NFT_META_NFPROTO, NFT_REG_1),
+            Field::Protocol => self.meta(NFT_META_L4PROTO, NFT_REG_1),
+            Field::Source4 => self.family(IPV4).payload(payload::IPV4_SOURCE, NFT_REG_1),
+            Field::Destination4 => self.family(IPV4).payload(payload::IPV4_DESTINATION, NFT_REG_1),
+            Field::Source6 => self.family(IPV6).payload(payload::IPV6_SOURCE, NFT_REG_1),
+            Field::Destination6 => self.family(IPV6).payload(payload::IPV6_DESTINATION, NFT_REG_1),
+            Field::Port => self.payload(payload::DESTINATION_PORT, NFT_REG_1),
+            Field::Interface => self.meta(NFT_META_IIFNAME, NFT_REG_1),
+            Field::OutputInterface => self.meta(NFT_META_OIFNAME, NFT_REG_1),
         };
         let first = field.bytes(range.0);
         let last = field.bytes(range.1);
@@ -56,9 +116,11 @@ impl Expressions<'_, '_> {
             let common = first.iter().zip(&last).take_while(|(one, other)| one == other).count();
             return self.compare(is_negated, &first[..common.max(1)]);
         }
+        let operator = if is_negated { NFT_RANGE_NEQ } else { NFT_RANGE_EQ };
         self.push("range", |to| {
-            to.big(1, 1).big(2, is_negated.into());
-            to.nest(3, |data| _ = data.bytes(1, &first)).nest(4, |data| _ = data.bytes(1, &last));
+            to.big(NFTA_RANGE_SREG, NFT_REG_1).big(NFTA_RANGE_OP, operator);
+            to.nest(NFTA_RANGE_FROM_DATA, |data| _ = data.bytes(NFTA_DATA_VALUE, &first))
+                .nest(NFTA_RANGE_TO_DATA, |data| _ = data.bytes(NFTA_DATA_VALUE, &last));
         })
     }
 
@@ -69,21 +131,19 @@ impl Expressions<'_, '_> {
 
     /// Matches packets whose protocol and port are in a set.
     pub(crate) fn sent_to_any_port(&mut self, set: &str) -> &mut Self {
-        self.meta(16, 1).payload(2, 2, 2, 9).lookup(set)
+        self.meta(NFT_META_L4PROTO, NFT_REG_1).payload(payload::DESTINATION_PORT, NFT_REG32_01).lookup(set)
     }
 
     /// Redirects IPv4 packets (DNAT).
     pub(crate) fn translate_to(&mut self, receiver: SocketAddrV4) {
-        for (register, value) in [(1, &receiver.ip().octets()[..]), (2, &receiver.port().to_be_bytes()[..])] {
-            self.push("immediate", |to| _ = to.big(1, register).nest(2, |data| _ = data.bytes(1, value)));
-        }
-        self.push("nat", |to| _ = to.big(1, 1).big(2, IPV4.into()).big(3, 1).big(5, 2));
+        self.immediate(NFT_REG_1, &receiver.ip().octets())
+            .immediate(NFT_REG_2, &receiver.port().to_be_bytes());
+        self.nat(NFT_NAT_DNAT, IPV4, Some(NFT_REG_2));
     }
 
     /// Redirects IPv4 packets to the same port of another address (DNAT).
     pub(crate) fn translate_address(&mut self, receiver: Ipv4Addr) {
-        self.push("immediate", |to| _ = to.big(1, 1).nest(2, |data| _ = data.bytes(1, &receiver.octets())));
-        self.push("nat", |to| _ = to.big(1, 1).big(2, IPV4.into()).big(3, 1));
+        self.immediate(NFT_REG_1, &receiver.octets()).nat(NFT_NAT_DNAT, IPV4, None);
     }
 
     /// Matches a random one of `count` packets.
@@ -92,165 +152,188 @@ impl Expressions<'_, '_> {
             return self;
         }
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.push("numgen", |to| _ = to.big(1, 1).big(2, count).big(3, 1)).compare(false, &[0; 4])
+        self.random(count).compare(false, &[0; 4])
     }
 
     /// Matches packets to an address. Only for IPv4 packets.
     pub(crate) fn sent_to(&mut self, address: Ipv4Addr) -> &mut Self {
-        self.payload(1, 16, 4, 1).compare(false, &address.octets())
+        self.payload(payload::IPV4_DESTINATION, NFT_REG_1).compare(false, &address.octets())
     }
 
     /// Matches packets to a port.
     pub(crate) fn sent_to_port(&mut self, protocol: Protocol, port: u16) -> &mut Self {
-        self.uses(protocol).payload(2, 2, 2, 1).compare(false, &port.to_be_bytes())
+        self.uses(protocol).payload(payload::DESTINATION_PORT, NFT_REG_1).compare(false, &port.to_be_bytes())
     }
 
     /// Matches packets from a port.
     pub(crate) fn sent_from_port(&mut self, protocol: Protocol, port: u16) -> &mut Self {
-        self.uses(protocol).payload(2, 0, 2, 1).compare(false, &port.to_be_bytes())
+        self.uses(protocol).payload(payload::SOURCE_PORT, NFT_REG_1).compare(false, &port.to_be_bytes())
     }
 
     /// Matches TCP packets with exactly these flags.
     pub(crate) fn has_tcp_flags(&mut self, flags: u8) -> &mut Self {
-        self.uses(Protocol::Tcp).payload(2, 13, 1, 1).compare(false, &[flags])
+        self.uses(Protocol::Tcp).payload(payload::TCP_FLAGS, NFT_REG_1).compare(false, &[flags])
     }
 
     /// Matches packets from a container.
     pub(crate) fn sent_by_container(&mut self) -> &mut Self {
-        self.meta(6, 1).compare(false, DEVICES.as_bytes())
+        self.meta(NFT_META_IIFNAME, NFT_REG_1).compare(false, DEVICES.as_bytes())
     }
 
     /// Matches packets to a container.
     pub(crate) fn sent_to_container(&mut self) -> &mut Self {
-        self.meta(7, 1).compare(false, DEVICES.as_bytes())
+        self.meta(NFT_META_OIFNAME, NFT_REG_1).compare(false, DEVICES.as_bytes())
     }
 
     /// Matches packets to other interfaces than those of containers.
     pub(crate) fn sent_to_others(&mut self) -> &mut Self {
-        self.meta(7, 1).compare(true, DEVICES.as_bytes())
+        self.meta(NFT_META_OIFNAME, NFT_REG_1).compare(true, DEVICES.as_bytes())
     }
 
     /// Matches packets that came in through this interface.
     pub(crate) fn received_by(&mut self, device: &str) -> &mut Self {
-        self.meta(6, 1).compare(false, format!("{device}\0").as_bytes())
+        self.meta(NFT_META_IIFNAME, NFT_REG_1).compare(false, format!("{device}\0").as_bytes())
     }
 
     /// Matches packets that came in through an interface in a set of names.
     pub(crate) fn received_by_any(&mut self, set: &str) -> &mut Self {
-        self.meta(6, 1).lookup(set)
+        self.meta(NFT_META_IIFNAME, NFT_REG_1).lookup(set)
     }
 
     /// Matches IPv4 packets whose incoming interface and sender are an element of a set.
     pub(crate) fn has_interface_and_sender(&mut self, set: &str) -> &mut Self {
-        self.meta(6, 1).payload(1, 12, 4, 2).lookup(set)
+        self.meta(NFT_META_IIFNAME, NFT_REG_1).payload(payload::IPV4_SOURCE, NFT_REG_2).lookup(set)
     }
 
     /// Matches frames with this EtherType.
     pub(crate) fn carries(&mut self, ethertype: u16) -> &mut Self {
-        self.meta(1, 1).compare(false, &ethertype.to_be_bytes())
+        self.meta(NFT_META_PROTOCOL, NFT_REG_1).compare(false, &ethertype.to_be_bytes())
     }
 
     /// Matches frames to a MAC address.
     pub(crate) fn sent_to_mac(&mut self, mac: [u8; 6]) -> &mut Self {
-        self.payload(0, 0, 6, 1).compare(false, &mac)
+        self.payload(payload::MAC_DESTINATION, NFT_REG_1).compare(false, &mac)
     }
 
     /// Matches broadcast and multicast frames.
     pub(crate) fn sent_to_mac_group(&mut self) -> &mut Self {
-        self.payload(0, 0, 6, 1).mask(&[1, 0, 0, 0, 0, 0]).compare(true, &[0; 6])
+        self.payload(payload::MAC_DESTINATION, NFT_REG_1).mask(&GROUP_BIT).compare(true, &[0; 6])
     }
 
     /// Matches IPv4 packets whose header has options.
     pub(crate) fn has_ip_options(&mut self) -> &mut Self {
-        self.family(IPV4).payload(1, 0, 1, 1).mask(&[0x0f]).compare(true, &[5])
+        self.family(IPV4)
+            .payload(payload::IPV4_VERSION_AND_LENGTH, NFT_REG_1)
+            .mask(&[HEADER_LENGTH_MASK])
+            .compare(true, &[PLAIN_HEADER_WORDS])
     }
 
     /// Matches packets that go out through this interface.
     pub(crate) fn sent_by(&mut self, device: &str) -> &mut Self {
-        self.meta(7, 1).compare(false, format!("{device}\0").as_bytes())
+        self.meta(NFT_META_OIFNAME, NFT_REG_1).compare(false, format!("{device}\0").as_bytes())
     }
 
     /// Matches `IPV4` or `IPV6` packets.
     pub(crate) fn family(&mut self, family: u8) -> &mut Self {
-        self.meta(15, 1).compare(false, &[family])
+        self.meta(NFT_META_NFPROTO, NFT_REG_1).compare(false, &[family])
     }
 
     /// Matches packets from 127.0.0.0/8.
     pub(crate) fn sent_by_loopback(&mut self) -> &mut Self {
-        self.family(IPV4).payload(1, 12, 1, 1).compare(false, &[127])
+        self.family(IPV4)
+            .payload(payload::IPV4_SOURCE.first_byte(), NFT_REG_1)
+            .compare(false, &[LOOPBACK_NETWORK])
     }
 
     /// Matches packets to 127.0.0.0/8.
     pub(crate) fn sent_to_loopback(&mut self) -> &mut Self {
-        self.family(IPV4).payload(1, 16, 1, 1).compare(false, &[127])
+        self.family(IPV4)
+            .payload(payload::IPV4_DESTINATION.first_byte(), NFT_REG_1)
+            .compare(false, &[LOOPBACK_NETWORK])
     }
 
     /// Matches packets to ::1.
     pub(crate) fn sent_to_loopback6(&mut self) -> &mut Self {
-        self.family(IPV6).payload(1, 24, 16, 1).compare(false, &Ipv6Addr::LOCALHOST.octets())
+        self.family(IPV6)
+            .payload(payload::IPV6_DESTINATION, NFT_REG_1)
+            .compare(false, &Ipv6Addr::LOCALHOST.octets())
     }
 
     /// Matches packets to an address of the host.
     pub(crate) fn sent_to_host(&mut self) -> &mut Self {
-        self.push("fib", |to| _ = to.big(1, 1).big(2, 3).big(3, 2)).compare(false, &2_u32.to_ne_bytes())
+        self.route(NFT_FIB_RESULT_ADDRTYPE, NFTA_FIB_F_DADDR)
+            .compare(false, &u32::from(libc::RTN_LOCAL).to_ne_bytes())
     }
 
     /// Matches packets with a forged sender: its route doesn't lead to the interface that they came from.
     pub(crate) fn forged(&mut self) -> &mut Self {
-        self.push("fib", |to| _ = to.big(1, 1).big(2, 1).big(3, 1 | 8)).compare(false, &[0; 4])
+        self.route(NFT_FIB_RESULT_OIF, NFTA_FIB_F_SADDR | NFTA_FIB_F_IIF).compare(false, &[0; 4])
     }
 
     /// Redirects packets (DNAT) to the address that a map has for their protocol and port.
     pub(crate) fn translate(&mut self, family: u8, map: &str) {
-        self.family(family).meta(16, 1).payload(2, 2, 2, 9);
-        self.push("lookup", |to| _ = to.text(1, map).big(2, 1).big(3, 1));
+        self.family(family)
+            .meta(NFT_META_L4PROTO, NFT_REG_1)
+            .payload(payload::DESTINATION_PORT, NFT_REG32_01);
+        self.push("lookup", |to| {
+            to.text(NFTA_LOOKUP_SET, map).big(NFTA_LOOKUP_SREG, NFT_REG_1).big(NFTA_LOOKUP_DREG, NFT_REG_1);
+        });
         // The register of the port, which follows the address.
-        let port = if family == IPV4 { 9 } else { 2 };
-        self.push("nat", |to| _ = to.big(1, 1).big(2, family.into()).big(3, 1).big(5, port));
+        let port = if family == IPV4 { NFT_REG32_01 } else { NFT_REG_2 };
+        self.nat(NFT_NAT_DNAT, family, Some(port));
     }
 
     /// Matches packets whose sender and receiver are an element of a set.
     pub(crate) fn between(&mut self, family: u8, set: &str) -> &mut Self {
-        let (offset, length, second_register) = if family == IPV4 { (12, 4, 9) } else { (8, 16, 2) };
+        let (sender, receiver, second_register) = match family {
+            IPV4 => (payload::IPV4_SOURCE, payload::IPV4_DESTINATION, NFT_REG32_01),
+            _ => (payload::IPV6_SOURCE, payload::IPV6_DESTINATION, NFT_REG_2),
+        };
         // `nft` lists a single load of both addresses in a form that it can't read again.
-        self.family(family).payload(1, offset, length, 1);
-        self.payload(1, offset + length, length, second_register).lookup(set)
+        self.family(family).payload(sender, NFT_REG_1).payload(receiver, second_register).lookup(set)
     }
 
     /// Matches packets whose receiver is in a set of IPv4 addresses.
     pub(crate) fn sent_to_any(&mut self, set: &str) -> &mut Self {
-        self.family(IPV4).payload(1, 16, 4, 1).lookup(set)
+        self.family(IPV4).payload(payload::IPV4_DESTINATION, NFT_REG_1).lookup(set)
     }
 
     /// Matches packets whose sender and receiver are both in a set of addresses. Only in tables of IPv4.
     pub(crate) fn within(&mut self, set: &str) -> &mut Self {
-        for offset in [12, 16] {
-            self.payload(1, offset, 4, 1).lookup(set);
+        for address in [payload::IPV4_SOURCE, payload::IPV4_DESTINATION] {
+            self.payload(address, NFT_REG_1).lookup(set);
         }
         self
     }
 
     /// Matches connections whose client has addressed an element of a set, before any DNAT. Only in tables of IPv4.
     pub(crate) fn addressed_to_any(&mut self, set: &str) -> &mut Self {
-        // `ct original ip daddr`
-        self.push("ct", |to| _ = to.big(1, 1).big(2, 20).bytes(3, &[0])).lookup(set)
+        self.push("ct", |to| {
+            to.big(NFTA_CT_DREG, NFT_REG_1)
+                .big(NFTA_CT_KEY, NFT_CT_DST_IP)
+                .bytes(NFTA_CT_DIRECTION, &[CT_DIRECTION_ORIGINAL]);
+        })
+        .lookup(set)
     }
 
     /// Matches packets whose sender is in a set of IPv4 addresses.
     pub(crate) fn sent_by_any(&mut self, set: &str) -> &mut Self {
-        self.family(IPV4).payload(1, 12, 4, 1).lookup(set)
+        self.family(IPV4).payload(payload::IPV4_SOURCE, NFT_REG_1).lookup(set)
     }
 
     /// Matches packets whose sender isn't in a set of IPv4 addresses.
     pub(crate) fn sent_by_none(&mut self, set: &str) -> &mut Self {
-        self.family(IPV4).payload(1, 12, 4, 1);
-        // `NFT_LOOKUP_F_INV`
-        self.push("lookup", |to| _ = to.text(1, set).big(2, 1).big(5, 1))
+        self.family(IPV4).payload(payload::IPV4_SOURCE, NFT_REG_1);
+        self.push("lookup", |to| {
+            to.text(NFTA_LOOKUP_SET, set)
+                .big(NFTA_LOOKUP_SREG, NFT_REG_1)
+                .big(NFTA_LOOKUP_FLAGS, NFT_LOOKUP_F_INV);
+        })
     }
 
     /// Matches packets to a range of addresses. Only for IPv4 packets.
     pub(crate) fn sent_to_range(&mut self, range: Subnet) -> &mut Self {
-        self.payload(1, 16, 4, 1).in_range(range)
+        self.payload(payload::IPV4_DESTINATION, NFT_REG_1).in_range(range)
     }
 
     /// Matches if the IPv4 address in register 1 is in a range.
@@ -263,12 +346,12 @@ impl Expressions<'_, '_> {
         if table_family == INET {
             self.family(IPV4);
         }
-        self.payload(1, 12, 4, 1)
+        self.payload(payload::IPV4_SOURCE, NFT_REG_1)
     }
 
     /// Matches packets of a transport protocol.
     pub(crate) fn uses(&mut self, protocol: Protocol) -> &mut Self {
-        self.meta(16, 1).compare(false, &[protocol.number()])
+        self.meta(NFT_META_L4PROTO, NFT_REG_1).compare(false, &[protocol.number()])
     }
 
     /// Matches UDP packets to this port.
@@ -278,7 +361,9 @@ impl Expressions<'_, '_> {
 
     /// Loads the receiver's address, protocol and port into register 1. Only for IPv4 packets.
     fn receiver(&mut self) -> &mut Self {
-        self.payload(1, 16, 4, 1).meta(16, 9).payload(2, 2, 2, 10)
+        self.payload(payload::IPV4_DESTINATION, NFT_REG_1)
+            .meta(NFT_META_L4PROTO, NFT_REG32_01)
+            .payload(payload::DESTINATION_PORT, NFT_REG32_02)
     }
 
     /// Matches packets whose receiver's address, protocol and port are in a set. Only for IPv4 packets.
@@ -288,30 +373,39 @@ impl Expressions<'_, '_> {
 
     /// Applies the verdict that a map has for the receiver's address, protocol and port. Only in tables of IPv4.
     pub(crate) fn verdict_by_service(&mut self, map: &str) {
-        self.receiver().push("lookup", |to| _ = to.text(1, map).big(2, 1).big(3, 0));
+        self.receiver().push("lookup", |to| {
+            to.text(NFTA_LOOKUP_SET, map)
+                .big(NFTA_LOOKUP_SREG, NFT_REG_1)
+                .big(NFTA_LOOKUP_DREG, NFT_REG_VERDICT);
+        });
     }
 
     /// Redirects packets (DNAT) to a random one of the `count` IPv4 addresses and ports in a map, which are numbered from
     /// 0. `id` is that of the map in its transaction.
     pub(super) fn translate_randomly(&mut self, map: &str, id: u32, count: u32) {
-        self.push("numgen", |to| _ = to.big(1, 1).big(2, count).big(3, 1));
-        self.push("lookup", |to| _ = to.text(1, map).big(2, 1).big(3, 1).big(4, id));
-        self.push("nat", |to| _ = to.big(1, 1).big(2, IPV4.into()).big(3, 1).big(5, 9));
+        self.random(count);
+        self.push("lookup", |to| {
+            to.text(NFTA_LOOKUP_SET, map)
+                .big(NFTA_LOOKUP_SREG, NFT_REG_1)
+                .big(NFTA_LOOKUP_DREG, NFT_REG_1)
+                .big(NFTA_LOOKUP_SET_ID, id);
+        });
+        self.nat(NFT_NAT_DNAT, IPV4, Some(NFT_REG32_01));
     }
 
     /// Refuses TCP connections.
     pub(crate) fn reset(&mut self) {
-        self.uses(Protocol::Tcp).push("reject", |to| _ = to.big(1, 1).bytes(2, &[0]));
+        self.uses(Protocol::Tcp).refuse(NFT_REJECT_TCP_RST, 0);
     }
 
     /// Refuses packets of any protocol, as if no program used the port. Only in tables of IPv4.
     pub(crate) fn reject(&mut self) {
-        self.push("reject", |to| _ = to.big(1, 0).bytes(2, &[3]));
+        self.refuse(NFT_REJECT_ICMP_UNREACH, ICMP_PORT_UNREACH);
     }
 
     /// Refuses packets of any protocol as administratively prohibited. Only in tables of both families.
     pub(crate) fn prohibit(&mut self) {
-        self.push("reject", |to| _ = to.big(1, 2).bytes(2, &[3]));
+        self.refuse(NFT_REJECT_ICMPX_UNREACH, NFT_REJECT_ICMPX_ADMIN_PROHIBITED);
     }
 
     /// Replaces the sender by an address of the host.
@@ -321,43 +415,45 @@ impl Expressions<'_, '_> {
 
     /// Replaces the sender's address by that of the receiver (SNAT). Only in tables of IPv4.
     pub(crate) fn send_from_receiver(&mut self) {
-        self.payload(1, 16, 4, 1).push("nat", |to| _ = to.big(1, 0).big(2, IPV4.into()).big(3, 1));
+        self.payload(payload::IPV4_DESTINATION, NFT_REG_1).nat(NFT_NAT_SNAT, IPV4, None);
     }
 
     /// Matches packets of connections that were accepted before.
     pub(crate) fn established(&mut self) -> &mut Self {
-        // `ct state`: established or related.
-        self.connection(0, 2 | 4)
+        self.connection(NFT_CT_STATE, CT_STATE_ESTABLISHED | CT_STATE_RELATED)
     }
 
     /// Matches packets of connections that have had no reply.
     pub(crate) fn begins_connection(&mut self) -> &mut Self {
-        // `ct state`: new.
-        self.connection(0, 8)
+        self.connection(NFT_CT_STATE, CT_STATE_NEW)
     }
 
     /// Matches packets to the side that began their connection.
     pub(crate) fn replies(&mut self) -> &mut Self {
-        // `ct direction`: reply.
-        self.push("ct", |to| _ = to.big(1, 1).big(2, 1)).compare(false, &[1])
+        self.push("ct", |to| _ = to.big(NFTA_CT_DREG, NFT_REG_1).big(NFTA_CT_KEY, NFT_CT_DIRECTION))
+            .compare(false, &[CT_DIRECTION_REPLY])
     }
 
     /// Matches packets of connections that were redirected to another receiver (DNAT).
     pub(crate) fn translated(&mut self) -> &mut Self {
-        // `ct status`: dnat.
-        self.connection(2, 0x20)
+        self.connection(NFT_CT_STATUS, IPS_DST_NAT)
     }
 
     fn connection(&mut self, key: u32, bits: u32) -> &mut Self {
-        self.push("ct", |to| _ = to.big(1, 1).big(2, key)).mask(&bits.to_ne_bytes()).compare(true, &[0; 4])
+        self.push("ct", |to| _ = to.big(NFTA_CT_DREG, NFT_REG_1).big(NFTA_CT_KEY, key))
+            .mask(&bits.to_ne_bytes())
+            .compare(true, &[0; 4])
     }
 
     /// Clears the other bits of register 1.
     fn mask(&mut self, bits: &[u8]) -> &mut Self {
         let zeros = vec![0; bits.len()];
         self.push("bitwise", |to| {
-            to.big(1, 1).big(2, 1).big(3, u32::try_from(bits.len()).unwrap_or(u32::MAX));
-            to.nest(4, |mask| _ = mask.bytes(1, bits)).nest(5, |xor| _ = xor.bytes(1, &zeros));
+            to.big(NFTA_BITWISE_SREG, NFT_REG_1)
+                .big(NFTA_BITWISE_DREG, NFT_REG_1)
+                .big(NFTA_BITWISE_LEN, u32::try_from(bits.len()).unwrap_or(u32::MAX));
+            to.nest(NFTA_BITWISE_MASK, |mask| _ = mask.bytes(NFTA_DATA_VALUE, bits))
+                .nest(NFTA_BITWISE_XOR, |xor| _ = xor.bytes(NFTA_DATA_VALUE, &zeros));
         })
     }
 
@@ -372,6 +468,9 @@ impl Expressions<'_, '_> {
     }
 
     pub(crate) fn end(&mut self, verdict: Verdict<'_>) {
-        self.push("immediate", |to| _ = to.big(1, 0).nest(2, |data| verdict.write(data)));
+        self.push("immediate", |to| {
+            to.big(NFTA_IMMEDIATE_DREG, NFT_REG_VERDICT)
+                .nest(NFTA_IMMEDIATE_DATA, |data| verdict.write(data));
+        });
     }
 }

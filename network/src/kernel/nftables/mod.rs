@@ -6,50 +6,32 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use model::CollectTree as _;
 use rustix::io::Errno;
 
+use super::netfilter::*;
 use super::netlink::{APPEND, Attributes, Batch, CREATE, Netlink, attributes, find, ignore, text};
-use crate::ports::{Protocol, Service};
+use crate::ports::{Protocol, TransportAddress};
 
 mod expressions;
 mod field;
+pub(crate) mod payload;
 mod raw;
 
 use expressions::Expressions;
 pub(crate) use field::Field;
 pub(crate) use raw::{RawElement, RawExpression, RawRule, RawSet, RawVerdict};
 
-const SUBSYSTEM: u16 = 10 << 8;
-const NEW_TABLE: u16 = 0;
-const GET_TABLE: u16 = 1;
-const DELETE_TABLE: u16 = 2;
-const NEW_CHAIN: u16 = 3;
-pub(crate) const GET_CHAIN: u16 = SUBSYSTEM | 4;
-const DELETE_CHAIN: u16 = 5;
-const NEW_RULE: u16 = 6;
-const DELETE_RULE: u16 = 8;
-pub(crate) const GET_RULE: u16 = SUBSYSTEM | 7;
-const NEW_SET: u16 = 9;
-const NEW_ELEMENT: u16 = 12;
-const GET_ELEMENT: u16 = 13;
-const DELETE_ELEMENT: u16 = 14;
-/// `NFNL_MSG_BATCH_BEGIN` and `NFNL_MSG_BATCH_END`.
-const BEGIN: u16 = 16;
-const END: u16 = 17;
+/// IPv4 and IPv6.
+pub(crate) const INET: u8 = NFPROTO_INET;
+pub(crate) const IPV4: u8 = NFPROTO_IPV4;
+pub(crate) const IPV6: u8 = NFPROTO_IPV6;
+/// Frames on a bridge.
+pub(crate) const BRIDGE: u8 = NFPROTO_BRIDGE;
 
-/// `NFPROTO_INET`: IPv4 and IPv6.
-pub(crate) const INET: u8 = 1;
-pub(crate) const IPV4: u8 = 2;
-pub(crate) const IPV6: u8 = 10;
-/// `NFPROTO_BRIDGE`: frames on a bridge.
-pub(crate) const BRIDGE: u8 = 7;
-
-/// Flags of sets: `NFT_SET_ANONYMOUS | NFT_SET_CONSTANT`, and `NFT_SET_MAP`.
-const ANONYMOUS: u32 = 3;
-const MAP: u32 = 8;
+/// `nft` concatenates the types of a key's parts with this many bits each.
+const TYPE_BITS: u32 = 6;
 /// Number of elements in one message. An attribute has at most 64 KiB.
 const MAX_ELEMENTS: usize = 1000;
 
-/// Data type of a part of a set's key or data, with the number that `nft` uses; types are concatenated with six bits
-/// each.
+/// Data type of a part of a set's key or data, with the number that `nft` uses.
 #[derive(Clone, Copy, Debug)]
 #[repr(u32)]
 pub(crate) enum Part {
@@ -61,17 +43,18 @@ pub(crate) enum Part {
     Port = 13,
     InterfaceName = 41,
     /// Only as data, and without other parts.
-    Verdict = 0xffff_ff00,
+    Verdict = libc::NFT_DATA_VERDICT,
 }
 
 /// Hook of a base chain.
 #[derive(Clone, Copy, Debug)]
+#[repr(u32)]
 pub(crate) enum Hook {
-    Prerouting = 0,
-    Input = 1,
-    Forward = 2,
-    Output = 3,
-    Postrouting = 4,
+    Prerouting = NF_INET_PRE_ROUTING,
+    Input = NF_INET_LOCAL_IN,
+    Forward = NF_INET_FORWARD,
+    Output = NF_INET_LOCAL_OUT,
+    Postrouting = NF_INET_POST_ROUTING,
 }
 
 /// Verdict of a rule.
@@ -89,17 +72,17 @@ pub(crate) enum Verdict<'a> {
 impl Verdict<'_> {
     fn write(self, data: &mut Attributes<'_>) {
         let (code, chain) = match self {
-            Verdict::Continue => (-1, None),
-            Verdict::Drop => (0, None),
-            Verdict::Accept => (1, None),
-            Verdict::Return => (-5, None),
-            Verdict::Jump(chain) => (-3, Some(chain)),
-            Verdict::Goto(chain) => (-4_i32, Some(chain)),
+            Verdict::Continue => (NFT_CONTINUE, None),
+            Verdict::Drop => (NF_DROP, None),
+            Verdict::Accept => (NF_ACCEPT, None),
+            Verdict::Return => (NFT_RETURN, None),
+            Verdict::Jump(chain) => (NFT_JUMP, Some(chain)),
+            Verdict::Goto(chain) => (NFT_GOTO, Some(chain)),
         };
-        data.nest(2, |verdict| {
-            verdict.big(1, code.cast_unsigned());
+        data.nest(NFTA_DATA_VERDICT, |verdict| {
+            verdict.big(NFTA_VERDICT_CODE, code.cast_unsigned());
             if let Some(chain) = chain {
-                verdict.text(2, chain);
+                verdict.text(NFTA_VERDICT_CHAIN, chain);
             }
         });
     }
@@ -112,8 +95,12 @@ pub(crate) fn has_table(filter: &Netlink, family: u8, table: &str) -> Result<boo
 
 /// The kernel's number of a table, if it exists. It changes when the table is replaced, as by loading a saved ruleset.
 pub(crate) fn table_handle(filter: &Netlink, family: u8, table: &str) -> Result<Option<u64>, Errno> {
-    let handle = |message: &[u8]| find(message.get(4..)?, 4)?.first_chunk().copied().map(u64::from_be_bytes);
-    match filter.request_one(SUBSYSTEM | GET_TABLE, 0, &[family, 0, 0, 0], |to| _ = to.text(1, table)) {
+    let handle = |message: &[u8]| {
+        find(body_of(message)?, NFTA_TABLE_HANDLE)?.first_chunk().copied().map(u64::from_be_bytes)
+    };
+    match filter.request_one(nftables_message(NFT_MSG_GETTABLE), 0, &header(family), |to| {
+        to.text(NFTA_TABLE_NAME, table);
+    }) {
         Ok(message) => Ok(Some(handle(&message).unwrap_or_default())),
         Err(Errno::NOENT) => Ok(None),
         Err(errno) => Err(errno),
@@ -127,14 +114,14 @@ pub(crate) fn delete_table(filter: &Netlink, family: u8, table: &str) -> Result<
         return Ok(());
     }
     let mut all = Transaction::new(family, table);
-    all.message(DELETE_TABLE, 0, |_| ());
+    all.message(NFT_MSG_DELTABLE, 0, |_| ());
     ignore(Errno::NOENT, all.commit(filter))
 }
 
 /// The names of all tables of a family.
 pub(crate) fn tables(filter: &Netlink, family: u8) -> Result<Vec<String>, Errno> {
-    let name = |message: &[u8]| find(message.get(4..)?, 1).map(text);
-    filter.dump(SUBSYSTEM | GET_TABLE, &[family, 0, 0, 0], |_| (), name)
+    let name = |message: &[u8]| find(body_of(message)?, NFTA_TABLE_NAME).map(text);
+    filter.dump(nftables_message(NFT_MSG_GETTABLE), &header(family), |_| (), name)
 }
 
 /// Key and data of an element; in a set the data is empty.
@@ -153,11 +140,11 @@ fn read_set<T: Clone>(
     read: fn(&[u8]) -> Option<T>,
 ) -> Result<Vec<T>, Errno> {
     let found = filter.dump(
-        SUBSYSTEM | GET_ELEMENT,
-        &[family, 0, 0, 0],
-        |to| _ = to.text(1, table).text(2, set),
+        nftables_message(NFT_MSG_GETSETELEM),
+        &header(family),
+        |to| _ = to.text(NFTA_SET_ELEM_LIST_TABLE, table).text(NFTA_SET_ELEM_LIST_SET, set),
         |message| {
-            let list = find(message.get(4..)?, 3)?;
+            let list = find(body_of(message)?, NFTA_SET_ELEM_LIST_ELEMENTS)?;
             Some(attributes(list).filter_map(|(_, element)| read(element)).collect::<Vec<_>>())
         },
     );
@@ -180,8 +167,8 @@ pub(crate) fn addresses(
 }
 
 fn read_element(element: &[u8]) -> Option<Element> {
-    let value = |kind| Some(find(find(element, kind)?, 1)?.to_vec());
-    Some((value(1)?, value(2).unwrap_or_default()))
+    let value = |kind| Some(find(find(element, kind)?, NFTA_DATA_VALUE)?.to_vec());
+    Some((value(NFTA_SET_ELEM_KEY)?, value(NFTA_SET_ELEM_DATA).unwrap_or_default()))
 }
 
 /// Changes of one table, applied completely or not at all.
@@ -197,56 +184,57 @@ pub(crate) struct Transaction<'a> {
 impl<'a> Transaction<'a> {
     pub(crate) fn new(family: u8, table: &'a str) -> Self {
         let mut batch = Batch::default();
-        batch.add(BEGIN, 0, &[0, 0, 0, 10], |_| ());
+        batch.add(NFNL_MSG_BATCH_BEGIN, 0, &BATCH_HEADER, |_| ());
         Self { family, table, batch, anonymous_maps: 0 }
     }
 
     pub(crate) fn commit(mut self, to: &Netlink) -> Result<(), Errno> {
-        self.batch.add(END, 0, &[0, 0, 0, 10], |_| ());
+        self.batch.add(NFNL_MSG_BATCH_END, 0, &BATCH_HEADER, |_| ());
         to.commit(self.batch)
     }
 
     fn message(&mut self, kind: u16, flags: u16, body: impl FnOnce(&mut Attributes<'_>)) {
         let table = self.table;
-        self.batch.add(SUBSYSTEM | kind, flags, &[self.family, 0, 0, 0], |to| {
-            to.text(1, table);
+        self.batch.add(nftables_message(kind), flags, &header(self.family), |to| {
+            // It has the same number in all kinds of messages.
+            to.text(NFTA_TABLE_NAME, table);
             body(to);
         });
     }
 
     /// Creates an empty table, replacing an existing one.
     pub(crate) fn create_table(&mut self) {
-        self.message(NEW_TABLE, CREATE, |_| ());
-        self.message(DELETE_TABLE, 0, |_| ());
-        self.message(NEW_TABLE, CREATE, |_| ());
+        self.message(NFT_MSG_NEWTABLE, CREATE, |_| ());
+        self.message(NFT_MSG_DELTABLE, 0, |_| ());
+        self.message(NFT_MSG_NEWTABLE, CREATE, |_| ());
     }
 
     /// Creates the table unless it exists.
     pub(crate) fn add_table(&mut self) {
-        self.message(NEW_TABLE, CREATE, |_| ());
+        self.message(NFT_MSG_NEWTABLE, CREATE, |_| ());
     }
 
     pub(crate) fn chain(&mut self, name: &str) {
-        self.message(NEW_CHAIN, CREATE, |chain| _ = chain.text(3, name));
+        self.message(NFT_MSG_NEWCHAIN, CREATE, |chain| _ = chain.text(NFTA_CHAIN_NAME, name));
     }
 
     /// Removes a chain without rules.
     pub(crate) fn delete_chain(&mut self, name: &str) {
-        self.message(DELETE_CHAIN, 0, |chain| _ = chain.text(3, name));
+        self.message(NFT_MSG_DELCHAIN, 0, |chain| _ = chain.text(NFTA_CHAIN_NAME, name));
     }
 
     /// Adds a base chain; `kind` is "filter" or "nat".
     pub(crate) fn base_chain(&mut self, name: &str, kind: &str, hook: Hook, priority: i32) {
-        self.message(NEW_CHAIN, CREATE, |chain| {
-            chain.text(3, name).text(7, kind).nest(4, |to| {
-                to.big(1, hook as u32).big(2, priority.cast_unsigned());
+        self.message(NFT_MSG_NEWCHAIN, CREATE, |chain| {
+            chain.text(NFTA_CHAIN_NAME, name).text(NFTA_CHAIN_TYPE, kind).nest(NFTA_CHAIN_HOOK, |to| {
+                to.big(NFTA_HOOK_HOOKNUM, hook as u32).big(NFTA_HOOK_PRIORITY, priority.cast_unsigned());
             });
         });
     }
 
     /// Removes the rules of a chain.
     pub(crate) fn flush(&mut self, chain: &str) {
-        self.message(DELETE_RULE, 0, |rules| _ = rules.text(2, chain));
+        self.message(NFT_MSG_DELRULE, 0, |rules| _ = rules.text(NFTA_RULE_CHAIN, chain));
     }
 
     /// Appends a rule to a chain.
@@ -267,31 +255,36 @@ impl<'a> Transaction<'a> {
         body: impl FnOnce(&mut Expressions<'_, '_>),
     ) {
         let Some(next) = next else { return self.rule(chain, body) };
-        self.message(NEW_RULE, CREATE, |rule| {
-            rule.text(2, chain).bytes(6, &next.to_be_bytes()).nest(4, |list| body(&mut Expressions(list)));
+        self.message(NFT_MSG_NEWRULE, CREATE, |rule| {
+            rule.text(NFTA_RULE_CHAIN, chain)
+                .bytes(NFTA_RULE_POSITION, &next.to_be_bytes())
+                .nest(NFTA_RULE_EXPRESSIONS, |list| body(&mut Expressions(list)));
         });
     }
 
     pub(crate) fn delete_rule(&mut self, chain: &str, handle: u64) {
-        self.message(DELETE_RULE, 0, |rule| _ = rule.text(2, chain).bytes(3, &handle.to_be_bytes()));
+        self.message(NFT_MSG_DELRULE, 0, |rule| {
+            rule.text(NFTA_RULE_CHAIN, chain).bytes(NFTA_RULE_HANDLE, &handle.to_be_bytes());
+        });
     }
 
     fn place_rule(&mut self, chain: &str, flags: u16, body: impl FnOnce(&mut Expressions<'_, '_>)) {
-        self.message(NEW_RULE, flags, |rule| {
-            rule.text(2, chain).nest(4, |list| body(&mut Expressions(list)));
+        self.message(NFT_MSG_NEWRULE, flags, |rule| {
+            rule.text(NFTA_RULE_CHAIN, chain)
+                .nest(NFTA_RULE_EXPRESSIONS, |list| body(&mut Expressions(list)));
         });
     }
 
     /// Adds a set, or a map if it has data.
     pub(crate) fn set(&mut self, name: &str, key: &[Part], data: &[Part]) {
-        self.message(NEW_SET, CREATE, |set| {
-            set.text(2, name).big(3, if data.is_empty() { 0 } else { MAP });
-            set.big(4, joined(key)).big(5, length(key)).big(10, 0);
+        self.message(NFT_MSG_NEWSET, CREATE, |set| {
+            set.text(NFTA_SET_NAME, name).big(NFTA_SET_FLAGS, if data.is_empty() { 0 } else { NFT_SET_MAP });
+            set.big(NFTA_SET_KEY_TYPE, joined(key)).big(NFTA_SET_KEY_LEN, length(key)).big(NFTA_SET_ID, 0);
             if !data.is_empty() {
-                set.big(6, joined(data)).big(7, length(data));
+                set.big(NFTA_SET_DATA_TYPE, joined(data)).big(NFTA_SET_DATA_LEN, length(data));
             }
             if matches!(key, [Part::InterfaceName]) {
-                set.bytes(13, &native_keys());
+                set.bytes(NFTA_SET_USERDATA, &native_keys());
             }
         });
     }
@@ -304,21 +297,29 @@ impl<'a> Transaction<'a> {
         self.anonymous_maps += 1;
         let id = self.anonymous_maps;
         let data = [Part::Ipv4Address, Part::Port];
-        self.message(NEW_SET, CREATE, |set| {
-            set.text(2, NAME).big(3, ANONYMOUS | MAP).big(10, id);
-            set.big(4, joined(&[Part::Number])).big(5, length(&[Part::Number]));
-            set.big(6, joined(&data)).big(7, length(&data));
-            set.bytes(13, &native_keys());
+        self.message(NFT_MSG_NEWSET, CREATE, |set| {
+            set.text(NFTA_SET_NAME, NAME)
+                .big(NFTA_SET_FLAGS, NFT_SET_ANONYMOUS | NFT_SET_CONSTANT | NFT_SET_MAP)
+                .big(NFTA_SET_ID, id);
+            set.big(NFTA_SET_KEY_TYPE, joined(&[Part::Number]))
+                .big(NFTA_SET_KEY_LEN, length(&[Part::Number]));
+            set.big(NFTA_SET_DATA_TYPE, joined(&data)).big(NFTA_SET_DATA_LEN, length(&data));
+            set.bytes(NFTA_SET_USERDATA, &native_keys());
         });
         let numbered: Vec<(u32, &SocketAddrV4)> = (0..).zip(receivers).collect();
         for part in numbered.chunks(MAX_ELEMENTS) {
-            self.message(NEW_ELEMENT, CREATE, |to| {
-                to.text(2, NAME).big(4, id).nest(3, |list| {
-                    for (number, receiver) in part {
-                        let data = endpoint((*receiver.ip()).into(), receiver.port());
-                        write_element(list, &number.to_ne_bytes(), |value| _ = value.bytes(1, &data));
-                    }
-                });
+            self.message(NFT_MSG_NEWSETELEM, CREATE, |to| {
+                to.text(NFTA_SET_ELEM_LIST_SET, NAME).big(NFTA_SET_ELEM_LIST_SET_ID, id).nest(
+                    NFTA_SET_ELEM_LIST_ELEMENTS,
+                    |list| {
+                        for (number, receiver) in part {
+                            let data = endpoint((*receiver.ip()).into(), receiver.port());
+                            write_element(list, &number.to_ne_bytes(), |value| {
+                                value.bytes(NFTA_DATA_VALUE, &data);
+                            });
+                        }
+                    },
+                );
             });
         }
         let count = u32::try_from(receivers.len()).unwrap_or(u32::MAX);
@@ -326,18 +327,20 @@ impl<'a> Transaction<'a> {
     }
 
     pub(crate) fn add_element(&mut self, set: &str, key: &[u8], data: &[u8]) {
-        self.element(NEW_ELEMENT, set, key, data);
+        self.element(NFT_MSG_NEWSETELEM, set, key, data);
     }
 
     /// Adds an element to a map of verdicts.
     pub(crate) fn add_verdict(&mut self, map: &str, key: &[u8], verdict: Verdict<'_>) {
-        self.message(NEW_ELEMENT, CREATE, |to| {
-            to.text(2, map).nest(3, |list| write_element(list, key, |value| verdict.write(value)));
+        self.message(NFT_MSG_NEWSETELEM, CREATE, |to| {
+            to.text(NFTA_SET_ELEM_LIST_SET, map).nest(NFTA_SET_ELEM_LIST_ELEMENTS, |list| {
+                write_element(list, key, |value| verdict.write(value));
+            });
         });
     }
 
     pub(crate) fn delete_element(&mut self, set: &str, key: &[u8]) {
-        self.element(DELETE_ELEMENT, set, key, &[]);
+        self.element(NFT_MSG_DELSETELEM, set, key, &[]);
     }
 
     /// Changes the elements of a set from `before` to `after`.
@@ -354,11 +357,11 @@ impl<'a> Transaction<'a> {
 
     fn element(&mut self, kind: u16, set: &str, key: &[u8], data: &[u8]) {
         self.message(kind, CREATE, |to| {
-            to.text(2, set).nest(3, |list| {
-                list.nest(1, |element| {
-                    element.nest(1, |value| _ = value.bytes(1, key));
+            to.text(NFTA_SET_ELEM_LIST_SET, set).nest(NFTA_SET_ELEM_LIST_ELEMENTS, |list| {
+                list.nest(NFTA_LIST_ELEM, |element| {
+                    element.nest(NFTA_SET_ELEM_KEY, |value| _ = value.bytes(NFTA_DATA_VALUE, key));
                     if !data.is_empty() {
-                        element.nest(2, |value| _ = value.bytes(1, data));
+                        element.nest(NFTA_SET_ELEM_DATA, |value| _ = value.bytes(NFTA_DATA_VALUE, data));
                     }
                 });
             });
@@ -368,24 +371,35 @@ impl<'a> Transaction<'a> {
 
 /// Writes an element of a map.
 fn write_element(list: &mut Attributes<'_>, key: &[u8], data: impl FnOnce(&mut Attributes<'_>)) {
-    list.nest(1, |element| {
-        element.nest(1, |value| _ = value.bytes(1, key)).nest(2, data);
+    list.nest(NFTA_LIST_ELEM, |element| {
+        element
+            .nest(NFTA_SET_ELEM_KEY, |value| _ = value.bytes(NFTA_DATA_VALUE, key))
+            .nest(NFTA_SET_ELEM_DATA, data);
     });
 }
 
 /// User data of a set that lets `nft list` read its keys in native byte order.
 fn native_keys() -> Vec<u8> {
-    [&[0, 4_u8][..], &1_u32.to_ne_bytes()].concat()
+    // libnftnl's type, length and value.
+    const KEY_BYTE_ORDER: u8 = 0;
+    const HOST_ENDIAN: u32 = 1;
+    [&[KEY_BYTE_ORDER, size_of::<u32>() as u8][..], &HOST_ENDIAN.to_ne_bytes()].concat()
 }
 
 fn joined(parts: &[Part]) -> u32 {
-    parts.iter().fold(0, |all, part| (all << 6) | *part as u32)
+    parts.iter().fold(0, |all, part| (all << TYPE_BITS) | *part as u32)
 }
 
 fn length(parts: &[Part]) -> u32 {
     parts
         .iter()
-        .map(|part| if matches!(part, Part::Ipv6Address | Part::InterfaceName) { 16 } else { 4 })
+        .map(|part| {
+            if matches!(part, Part::Ipv6Address | Part::InterfaceName) {
+                NFT_REG_SIZE
+            } else {
+                NFT_REG32_SIZE
+            }
+        })
         .sum()
 }
 
@@ -400,7 +414,7 @@ pub(crate) fn endpoint(address: IpAddr, port: u16) -> Vec<u8> {
 /// The type of the keys of [`service_key`].
 pub(crate) const SERVICE: [Part; 3] = [Part::Ipv4Address, Part::Protocol, Part::Port];
 
-pub(crate) fn service_key(service: Service) -> Vec<u8> {
+pub(crate) fn service_key(service: TransportAddress) -> Vec<u8> {
     [&service.address.octets()[..], &port_key(service.protocol, service.port)].concat()
 }
 

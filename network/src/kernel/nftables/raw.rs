@@ -2,10 +2,27 @@
 
 use rustix::io::Errno;
 
-use super::{Expressions, NEW_ELEMENT, NEW_RULE, NEW_SET, SUBSYSTEM, Transaction, Verdict, read_set};
+use super::{Expressions, Transaction, Verdict, read_set};
+use crate::kernel::netfilter::*;
 use crate::kernel::netlink::{APPEND, Attributes, CREATE, Netlink, attributes, find, text};
 
-const GET_SET: u16 = SUBSYSTEM | 10;
+/// The attribute that names the set of a `lookup` or `dynset`, or the extension of a `match` or `target`.
+const SUBJECT: u16 = NFTA_LOOKUP_SET;
+/// The attributes of a set without its names, handle and statistics.
+const SET_DEFINITION: [u16; 12] = [
+    NFTA_SET_FLAGS,
+    NFTA_SET_KEY_TYPE,
+    NFTA_SET_KEY_LEN,
+    NFTA_SET_DATA_TYPE,
+    NFTA_SET_DATA_LEN,
+    NFTA_SET_POLICY,
+    NFTA_SET_DESC,
+    NFTA_SET_TIMEOUT,
+    NFTA_SET_GC_INTERVAL,
+    NFTA_SET_USERDATA,
+    NFTA_SET_EXPR,
+    NFTA_SET_EXPRESSIONS,
+];
 /// Number of elements in one message, which may have long keys and chain names.
 const MAX_ELEMENTS: usize = 128;
 /// The timeout of copied elements in milliseconds, a year: they are removed with their originals.
@@ -66,13 +83,13 @@ fn owned(all: &[u8]) -> Vec<(u16, Vec<u8>)> {
 impl RawVerdict {
     /// None if the data is a value.
     pub(crate) fn read(data: &[u8]) -> Option<RawVerdict> {
-        let verdict = find(data, 2)?;
-        Some(match number(find(verdict, 1)?)?.cast_signed() {
-            1 => RawVerdict::Accept,
-            -2 | -1 => RawVerdict::Continue,
-            -3 => RawVerdict::Jump(text(find(verdict, 2)?)),
-            -4 => RawVerdict::Goto(text(find(verdict, 2)?)),
-            -5 => RawVerdict::Return,
+        let verdict = find(data, NFTA_DATA_VERDICT)?;
+        Some(match number(find(verdict, NFTA_VERDICT_CODE)?)?.cast_signed() {
+            NF_ACCEPT => RawVerdict::Accept,
+            NFT_BREAK | NFT_CONTINUE => RawVerdict::Continue,
+            NFT_JUMP => RawVerdict::Jump(text(find(verdict, NFTA_VERDICT_CHAIN)?)),
+            NFT_GOTO => RawVerdict::Goto(text(find(verdict, NFTA_VERDICT_CHAIN)?)),
+            NFT_RETURN => RawVerdict::Return,
             _ => RawVerdict::Drop,
         })
     }
@@ -104,15 +121,17 @@ impl RawExpression {
 
     /// The name of its set, or of its extension of iptables.
     pub(crate) fn subject(&self) -> String {
-        self.get(1).map(text).unwrap_or_default()
+        self.get(SUBJECT).map(text).unwrap_or_default()
     }
 
     /// The same `lookup` or `dynset` for another set.
     pub(crate) fn with_set(&self, set: &str) -> RawExpression {
         let mut copy = self.clone();
         // The kernel lists a timeout of 0, but refuses it for a set without timeouts.
-        copy.attributes.retain(|(kind, value)| *kind != 1 && (*kind != 6 || value[..] != [0; 8]));
-        copy.attributes.push((1, format!("{set}\0").into_bytes()));
+        copy.attributes.retain(|(kind, value)| {
+            *kind != SUBJECT && (*kind != NFTA_DYNSET_TIMEOUT || value[..] != [0; 8])
+        });
+        copy.attributes.push((SUBJECT, format!("{set}\0").into_bytes()));
         copy
     }
 }
@@ -126,13 +145,15 @@ impl RawElement {
         set: &str,
     ) -> Result<Vec<RawElement>, Errno> {
         let mut all = read_set(filter, family, table, set, |element| {
-            let value = |kind| Some(find(find(element, kind)?, 1)?.to_vec());
+            let value = |kind| Some(find(find(element, kind)?, NFTA_DATA_VALUE)?.to_vec());
             Some(RawElement {
-                key: value(1).unwrap_or_default(),
-                is_member: find(element, 3).and_then(number).unwrap_or(0) & 1 == 0,
-                last_key: value(10),
-                value: value(2),
-                verdict: find(element, 2).and_then(RawVerdict::read),
+                key: value(NFTA_SET_ELEM_KEY).unwrap_or_default(),
+                is_member: find(element, NFTA_SET_ELEM_FLAGS).and_then(number).unwrap_or(0)
+                    & NFT_SET_ELEM_INTERVAL_END
+                    == 0,
+                last_key: value(NFTA_SET_ELEM_KEY_END),
+                value: value(NFTA_SET_ELEM_DATA),
+                verdict: find(element, NFTA_SET_ELEM_DATA).and_then(RawVerdict::read),
             })
         })?;
         all.sort_unstable();
@@ -142,21 +163,25 @@ impl RawElement {
 
     fn write(&self, to: &mut Attributes<'_>, has_timeout: bool) {
         let key = Some(&self.key).filter(|key| !key.is_empty());
-        for (kind, value) in [(1, key), (2, self.value.as_ref()), (10, self.last_key.as_ref())] {
+        for (kind, value) in [
+            (NFTA_SET_ELEM_KEY, key),
+            (NFTA_SET_ELEM_DATA, self.value.as_ref()),
+            (NFTA_SET_ELEM_KEY_END, self.last_key.as_ref()),
+        ] {
             if let Some(value) = value {
-                to.nest(kind, |data| _ = data.bytes(1, value));
+                to.nest(kind, |data| _ = data.bytes(NFTA_DATA_VALUE, value));
             }
         }
         if let Some(verdict) = &self.verdict {
-            to.nest(2, |data| verdict.as_verdict().write(data));
+            to.nest(NFTA_SET_ELEM_DATA, |data| verdict.as_verdict().write(data));
         }
-        // `NFT_SET_ELEM_INTERVAL_END` and `NFT_SET_ELEM_CATCHALL`
-        let flags = u32::from(!self.is_member) | (u32::from(key.is_none()) << 1);
+        let end = if self.is_member { 0 } else { NFT_SET_ELEM_INTERVAL_END };
+        let flags = end | if key.is_none() { NFT_SET_ELEM_CATCHALL } else { 0 };
         if flags != 0 {
-            to.big(3, flags);
+            to.big(NFTA_SET_ELEM_FLAGS, flags);
         }
         if has_timeout && self.is_member {
-            to.bytes(4, &ELEMENT_TIMEOUT.to_be_bytes());
+            to.bytes(NFTA_SET_ELEM_TIMEOUT, &ELEMENT_TIMEOUT.to_be_bytes());
         }
     }
 }
@@ -164,28 +189,32 @@ impl RawElement {
 impl RawSet {
     /// Reads a set without its elements.
     pub(crate) fn read(filter: &Netlink, family: u8, table: &str, set: &str) -> Result<RawSet, Errno> {
-        let message =
-            filter.request_one(GET_SET, 0, &[family, 0, 0, 0], |to| _ = to.text(1, table).text(2, set))?;
-        let all = message.get(4..).unwrap_or_default();
+        let message = filter.request_one(nftables_message(NFT_MSG_GETSET), 0, &header(family), |to| {
+            to.text(NFTA_SET_TABLE, table).text(NFTA_SET_NAME, set);
+        })?;
+        let all = body_of(&message).unwrap_or_default();
         let mut definition = owned(all);
-        // Not its names, handle and statistics.
-        definition.retain(|(kind, _)| matches!(kind, 3..=9 | 11..=13 | 17 | 18));
-        Ok(RawSet { flags: find(all, 3).and_then(number).unwrap_or(0), definition, elements: Vec::new() })
+        definition.retain(|(kind, _)| SET_DEFINITION.contains(kind));
+        Ok(RawSet {
+            flags: find(all, NFTA_SET_FLAGS).and_then(number).unwrap_or(0),
+            definition,
+            elements: Vec::new(),
+        })
     }
 
     /// Whether it belongs to one rule.
     pub(crate) fn is_anonymous(&self) -> bool {
-        self.flags & 1 != 0
+        self.flags & NFT_SET_ANONYMOUS != 0
     }
 }
 
 /// The kernel lists the fields of a concatenation without `NLA_F_NESTED`, but requires that flag.
 fn write_description(to: &mut Attributes<'_>, description: &[u8]) {
-    if let Some(size) = find(description, 1) {
-        to.bytes(1, size);
+    if let Some(size) = find(description, NFTA_SET_DESC_SIZE) {
+        to.bytes(NFTA_SET_DESC_SIZE, size);
     }
-    if let Some(fields) = find(description, 2) {
-        to.nest(2, |list| {
+    if let Some(fields) = find(description, NFTA_SET_DESC_CONCAT) {
+        to.nest(NFTA_SET_DESC_CONCAT, |list| {
             for (kind, field) in attributes(fields) {
                 list.nest(kind, |one| _ = one.header(field));
             }
@@ -195,21 +224,22 @@ fn write_description(to: &mut Attributes<'_>, description: &[u8]) {
 
 impl Transaction<'_> {
     pub(crate) fn raw_set(&mut self, name: &str, set: &RawSet) {
-        const HAS_TIMEOUT: u32 = 0x10;
-        self.message(NEW_SET, CREATE, |to| {
-            to.text(2, name).big(10, 0);
+        self.message(NFT_MSG_NEWSET, CREATE, |to| {
+            to.text(NFTA_SET_NAME, name).big(NFTA_SET_ID, 0);
             for (kind, value) in &set.definition {
-                match kind {
-                    9 => to.nest(9, |description| write_description(description, value)),
+                match *kind {
+                    NFTA_SET_DESC => {
+                        to.nest(NFTA_SET_DESC, |description| write_description(description, value))
+                    }
                     _ => to.bytes(*kind, value),
                 };
             }
         });
         for part in set.elements.chunks(MAX_ELEMENTS) {
-            self.message(NEW_ELEMENT, CREATE, |to| {
-                to.text(2, name).nest(3, |list| {
+            self.message(NFT_MSG_NEWSETELEM, CREATE, |to| {
+                to.text(NFTA_SET_ELEM_LIST_SET, name).nest(NFTA_SET_ELEM_LIST_ELEMENTS, |list| {
                     for element in part {
-                        list.nest(1, |one| element.write(one, set.flags & HAS_TIMEOUT != 0));
+                        list.nest(NFTA_LIST_ELEM, |one| element.write(one, set.flags & NFT_SET_TIMEOUT != 0));
                     }
                 });
             });
@@ -217,11 +247,13 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn raw_rule(&mut self, chain: &str, rule: &RawRule) {
-        self.message(NEW_RULE, CREATE | APPEND, |to| {
+        self.message(NFT_MSG_NEWRULE, CREATE | APPEND, |to| {
             if let Some(protocol) = rule.protocol {
-                to.nest(5, |compat| _ = compat.big(1, protocol).big(2, 0));
+                to.nest(NFTA_RULE_COMPAT, |compat| {
+                    compat.big(NFTA_RULE_COMPAT_PROTO, protocol).big(NFTA_RULE_COMPAT_FLAGS, 0);
+                });
             }
-            to.text(2, chain).nest(4, |list| {
+            to.text(NFTA_RULE_CHAIN, chain).nest(NFTA_RULE_EXPRESSIONS, |list| {
                 let mut list = Expressions(list);
                 for one in &rule.expressions {
                     list.push(&one.name, |data| {

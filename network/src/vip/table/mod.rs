@@ -23,7 +23,7 @@ use crate::kernel::conntrack::{self, End};
 use crate::kernel::netlink::{Netlink, filter_socket, route_socket};
 use crate::kernel::nftables::{self, IPV4};
 use crate::kernel::routes;
-use crate::ports::{Protocol, PublishedPorts, Service};
+use crate::ports::{Protocol, PublishedPorts, TransportAddress};
 
 /// Name prefix of the tables of all agents.
 pub(crate) const TABLES: &str = "tepui-virtual-";
@@ -57,10 +57,10 @@ pub(crate) struct VipChanges {
     /// Whether all other services are removed.
     pub is_complete: bool,
     /// The services that have changed. Those without a value are removed.
-    pub services: BTreeMap<Service, Option<Instances>>,
+    pub services: BTreeMap<TransportAddress, Option<Instances>>,
 }
 
-pub(super) type Services = BTreeMap<Service, Instances>;
+pub(super) type Services = BTreeMap<TransportAddress, Instances>;
 
 /// VIPs of a cluster in this host's nftables. Methods block for milliseconds when they change something,
 /// and must be called in the host's network namespace.
@@ -74,7 +74,7 @@ pub(crate) struct VipTable {
     wanted: Option<(Option<Subnet>, Services)>,
     written: Written,
     /// Services whose connections may lead to no instance: theirs is gone, or they began before there was one.
-    stale: BTreeSet<Service>,
+    stale: BTreeSet<TransportAddress>,
     /// Whether this process has made the route.
     is_routed: bool,
 }
@@ -169,8 +169,9 @@ impl VipTable {
         }
         // A UDP flow that began without a rule would bypass the new one for as long as its client keeps sending.
         let before = current.unwrap_or_default();
-        let is_served =
-            |all: &Services, service: &Service| all.get(service).is_some_and(|all| !all.backends.is_empty());
+        let is_served = |all: &Services, service: &TransportAddress| {
+            all.get(service).is_some_and(|all| !all.backends.is_empty())
+        };
         let udp = services.keys().filter(|service| service.protocol == Protocol::Udp);
         self.stale
             .extend(udp.filter(|service| is_served(&services, service) && !is_served(&before, service)));
@@ -195,7 +196,7 @@ impl VipTable {
                 return false;
             };
             let End { protocol, port, .. } = receiver;
-            let service = Service { address, protocol, port };
+            let service = TransportAddress { address, protocol, port };
             let instance = SocketAddrV4::new(instance_ip, instance.port);
             if protocol == Protocol::Tcp && instance == SocketAddrV4::new(address, port) {
                 // It wasn't redirected, and leads to a server that has this address.

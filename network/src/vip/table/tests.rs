@@ -74,7 +74,7 @@ fn new_table(name: &str) -> VipTable {
 }
 
 fn changes(protocol: Protocol, instances: Option<Instances>) -> VipChanges {
-    let service = Service { address: ADDRESS, protocol, port: VIRTUAL.port() };
+    let service = TransportAddress { address: ADDRESS, protocol, port: VIRTUAL.port() };
     VipChanges {
         range: Some("11.0.0.0/8".parse().unwrap()),
         is_complete: false,
@@ -159,7 +159,7 @@ fn unknown_vip_ports_are_refused_and_host_ports_unaffected() {
         // A task has chosen the address of a server.
         let mut stolen = changes(Protocol::Tcp, None);
         let address = *instances[1].address.ip();
-        let service = Service { address, protocol: Protocol::Tcp, port: 8000 };
+        let service = TransportAddress { address, protocol: Protocol::Tcp, port: 8000 };
         let backends = [instances[0].address].into();
         stolen.services.insert(service, Some(Instances { backends, ..Default::default() }));
         table.apply(stolen);

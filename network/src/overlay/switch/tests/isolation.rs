@@ -95,7 +95,7 @@ fn forged_frames_do_not_bypass_isolation() {
         assert!(isolated.reaches(&remote).is_some() && remote.reaches(&isolated).is_some());
 
         via("10.0.0.1");
-        rules.open.insert(Service { address: HOST, protocol: Protocol::Udp, port: 80 });
+        rules.open.insert(TransportAddress { address: HOST, protocol: Protocol::Udp, port: 80 });
         here.switch.isolate(&here.network, rules).unwrap();
         assert!(arrives(inside, "10.0.0.2", HOST, &near, 50));
         assert_ruleset_loads(&here.switch.namespace);
@@ -133,7 +133,10 @@ fn isolated_containers_of_the_bridge_network_reach_no_address_of_their_host() {
         let mut rules = rules_for(network.address);
         rules.block_own_host().unwrap();
         let blocks = |address: [u8; 4]| {
-            rules.blocks("/shop", Service { address: address.into(), protocol: Protocol::Tcp, port: 80 })
+            rules.blocks(
+                "/shop",
+                TransportAddress { address: address.into(), protocol: Protocol::Tcp, port: 80 },
+            )
         };
         assert_eq!([[169, 254, 0, 1], [10, 215, 0, 9], OUTSIDE.octets()].map(blocks), [true, true, false]);
         host.isolate(rules.clone()).unwrap();

@@ -5,7 +5,7 @@ use std::process::Command;
 use super::*;
 use crate::bridge::host::HostNetwork;
 use crate::nat::publish;
-use crate::ports::{Protocol, PublishedPorts, Service};
+use crate::ports::{Protocol, PublishedPorts, TransportAddress};
 use crate::testing::{exchange, on_another_host, socket};
 use crate::vip::table::{Instances, VipChanges, VipTable};
 
@@ -230,7 +230,7 @@ fn deleted_network_devices_are_restored() {
 /// Redirects a UDP port of a VIP to this one, and returns it.
 fn serve_virtually(table: &mut VipTable, to: SocketAddrV4) -> SocketAddr {
     let (address, port) = (Ipv4Addr::new(11, 0, 0, 1), 80);
-    let service = Service { address, protocol: Protocol::Udp, port };
+    let service = TransportAddress { address, protocol: Protocol::Udp, port };
     let instances = Instances { backends: [to].into(), ..Instances::default() };
     table.apply(VipChanges {
         range: Some("11.0.0.0/8".parse().unwrap()),
