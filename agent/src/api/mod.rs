@@ -28,7 +28,6 @@ mod volumes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coordination::HostPort;
 use http::{Request, Response, StatusCode};
 use security::{Caller, RequestGuard};
 use serde_json::{Value, json};
@@ -50,12 +49,9 @@ use wire::query::Query;
 
 use crate::AgentError;
 use crate::config::{Config, READONLY, READWRITE};
-use crate::containerizer::{Containerizer, ImageCache, ImagePull};
+use crate::containerizer::ImagePull;
 use crate::logic::View;
-use crate::service::transfers::Transfers;
-use crate::service::{
-    AgentPolicy, DiskUsage, ExecutorAccess, ExecutorStreams, Handle, ImageSharing, Paths, Sessions,
-};
+use crate::service::{AgentContext, AgentPolicy};
 use client::{ClientPages, ClientView};
 use drivers::Drivers;
 pub(crate) use drivers::NetworkPort;
@@ -91,25 +87,6 @@ impl ServerInfo {
             config: config.clone(),
         }
     }
-}
-
-/// State and services that the API reads from.
-#[derive(Clone)]
-pub(crate) struct AgentContext {
-    pub(crate) reader: Handle,
-    pub(crate) paths: Paths,
-    pub(crate) master: watch::Receiver<Option<HostPort>>,
-    pub(crate) containers: Arc<dyn Containerizer>,
-    pub(crate) images: Arc<dyn ImageCache>,
-    /// None with the components of tests.
-    pub(crate) image_sharing: Option<Arc<ImageSharing>>,
-    /// None with the components of tests.
-    pub(crate) transfers: Option<Arc<Transfers>>,
-    pub(crate) disk: DiskUsage,
-    pub(crate) policy: AgentPolicy,
-    pub(crate) sessions: Sessions,
-    pub(crate) executors: ExecutorStreams,
-    pub(crate) executor_access: ExecutorAccess,
 }
 
 /// Identity and rights of a client whose request comes through the master, as the master reports them.

@@ -9,11 +9,12 @@ use serving::server::{self, ServerLimits};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
+use super::context::AgentContext;
 use super::executors::{serve_containers, serve_sockets};
 use super::master_link::ConnectOptions;
 use super::tunnels::Tunnels;
 use crate::AgentError;
-use crate::api::{AgentContext, Api, ServerInfo};
+use crate::api::{Api, ServerInfo};
 use crate::config::Config;
 
 pub(super) struct OpenedApi {

@@ -19,6 +19,7 @@ use wire::v1;
 use super::checkpoint::{self, CheckpointStore, FileStore, Writer};
 use super::collector;
 use super::containerizer::{Prepuller, RuntimeContainerizer, close_earlier_sandboxes};
+use super::context::AgentContext;
 use super::disk::{
     DiskUsage, DiskWatch, probe_volumes, pull_reserve, watch_free_space, watch_persistent_volumes,
 };
@@ -38,7 +39,7 @@ use super::sessions::Sessions;
 use super::transfers::Transfers;
 use super::trash::Trash;
 use super::waiters::Waiters;
-use crate::api::{AgentContext, ServerInfo};
+use crate::api::ServerInfo;
 use crate::config::{Config, Recover};
 use crate::containerizer::{Containerizer, EventSink, ImageCache};
 use crate::logic::{Event, Recovered, Settings, State};

@@ -5,8 +5,9 @@
 use model::{Milli, Resource, Resources};
 use serving::metrics::{Snapshot, add_process};
 
-use super::{AgentContext, ServerInfo};
+use super::ServerInfo;
 use crate::logic::{ExecutorStage, Stage, View};
+use crate::service::AgentContext;
 
 pub(super) mod descriptions;
 

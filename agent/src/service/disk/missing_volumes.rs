@@ -6,7 +6,7 @@ use background::spawn_blocking;
 use model::Resource;
 use model::problems::{Problem, Subject};
 
-use crate::api::AgentContext;
+use crate::service::AgentContext;
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;
 

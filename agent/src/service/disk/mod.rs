@@ -18,9 +18,9 @@ use background::spawn_blocking;
 use model::size::format_bytes;
 use model::{ContainerId, Resources};
 
-use crate::api::AgentContext;
 use crate::config::DiskQuota;
 use crate::logic::{Event, RunId, View, disk_quota, volume_quota};
+use crate::service::AgentContext;
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;
 use crate::sync::lock;

@@ -17,7 +17,7 @@ use rustix::io::Errno;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::api::AgentContext;
+use crate::service::AgentContext;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;

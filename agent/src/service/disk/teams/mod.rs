@@ -22,9 +22,9 @@ use security::access::{Path, Restrictions, Rule};
 use tokio::sync::{Notify, mpsc};
 use wire::link::{FromAgent, TeamDiskQuota, TeamDiskQuotas, TeamDiskUsage};
 
-use crate::api::AgentContext;
 use crate::config::{Config, MinFreeDisk};
 use crate::logic::RunId;
+use crate::service::AgentContext;
 use crate::service::containerizer::Provisioner;
 use crate::service::named_volumes::NamedVolumes;
 use crate::sync::lock;

@@ -13,8 +13,8 @@ use super::super::free_space::{rounded, spare_space};
 use super::TeamDisks;
 use super::budget::{Budget, Limit, SCARCE, Space, TOLERANCE, Verdict};
 use super::items::Sandboxes;
-use crate::api::AgentContext;
 use crate::logic::Event;
+use crate::service::AgentContext;
 use crate::service::checkpoint::remove_run;
 use crate::sync::lock;
 
