@@ -111,7 +111,13 @@ pub fn used_by(container: &wire::v1::ContainerInfo) -> impl Iterator<Item = &str
 /// Whether a path is one of the OCI distribution API. Marathon's paths begin with `/v2/` too.
 pub fn is_distribution_path(path: &str) -> bool {
     path.strip_prefix("/v2/").is_some_and(|rest| {
-        rest.is_empty() || ["/blobs/", "/manifests/", "/tags/"].iter().any(|kind| rest.contains(kind))
+        // The id of an app may contain `referrers`, but no colon.
+        let is_referrers = rest
+            .rsplit_once("/referrers/")
+            .is_some_and(|(_, digest)| digest.contains(':') || digest.to_ascii_lowercase().contains("%3a"));
+        is_referrers
+            || matches!(rest, "" | "_catalog")
+            || ["/blobs/", "/manifests/", "/tags/"].iter().any(|kind| rest.contains(kind))
     })
 }
 
@@ -208,6 +214,16 @@ mod tests {
         ] {
             let repository: Repository = name.parse().unwrap();
             assert_eq!(repository.check_use(workload).is_ok(), is_allowed, "{name} {workload}");
+        }
+    }
+
+    #[test]
+    fn referrers_and_the_catalog_belong_to_the_registry() {
+        for path in ["/v2/_catalog", "/v2/shop/web/referrers/sha256:1", "/v2/web/referrers/sha256%3A1"] {
+            assert!(is_distribution_path(path), "{path}");
+        }
+        for path in ["/v2/apps", "/v2/apps/shop/referrers/versions", "/v2/apps/_catalog"] {
+            assert!(!is_distribution_path(path), "{path}");
         }
     }
 

@@ -122,6 +122,7 @@ impl Call {
             ("/tags", Kind::Tags),
         ];
         let found = kinds.into_iter().find_map(|(suffix, kind)| Some((rest.strip_suffix(suffix)?, kind)));
+        // That includes referrers: after a 404, clients keep their list under a tag.
         let (name, kind) = found.ok_or(Error::Unsupported)?;
         let repository = name.parse::<Repository>().map_err(invalid)?;
         let query = Query::parse(head.uri.query().unwrap_or_default());

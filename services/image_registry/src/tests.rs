@@ -233,6 +233,15 @@ async fn digest_must_be_right_and_opens_no_other_directory() {
 }
 
 #[tokio::test]
+async fn referrers_and_the_catalog_are_not_found() {
+    let server = Server::start();
+    server.push("1", "one").await;
+    for path in [format!("referrers/{}", digest(&manifest("one"))), "/v2/_catalog".to_owned()] {
+        assert_eq!(server.send(Method::GET, &path, "").await.status, StatusCode::NOT_FOUND, "{path}");
+    }
+}
+
+#[tokio::test]
 async fn pushes_to_several_servers_share_one_quota() {
     let [a, b, c] = [(); 3].map(|()| Server::start());
     connect(&[&a, &b, &c]);
