@@ -91,7 +91,7 @@ Maintainer: $maintainer
 Section: admin
 Priority: optional
 Installed-Size: $(du -k -s --exclude=DEBIAN "$root" | cut -f 1)
-Depends: $needs
+Depends: $needs, ca-certificates
 Recommends: restic
 Description: cluster manager compatible with Apache Mesos
  Master, agent, containers, a scheduler for apps that is compatible with

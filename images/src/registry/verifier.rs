@@ -18,23 +18,24 @@ pub(crate) fn config() -> ClientConfig {
     CONFIG.get_or_init(|| config_builder(&[]).with_no_client_auth()).clone()
 }
 
-/// The certificates that the host trusts, read once.
+/// The certificates that the host trusts. They are read until there are any, so that installing them needs no restart.
 pub(super) fn host_certificates() -> &'static [CertificateDer<'static>] {
     static OF_HOST: OnceLock<Vec<CertificateDer<'static>>> = OnceLock::new();
-    OF_HOST.get_or_init(|| {
-        let found = rustls_native_certs::load_native_certs();
-        for error in found.errors {
-            tracing::warn!(%error, "can't read a certificate that this host trusts");
-        }
-        found.certs
-    })
+    if let Some(known) = OF_HOST.get() {
+        return known;
+    }
+    let found = rustls_native_certs::load_native_certs();
+    for error in found.errors {
+        tracing::warn!(%error, "can't read a certificate that this host trusts");
+    }
+    if found.certs.is_empty() { &[] } else { OF_HOST.get_or_init(|| found.certs) }
 }
 
 /// Trusts these certificates and those that the host trusts.
 pub(super) fn config_builder(
     more: &[CertificateDer<'static>],
 ) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    let verifier = Verifier::new(more.iter().chain(host_certificates()).cloned().collect());
+    let verifier = Verifier::new(more.to_vec(), host_certificates);
     ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier))
 }
 
@@ -42,20 +43,43 @@ pub(super) fn config_builder(
 /// usual recipe for self-signed registry certificates marks them as CA certificates, which is otherwise refused.
 #[derive(Debug)]
 struct Verifier {
-    /// None if the host trusts no certificates.
-    usual: Option<Arc<WebPkiServerVerifier>>,
-    trusted: Vec<CertificateDer<'static>>,
+    /// The operator's certificates.
+    more: Vec<CertificateDer<'static>>,
+    read_host: fn() -> &'static [CertificateDer<'static>],
+    /// Both together, once the host has any.
+    complete: OnceLock<Arc<TrustStore>>,
     provider: Arc<CryptoProvider>,
 }
 
+#[derive(Debug)]
+struct TrustStore {
+    /// None without any certificate.
+    usual: Option<Arc<WebPkiServerVerifier>>,
+    trusted: Vec<CertificateDer<'static>>,
+}
+
 impl Verifier {
-    fn new(trusted: Vec<CertificateDer<'static>>) -> Self {
+    fn new(
+        more: Vec<CertificateDer<'static>>,
+        read_host: fn() -> &'static [CertificateDer<'static>],
+    ) -> Self {
         let provider = CryptoProvider::get_default().cloned();
         let provider = provider.unwrap_or_else(|| Arc::new(rustls::crypto::ring::default_provider()));
+        Self { more, read_host, complete: OnceLock::new(), provider }
+    }
+
+    fn trust_store(&self) -> Arc<TrustStore> {
+        if let Some(complete) = self.complete.get() {
+            return complete.clone();
+        }
+        let of_host = (self.read_host)();
+        let trusted = [&self.more[..], of_host].concat();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone()).build().ok();
-        Self { usual, trusted, provider }
+        let usual =
+            WebPkiServerVerifier::builder_with_provider(roots.into(), self.provider.clone()).build().ok();
+        let store = Arc::new(TrustStore { usual, trusted });
+        if of_host.is_empty() { store } else { self.complete.get_or_init(|| store).clone() }
     }
 }
 
@@ -68,13 +92,14 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(usual) = &self.usual else { return Err(CertificateError::UnknownIssuer.into()) };
+        let store = self.trust_store();
+        let Some(usual) = &store.usual else { return Err(CertificateError::UnknownIssuer.into()) };
         let error = match usual.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
         {
             Ok(verified) => return Ok(verified),
             Err(error) => error,
         };
-        if !is_authority(&error) || !self.trusted.contains(end_entity) {
+        if !is_authority(&error) || !store.trusted.contains(end_entity) {
             return Err(error);
         }
         // The usual verification has checked the dates but not the name.
@@ -109,4 +134,43 @@ impl ServerCertVerifier for Verifier {
 fn is_authority(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return false };
     matches!(other.0.downcast_ref::<webpki::Error>(), Some(webpki::Error::CaUsedAsEndEntity))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rustls::pki_types::pem::PemObject as _;
+
+    use super::*;
+
+    /// Self-signed, for r.example.
+    const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----
+MIIBkzCCATmgAwIBAgIUV2xJt8Or5eGGt7Bhh9YRFtz+i4cwCgYIKoZIzj0EAwIw
+FDESMBAGA1UEAwwJci5leGFtcGxlMB4XDTI2MTIyOTE4MTUyOFoXDTM2MTIyNjE4
+MTUyOFowFDESMBAGA1UEAwwJci5leGFtcGxlMFkwEwYHKoZIzj0CAQYIKoZIzj0D
+AQcDQgAE6hRmSpbnqheWjTArtEa0Gu95XSE5mPCuGGzAI/A694X149uvf/IIl6pa
+ywYolvunQU1a0BTfmlwBCMnY/3069KNpMGcwHQYDVR0OBBYEFFiljBZpNGcSxQsb
+y71TlkGtHU1hMB8GA1UdIwQYMBaAFFiljBZpNGcSxQsby71TlkGtHU1hMA8GA1Ud
+EwEB/wQFMAMBAf8wFAYDVR0RBA0wC4IJci5leGFtcGxlMAoGCCqGSM49BAMCA0gA
+MEUCIQDFd1qE+MtFTAXyeSZ5+diRudFR3vJng7luv7B0NFG2RQIgVmJ3SvMEhmZW
+yIUSQBN2wshlLjfBhpmf+lXwS05Qcdc=
+-----END CERTIFICATE-----";
+    /// A time at which it is valid.
+    const VALID_AT: Duration = Duration::from_secs(1_810_000_000);
+
+    #[test]
+    fn host_certificates_that_are_installed_later_are_trusted() {
+        static INSTALLED: OnceLock<Vec<CertificateDer<'static>>> = OnceLock::new();
+        let verifier = Verifier::new(Vec::new(), || INSTALLED.get().map_or(&[], Vec::as_slice));
+        let certificate = CertificateDer::from_pem_slice(CERTIFICATE.as_bytes()).unwrap();
+        let verify = |name: &str| {
+            let now = UnixTime::since_unix_epoch(VALID_AT);
+            verifier.verify_server_cert(&certificate, &[], &name.try_into().unwrap(), &[], now).map(drop)
+        };
+        assert_eq!(verify("r.example"), Err(CertificateError::UnknownIssuer.into()));
+        INSTALLED.set(vec![certificate.clone()]).unwrap();
+        assert_eq!(verify("r.example"), Ok(()));
+        assert!(verify("other.example").is_err());
+    }
 }

@@ -52,7 +52,10 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
         let name = needed.split(' ').next().unwrap_or_default();
         check_output(Command::new("dpkg-query").args(["--show", name]));
     }
-    assert!(needs.starts_with("libc6 (>= 2.") && needs.trim().ends_with("), libgcc-s1"), "{needs}");
+    assert!(
+        needs.starts_with("libc6 (>= 2.") && needs.trim().ends_with("), libgcc-s1, ca-certificates"),
+        "{needs}"
+    );
     check_output(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(dir.path()));
     let contents = check_output(Command::new("dpkg-deb").arg("--contents").arg(package));
     assert!(contents.lines().all(|line| line.contains(" root/root ")), "{contents}");

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::certificates::CERTS_DIR;
 use super::guard::NoAddress;
 use super::retries::SLOW_FAILURE_COST;
+use super::verifier;
 
 /// A failed request to a registry. Each message names the registry (host and port) and the object that was requested.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -230,12 +231,7 @@ fn advice(registry: &str, proxy: Option<&str>, error: &reqwest::Error) -> String
     match causes(error).find_map(|cause| cause.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::Other(_),
-        )) => {
-            format!(
-                "this host doesn't trust the CA that signed its certificate: put the CA certificate into \
-                 {CERTS_DIR}/{registry}/ca.crt, or name the file with --registry_ca_file"
-            )
-        }
+        )) => untrusted_advice(registry, !verifier::host_certificates().is_empty()),
         Some(rustls::Error::InvalidCertificate(_)) => {
             "its certificate isn't valid: renew it, or use a host name that it covers".to_owned()
         }
@@ -254,6 +250,16 @@ fn advice(registry: &str, proxy: Option<&str>, error: &reqwest::Error) -> String
                 + "check its address, that it runs, and (for one without TLS) that it is listed in --insecure_registries"
         }
     }
+}
+
+fn untrusted_advice(registry: &str, trusts_any: bool) -> String {
+    let cause = match trusts_any {
+        true => "this host doesn't trust the CA that signed its certificate:",
+        false => "this host trusts no CA at all: install the package ca-certificates; for a private CA,",
+    };
+    format!(
+        "{cause} put the CA certificate into {CERTS_DIR}/{registry}/ca.crt, or name the file with --registry_ca_file"
+    )
 }
 
 /// The TLS error of a failed connection.

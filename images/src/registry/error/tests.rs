@@ -60,3 +60,9 @@ async fn likely_permanent_errors_get_fewer_retries() {
         assert_eq!(ended.cost(), Some(1), "{scheme}: {ended:?}");
     }
 }
+
+#[test]
+fn only_a_host_without_any_ca_is_told_to_install_them() {
+    assert!(untrusted_advice("r", false).contains("install the package ca-certificates"));
+    assert!(!untrusted_advice("r", true).contains("ca-certificates"));
+}
