@@ -65,7 +65,7 @@ pub use push::{PushError, Pushed, push};
 pub use reference::{ArchiveRef, DEFAULT_REGISTRY, ImageName, LayoutRef, NameError, RegistryRef};
 pub use registry::{
     CLUSTER_REGISTRY, ClusterServers, DockerConfig, DockerConfigError, Mirrors, MirrorsError, RegistryError,
-    list_tags,
+    find_token_service, list_tags,
 };
 pub use signature::{ImagePolicy, PolicyError};
 pub use snapshot::{

@@ -81,6 +81,10 @@ fn take_value(text: &str) -> (String, &str) {
     (value, "")
 }
 
+pub(super) fn has_known_token_service(peer: &RegistryHost) -> bool {
+    KNOWN_REALMS.iter().any(|(registry, _)| peer.base.host_str() == Some(registry))
+}
+
 /// The URL of a registry's token service, and whether it may receive the credentials: only the registry's own host and
 /// known or listed token services may (CVE-2020-15157 and similar). Others are requested without credentials.
 pub(super) fn token_service(peer: &RegistryHost, realm: &str) -> Result<(Url, bool), &'static str> {

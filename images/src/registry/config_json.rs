@@ -6,11 +6,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
-use super::docker_config::{Credential, DockerConfigError};
+use super::docker_config::{Credential, DockerConfigError, StoredCredential};
 
 /// The content of the file, with its keys as written.
 pub(super) struct ConfigJson {
-    pub(super) auths: Vec<(String, Credential)>,
+    pub(super) auths: Vec<(String, StoredCredential)>,
     pub(super) helpers: Vec<(String, String)>,
     pub(super) store: Option<String>,
 }
@@ -32,6 +32,8 @@ struct AuthEntry {
     password: Option<String>,
     identitytoken: Option<String>,
     registrytoken: Option<String>,
+    /// Written by `tepui image login`; Docker has no such key.
+    tokenservice: Option<String>,
 }
 
 impl ConfigJson {
@@ -45,8 +47,10 @@ impl ConfigJson {
         let entries = file.auths.unwrap_or_else(|| serde_json::from_str(text).unwrap_or_default());
         let mut auths = Vec::new();
         for (key, entry) in entries {
-            if let Some(credential) = entry.map(|entry| entry.read(&key)).transpose()?.flatten() {
-                auths.push((key, credential));
+            let Some(mut entry) = entry else { continue };
+            let token_service = filled(entry.tokenservice.take());
+            if let Some(credential) = entry.read(&key)? {
+                auths.push((key, StoredCredential { credential, token_service }));
             }
         }
         let helpers = file.cred_helpers.unwrap_or_default().into_iter();

@@ -12,7 +12,7 @@ use super::docker_config::Credential;
 use super::error::RegistryError;
 use super::error_message::{error_message, is_generic_denial};
 use super::host::RegistryHost;
-use super::http::{Http, HttpRequest, retry_after};
+use super::http::{Http, HttpRequest, is_temporary, retry_after};
 use super::manifest_cache::ManifestCache;
 use super::retries::Retries;
 use super::token::{AuthRequest, TokenCache};
@@ -73,6 +73,29 @@ impl Endpoint {
     ) -> Result<Response, RegistryError> {
         let (request, response) = self.first_attempt(method, path, what, start, retries).await?;
         self.authenticate(request, response, retries).await
+    }
+
+    /// The authentication that the API's root asks for. A challenge from a redirect target doesn't count.
+    pub(super) async fn challenge(
+        &self,
+        start: &FetchOptions,
+    ) -> Result<Option<auth::Challenge>, RegistryError> {
+        let mut retries = self.retries().at_most(0);
+        let what = "its token service".to_owned();
+        let (request, response) =
+            self.first_attempt(Method::GET, API_ROOT, what, start, &mut retries).await?;
+        let status = response.status();
+        if is_temporary(status) {
+            let registry = self.peer.registry.clone();
+            return Err(RegistryError::Status {
+                registry,
+                what: request.what,
+                status: status.as_u16(),
+                detail: String::new(),
+            });
+        }
+        let is_own_response = response.url().origin() == request.url.origin();
+        Ok(if is_own_response { auth::challenge(response.headers()) } else { None })
     }
 
     /// Sends a request with the authorization that is known so far.

@@ -25,6 +25,7 @@ mod retries;
 mod signatures;
 mod tags;
 mod token;
+mod token_service;
 mod verifier;
 
 pub use cluster::{CLUSTER_REGISTRY, ClusterServers};
@@ -32,6 +33,7 @@ pub use docker_config::{DockerConfig, DockerConfigError};
 pub use error::RegistryError;
 pub use mirrors::{Mirrors, MirrorsError};
 pub use tags::list_tags;
+pub use token_service::find_token_service;
 
 pub(crate) use auth::challenges;
 pub(crate) use blob::is_rest;

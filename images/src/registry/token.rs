@@ -131,6 +131,16 @@ impl TokenCache {
         config.credential(of).await
     }
 
+    /// Whether the credential was stored together with this token service. So a pull secret can't redirect the
+    /// operator's credentials.
+    fn allows_token_service(&self, of: &RegistryRef, credential: &Credential, host: &str) -> bool {
+        let of_operator = self.docker_config();
+        [&self.secret, &of_operator]
+            .into_iter()
+            .flatten()
+            .any(|config| config.allows_token_service(of, credential, host))
+    }
+
     /// The header for a first attempt; none until the registry has required one.
     pub(super) async fn cached_header(&self, of: &RegistryRef) -> Option<String> {
         let slot = self.slot(of);
@@ -203,8 +213,8 @@ impl TokenCache {
 /// Advice for a user whose credentials were not sent to a token service.
 fn without_credentials_hint(registry: &str, host: &str) -> String {
     format!(
-        "its token service {host} is on another host and was contacted without credentials; to allow it to receive them, list \
-         {registry}={host} in --registry_token_services"
+        "its token service {host} is on another host and was contacted without credentials; to allow it to receive them, run \
+         `tepui image login {registry}` again, or list {registry}={host} in --registry_token_services"
     )
 }
 
@@ -251,6 +261,8 @@ impl AuthRequest<'_> {
                 }
             })?;
         let (registry, host) = (self.peer.registry.clone(), url.host_str().unwrap_or_default().to_owned());
+        let is_trusted = is_trusted
+            || credential.as_ref().is_some_and(|own| cache.allows_token_service(self.of, own, &host));
         let login = if !is_trusted && credential.take().is_some() {
             let hint = format!("without credentials: {}", without_credentials_hint(&registry, &host));
             lock(&cache.without_credentials).insert(registry, host);

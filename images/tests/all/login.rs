@@ -328,6 +328,46 @@ async fn third_party_token_services_get_no_credentials() {
     assert!(service.requests().iter().all(|request| request.authorization.is_none()));
 }
 
+#[tokio::test]
+#[ignore = "needs root"]
+async fn credentials_go_only_to_the_token_service_that_is_stored_with_them() {
+    testkit::require_root();
+    let service = Server::start_on("127.0.0.2:0", |request| match request.authorization {
+        Some(_) => Response::new(200, r#"{"token":"user"}"#),
+        None => Response::new(401, ""),
+    });
+    let realm = format!(r#"Bearer realm="http://{}/auth",service="s""#, service.address);
+    let image = tiny_image("x");
+    let registry = Server::start(move |request| match request.authorization.as_deref() {
+        Some("Bearer user") => valid_response(&image, request),
+        _ => Response::new(401, "").header("WWW-Authenticate", realm.clone()),
+    });
+    let place = tempfile::tempdir().unwrap();
+    let found = images::find_token_service(config(place.path()), &registry.address).await.unwrap();
+    assert_eq!(found.as_deref(), Some("127.0.0.2"));
+    assert!(service.requests().is_empty());
+
+    let at = &registry.address;
+    let parse = |auths: serde_json::Value| {
+        DockerConfig::parse(&serde_json::json!({"auths": auths}).to_string()).unwrap()
+    };
+    let stored =
+        |key: &str, host: &str| parse(serde_json::json!({key: {"auth": AUTH, "tokenservice": host}}));
+    let open = async |name: &str, docker_config: DockerConfig| {
+        let config = StoreConfig { docker_config: Some(docker_config), ..config(&place.path().join(name)) };
+        ImageStore::open(config).await.unwrap()
+    };
+    // The registry has changed its token service since the login.
+    let error = pull_error(&open("1", stored(at, "127.0.0.3")).await, &registry.image("app")).await;
+    assert!(error.contains("tepui image login"), "{error}");
+    // The token service of one entry doesn't apply to the credentials of another.
+    let others = serde_json::json!({at: {"auth": "YTox", "tokenservice": "127.0.0.2"}, format!("{at}/app"): {"auth": AUTH}});
+    pull_error(&open("2", parse(others)).await, &registry.image("app")).await;
+    assert!(service.requests().iter().all(|request| request.authorization.is_none()));
+
+    pull(&open("3", stored(at, "127.0.0.2")).await, &registry.image("app")).await.unwrap();
+}
+
 /// Logins of clouds expire after hours; some registries then respond with 403 and no challenge.
 #[tokio::test]
 #[ignore = "needs root"]

@@ -17,7 +17,7 @@ use crate::reference::{RegistryRef, canonical_registry};
 #[derive(Clone, Default)]
 pub struct DockerConfig {
     /// By host, or by host and the first part of a repository's path.
-    auths: BTreeMap<String, Credential>,
+    auths: BTreeMap<String, StoredCredential>,
     /// `credHelpers`: helper programs of single registries.
     helpers: BTreeMap<String, String>,
     /// `credsStore`: the helper program for all other registries.
@@ -42,6 +42,14 @@ pub enum DockerConfigError {
         /// Key in `auths`.
         registry: String,
     },
+}
+
+/// An entry of `auths`.
+#[derive(Clone)]
+pub(super) struct StoredCredential {
+    pub(super) credential: Credential,
+    /// A host besides the registry that may receive this credential.
+    pub(super) token_service: Option<String>,
 }
 
 /// A credential for a registry.
@@ -157,10 +165,21 @@ impl DockerConfig {
     /// The credential in the file for this repository: that of the longest matching path, or else that of its registry
     /// (containers-auth.json(5), which `skopeo login` follows).
     pub(super) fn stored(&self, of: &RegistryRef) -> Option<&Credential> {
+        self.entry(of).map(|entry| &entry.credential)
+    }
+
+    /// Whether the file has this credential for the repository, together with this token service.
+    pub(super) fn allows_token_service(&self, of: &RegistryRef, credential: &Credential, host: &str) -> bool {
+        self.entry(of).is_some_and(|entry| {
+            entry.credential == *credential && entry.token_service.as_deref() == Some(host)
+        })
+    }
+
+    fn entry(&self, of: &RegistryRef) -> Option<&StoredCredential> {
         self.stored_for_path(of).or_else(|| self.auths.get(&of.registry))
     }
 
-    fn stored_for_path(&self, of: &RegistryRef) -> Option<&Credential> {
+    fn stored_for_path(&self, of: &RegistryRef) -> Option<&StoredCredential> {
         let (whole, host) = (format!("{}/{}", of.registry, of.repository), of.registry.len());
         let ends = std::iter::once(whole.len()).chain(whole.rmatch_indices('/').map(|(at, _)| at));
         ends.take_while(|end| *end > host).find_map(|end| self.auths.get(&whole[..end]))
@@ -191,7 +210,7 @@ impl DockerConfig {
     }
 
     /// A `config.json` with only the credentials for one registry, including those from helper programs; `None` if
-    /// there are none.
+    /// there are none. It names no token service.
     pub async fn export(&self, registry: &str) -> Result<Option<String>, RegistryError> {
         let of = RegistryRef {
             registry: canonical_registry(registry),
@@ -201,7 +220,7 @@ impl DockerConfig {
         };
         let own = self.auths.iter().filter(|(key, _)| host_of(key) == of.registry);
         let mut auths: BTreeMap<&String, Value> =
-            own.map(|(key, credential)| (key, credential.to_json())).collect();
+            own.map(|(key, entry)| (key, entry.credential.to_json())).collect();
         let of_host = self.credential(&of).await?;
         auths.extend(of_host.map(|credential| (&of.registry, credential.to_json())));
         Ok((!auths.is_empty()).then(|| json!({"auths": auths}).to_string()))
@@ -209,7 +228,11 @@ impl DockerConfig {
 
     /// The credentials in the file as bytes, to compare two configurations. Holds the secrets themselves.
     pub(crate) fn identity(&self) -> Vec<u8> {
-        let lines = self.auths.iter().map(|(host, credential)| format!("{host}\0{}\0\0", credential.bytes()));
+        let lines = self.auths.iter().map(|(host, entry)| {
+            let service =
+                entry.token_service.as_ref().map(|service| format!("\0{service}")).unwrap_or_default();
+            format!("{host}\0{}{service}\0\0", entry.credential.bytes())
+        });
         lines.collect::<String>().into_bytes()
     }
 

@@ -9,20 +9,21 @@ use clap::{Arg, ArgMatches};
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::input::read_up_to;
-use command_line::invocation::{CommandError, CommandResult, block_on, failed, finish, usage};
+use command_line::invocation::{CommandError, CommandResult, block_on, failed, finish, provide_tls, usage};
 use command_line::print::{self, visible};
 use command_line::process::forbid_core_files;
 use command_line::prompt::read_hidden;
 use http::Method;
-use images::DockerConfig;
+use images::{DockerConfig, StoreConfig};
 use model::secrets::SecretPath;
 use sdk::http::HttpRequest;
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
 
 pub const HELP: &str = "The credentials come from your Docker configuration and its credential helpers, or else from a \
-    prompt. They are stored as a secret, and all apps, jobs, tasks and stacks at the path and below it pull with them.\n\n\
+    prompt. They are stored as a secret, and all apps, jobs, tasks and stacks at the path and below it pull with them. If the \
+    registry has its token service on another host, that host is shown first, and may receive them too.\n\n\
     Example: tepui image login ghcr.io --path=/shop";
 
 pub fn logout_arguments() -> [Arg; 2] {
@@ -52,12 +53,17 @@ pub fn login(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let registry = registry(matches)?;
     let path = secret_path(flags, matches, &registry)?;
+    let token_service = show_token_service(&registry)?;
     let config = match matches.get_one::<String>("username") {
         Some(user) => ask_password(&registry, user)?,
         None => match from_docker(matches, &registry)? {
             Some(config) => config,
             None => ask_password(&registry, &ask_user(&registry)?)?,
         },
+    };
+    let config = match &token_service {
+        Some(host) => with_token_service(&config, host).map_err(failed)?,
+        None => config,
     };
     if config.len() > MAX_BYTES {
         return Err(usage(format!("the credentials of a registry have at most {} kB", MAX_BYTES >> 10)));
@@ -69,7 +75,44 @@ pub fn login(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         "{registry}: credentials stored for {} as the secret {path}; the next pull checks them",
         path.folder()
     );
-    finish(print::result(as_json, &json!({"set": path.as_str()}), &text))
+    let mut result = json!({"set": path.as_str()});
+    if let Some(host) = token_service {
+        result["token_service"] = host.into();
+    }
+    finish(print::result(as_json, &result, &text))
+}
+
+/// Finds and prints the other host that the registry sends its clients to with their credentials, if there is one.
+fn show_token_service(registry: &str) -> Result<Option<String>, CommandError> {
+    provide_tls();
+    let config = StoreConfig::at(PathBuf::new());
+    match block_on(async { Ok(images::find_token_service(config, registry).await) })? {
+        Ok(None) => Ok(None),
+        Ok(Some(host)) => {
+            print::note(format_args!(
+                "{registry}: its token service {} will receive the credentials too",
+                visible(&host)
+            ));
+            Ok(Some(host))
+        }
+        // The registry may be reachable, or its certificate trusted, only in the cluster.
+        Err(_) => {
+            print::note(format_args!(
+                "tepui: warning: can't ask {registry} for its token service from here; one on another host gets the \
+                 credentials only if the agents list it in --registry_token_services"
+            ));
+            Ok(None)
+        }
+    }
+}
+
+/// Adds the host to each entry of a Docker configuration.
+fn with_token_service(config: &str, host: &str) -> serde_json::Result<String> {
+    let mut config: Value = serde_json::from_str(config)?;
+    for entry in config["auths"].as_object_mut().into_iter().flat_map(|auths| auths.values_mut()) {
+        entry["tokenservice"] = host.into();
+    }
+    Ok(config.to_string())
 }
 
 pub fn logout(flags: &Flags, matches: &ArgMatches) -> CommandResult {
