@@ -103,6 +103,7 @@ fn nothing() -> Isolation {
         cgroup: false,
         network: Network::Host,
         seccomp: false,
+        socketcall: false,
         capabilities: false,
         no_new_privileges: false,
     }

@@ -63,6 +63,7 @@ fn plan_without_isolation_matches_the_snapshot() {
         cgroup: false,
         network: Network::Host,
         seccomp: false,
+        socketcall: false,
         capabilities: false,
         no_new_privileges: false,
     };

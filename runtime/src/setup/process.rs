@@ -34,7 +34,7 @@ use crate::kernel::linux;
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan::{self, ExecUser};
 use crate::protocol::encode;
-use crate::spec::{ContainerSpec, WindowSize};
+use crate::spec::{ContainerSpec, Isolation, WindowSize};
 
 pub(crate) const CGROUP_JOIN_FAILED: &str = "can't put a process into the container's cgroup";
 const STDIO_FAILED: &str = "can't set up the command's input and output";
@@ -155,10 +155,12 @@ impl ContainerProcess {
         }
         linux::set_groups(&self.identity.groups)
             .or_failure(Stage::Build, "can't set the command's groups")?;
-        let filter = spec.isolation.seccomp.then(|| Filter::of(&spec.capabilities));
-        filter
-            .map_or(Ok(()), |filter| filter.load())
-            .or_failure(Stage::Build, "can't load the seccomp filter")
+        let loaded = match spec.isolation {
+            Isolation { seccomp: false, .. } => Ok(()),
+            Isolation { socketcall: true, .. } => Filter::with_socketcall(&spec.capabilities).load(),
+            Isolation { .. } => Filter::of(&spec.capabilities).load(),
+        };
+        loaded.or_failure(Stage::Build, "can't load the seccomp filter")
     }
 
     /// The last steps that can be refused with a reason. The process has the command's user and capabilities.

@@ -62,6 +62,9 @@ pub struct Isolation {
     pub network: Network,
     /// The default seccomp profile.
     pub seccomp: bool,
+    /// That profile allows socketcall(2), and with it sockets of every family.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub socketcall: bool,
     /// Capabilities cut down to [`ContainerSpec::capabilities`](crate::ContainerSpec::capabilities).
     pub capabilities: bool,
     /// `execve` can't raise privileges (no setuid, no file capabilities).
@@ -79,6 +82,7 @@ impl Default for Isolation {
             cgroup: true,
             network: Network::Host,
             seccomp: true,
+            socketcall: false,
             capabilities: true,
             no_new_privileges: true,
         }

@@ -28,11 +28,14 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
         return Ok(());
     }
     let options = parameters::options(task)?;
-    if options.unconfined && !allowed.allow_privileged {
-        return Err("The task asks for seccomp=unconfined, which this agent forbids; start the agent with \
-                    --allow_privileged to allow it"
-            .to_owned());
+    if (options.unconfined || options.socketcall) && !allowed.allow_privileged {
+        let profile = if options.unconfined { "unconfined" } else { "socketcall" };
+        return Err(format!(
+            "The task asks for seccomp={profile}, which this agent forbids; start the agent with \
+             --allow_privileged to allow it"
+        ));
     }
+    spec.isolation.socketcall = options.socketcall;
     spec.isolation.seccomp &= !options.unconfined;
     spec.isolation.no_new_privileges |= options.no_new_privileges;
     let parse_all =
@@ -193,6 +196,21 @@ mod tests {
 
     fn linux_of(task: &mut v1::TaskInfo) -> &mut v1::LinuxInfo {
         task.container.as_mut().unwrap().linux_info.as_mut().unwrap()
+    }
+
+    #[test]
+    fn socketcall_needs_permission_and_keeps_the_filter() {
+        let mut defaults = defaults();
+        let mut task = task(None, None, &[]);
+        assert!(!granted(&defaults, &task).unwrap().isolation.socketcall);
+        let option = v1::Parameter { key: "security-opt".to_owned(), value: "seccomp=socketcall".to_owned() };
+        task.container.as_mut().unwrap().docker.as_mut().unwrap().parameters.push(option);
+        assert!(
+            granted(&defaults, &task).unwrap_err().contains("seccomp=socketcall, which this agent forbids")
+        );
+        defaults.privileges.allow_privileged = true;
+        let isolation = granted(&defaults, &task).unwrap().isolation;
+        assert!(isolation.seccomp && isolation.socketcall);
     }
 
     /// threats K28: a task gets the rights of the host's root only if the operator allows it.

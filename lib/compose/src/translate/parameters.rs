@@ -131,7 +131,9 @@ fn add_isolation(service: &Service<'_>, parameters: &mut Parameters) {
             service.warn(item, "no-new-privileges:false has no effect under a workload policy");
         }
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
-            ("no-new-privileges", _) | ("seccomp", "unconfined") => parameters.add("security-opt", option),
+            ("no-new-privileges", _) | ("seccomp", "unconfined" | "socketcall") => {
+                parameters.add("security-opt", option);
+            }
             // Containers have neither SELinux labels nor AppArmor profiles.
             ("label", _) | ("apparmor", "unconfined") => {}
             _ => service.warn(item, &format!("security_opt {} has no effect", quoted(option))),

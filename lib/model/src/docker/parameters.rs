@@ -47,6 +47,8 @@ pub struct Parameters {
     pub anonymous_volumes: Vec<String>,
     /// `security-opt=seccomp=unconfined`.
     pub unconfined: bool,
+    /// `security-opt=seccomp=socketcall`: the usual filter, but with the call that 32-bit x86 programs open sockets with.
+    pub socketcall: bool,
     /// `read-only`.
     pub read_only: bool,
     /// `sysctl` and `domainname`.
@@ -333,11 +335,15 @@ impl Parameters {
                 self.allows_new_privileges = !self.no_new_privileges;
             }
             ("seccomp", "unconfined") => self.unconfined = true,
-            ("seccomp", "builtin") => self.unconfined = false,
+            ("seccomp", "socketcall") => self.socketcall = true,
+            ("seccomp", "builtin") => {
+                self.unconfined = false;
+                self.socketcall = false;
+            }
             // Containers have neither AppArmor profiles nor SELinux labels.
             ("apparmor", "unconfined") | ("label", "disable") => {}
             _ => {
-                let expected = "no-new-privileges, seccomp=unconfined, apparmor=unconfined or label=disable";
+                let expected = "no-new-privileges, seccomp=unconfined, seccomp=socketcall, apparmor=unconfined or label=disable";
                 return given.expect(None, expected);
             }
         }

@@ -275,6 +275,7 @@ impl Restrictions<'_> {
         let Parameters {
             run,
             unconfined,
+            socketcall,
             sysctls,
             devices,
             // Checked above, as fields of the container.
@@ -302,6 +303,12 @@ impl Restrictions<'_> {
         } = options;
         if unconfined {
             self.require(Rule::Privileged, "the container replaces its seccomp filter")?;
+        }
+        if socketcall {
+            self.require(
+                Rule::Privileged,
+                "the container may open sockets of any family (seccomp=socketcall)",
+            )?;
         }
         for name in sysctls.keys().filter(|name| !SAFE_SYSCTLS.contains(&name.as_str())) {
             self.require(Rule::Privileged, format_args!("the container sets the sysctl {}", quoted(name)))?;

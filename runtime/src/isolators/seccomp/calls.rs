@@ -82,7 +82,8 @@ pub(super) const DENIED: &[&str] = &[
     "io_uring_enter", "io_uring_register", "io_uring_setup",
     // Makes race conditions in the kernel easy to exploit.
     "userfaultfd",
-    // 32-bit x86: one call for all socket operations, with arguments in memory, so families can't be checked.
+    // 32-bit x86: one call for all socket operations, with arguments in memory, so families can't be checked. A
+    // supervisor could emulate it, but whoever holds or replaces its listener can let any call through.
     "socketcall",
     // The running kernel.
     "create_module", "get_kernel_syms", "kexec_file_load", "kexec_load", "query_module", "swapoff",

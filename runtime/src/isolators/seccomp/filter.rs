@@ -48,11 +48,21 @@ impl Filter {
     /// ENOSYS.
     #[must_use]
     pub fn new(bounding: &BTreeSet<Capability>) -> Self {
-        let verdicts = verdicts(bounding);
+        Self::compile(&verdicts(bounding))
+    }
+
+    /// Like [`Filter::new`], but allows socketcall(2).
+    pub(crate) fn with_socketcall(bounding: &BTreeSet<Capability>) -> Self {
+        let mut verdicts = verdicts(bounding);
+        verdicts.insert("socketcall", SyscallAction::Allow);
+        Self::compile(&verdicts)
+    }
+
+    fn compile(verdicts: &BTreeMap<&'static str, SyscallAction>) -> Self {
         let mut program = Assembler::default();
         let mut other = program.verdict(KILL_PROCESS);
         for architecture in Architecture::SUPPORTED.into_iter().rev() {
-            let search = program.search(&ranges(&by_number(&verdicts, architecture)));
+            let search = program.search(&ranges(&by_number(verdicts, architecture)));
             let search = program.load(NUMBER_AT, search);
             other = program.branch((JUMP_IF_EQUAL, architecture.audit_arch()), search, other);
         }

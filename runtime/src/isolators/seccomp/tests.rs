@@ -220,6 +220,19 @@ mod x86 {
     }
 
     #[test]
+    #[ignore = "needs 32-bit system calls"]
+    fn the_socketcall_switch_allows_only_that_call() {
+        let filter = Filter::with_socketcall(&Capability::defaults());
+        let call = |name, args| {
+            probe(&|| filter.load().is_ok(), SyscallAbi::Int80, number(name, Architecture::X86), args)
+        };
+        // The kernel reads the arguments of socket(2) from address 0.
+        assert_eq!(call("socketcall", first(1)), Outcome::Returned(-(libc::EFAULT as i64)));
+        assert_eq!(call("keyctl", NOTHING), PERM);
+        assert_eq!(call("socket", [38, 2, 0, 0, 0]), PERM);
+    }
+
+    #[test]
     fn k14_x32_calls_are_denied() {
         const X32: i64 = 0x4000_0000;
         for number in [0, 39, 41, 56, 101, 272, 321, 512, 547, 9999] {

@@ -134,6 +134,7 @@ fn each_privilege_requires_its_policy_rule() {
         ("ipc", "host", &[Privileged, HostUsers]),
         ("privileged", "true", &[Privileged, HostUsers]),
         ("security-opt", "seccomp=unconfined", &[Privileged]),
+        ("security-opt", "seccomp=socketcall", &[Privileged]),
         ("mount", "type=bind,source=/etc,target=/etc", &[HostPaths]),
         ("sysctl", "net.core.somaxconn=1024", &[]),
         ("sysctl", "kernel.msgmax=65536", &[Privileged]),
