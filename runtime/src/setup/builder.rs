@@ -29,7 +29,10 @@ use super::rootfs::{CGROUPS, RootfsMounter, ScratchDirs};
 use super::stdio::{self, StdioPipes};
 use super::userns::{self, UserNamespace};
 use super::volumes::{self, VolumeMounter};
-use super::{devices, filesystems, host_files, mount_points, network_files, protect, sandbox, sysctls, user};
+use super::{
+    devices, filesystems, host_files, init_environment, mount_points, network_files, protect, sandbox,
+    sysctls, user,
+};
 use crate::cgroups::Cgroups;
 use crate::init;
 use crate::isolators::{filesystem, lies_in, namespaces, rlimits};
@@ -157,6 +160,10 @@ impl Builder<'_> {
         let mut nodes = hosts_devices(spec)?;
         nodes.extend(own_devices);
         devices::make(root, nodes, spec.user_namespace.map_or(0, |ids| ids.base))?;
+        if !spec.own_init && rustix::process::getpid().is_init() {
+            let owner = stdio::on_host(spec, &identity);
+            init_environment::show(mounts, root, &scratch.files, &environment(spec, &identity), owner);
+        }
         let null = devices::find_null(root)?;
         let (masked, read_only) = filesystem::protected(spec, &self.request.config.runtime_dir);
         protect::protect(mounts, root, null.as_fd(), &masked, &read_only)?;
@@ -269,10 +276,14 @@ fn hosts_devices(spec: &ContainerSpec) -> Result<Vec<DeviceNode>, Failure> {
     Ok(devices)
 }
 
+fn environment(spec: &ContainerSpec, identity: &ExecUser) -> Vec<Vec<u8>> {
+    let variables = spec.env.iter().map(|(name, value)| plan::variable(name, value)).collect();
+    plan::environment(variables, identity, matches!(spec.stdin, Stdin::Terminal(_)))
+}
+
 /// The container's own command, behind the small init unless it is an init itself.
 fn action(spec: &ContainerSpec, identity: &ExecUser) -> Result<Action, Failure> {
-    let variables = spec.env.iter().map(|(name, value)| plan::variable(name, value)).collect();
-    let env = plan::environment(variables, identity, matches!(spec.stdin, Stdin::Terminal(_)));
+    let env = environment(spec, identity);
     let init = || init::image().or_failure(Stage::Prepare, "failed to create the init");
     match spec.kind {
         ContainerKind::Shared => Action::wait(init()?, env),

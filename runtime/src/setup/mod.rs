@@ -11,6 +11,7 @@ mod directories;
 mod drivers;
 mod filesystems;
 mod host_files;
+mod init_environment;
 mod joiner;
 mod ldconfig;
 mod mount_points;

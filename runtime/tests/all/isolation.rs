@@ -232,3 +232,19 @@ fn read_only_rootfs_and_nofile_limit_are_applied() {
     assert_eq!(world.stdout("ro"), "1024\n");
     eventually("the sandbox was written", || world.sandbox("ro").join("y").exists());
 }
+
+#[test]
+#[ignore = "needs root"]
+fn the_environment_of_pid_1_is_readable_but_the_init_stays_closed() {
+    let world = world();
+    let script = "cat /proc/1/environ | tr '\\0' '\\n' | grep ^DATABASE=; stat -c '%a %u' /proc/1/environ
+        (echo >/proc/1/environ) 2>/dev/null && echo writable
+        (: </proc/1/mem) 2>/dev/null && echo traceable; true";
+    for (user, uid) in [("root", 0), ("web", 33)] {
+        let mut spec = world.script(user, script);
+        spec.user = Some(user.into());
+        spec.env.push(("DATABASE".into(), "a b".into()));
+        assert_eq!(world.run(&spec).status, Exit::Code(0), "{}", world.stderr(user));
+        assert_eq!(world.stdout(user), format!("DATABASE=a b\n400 {uid}\n"));
+    }
+}
