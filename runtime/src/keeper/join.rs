@@ -168,6 +168,13 @@ impl JoinedCommand {
         })
     }
 
+    /// Like [`JoinedCommand::clean_up`], but waits for the remaining processes instead of killing them.
+    pub(crate) fn clean_up_if_empty(&mut self) -> bool {
+        self.cleanups = self.cleanups.saturating_add(1);
+        // After a failure, the cgroup is removed with the container's.
+        self.cgroup.remove().unwrap_or(true)
+    }
+
     /// Time until the next call of [`JoinedCommand::clean_up`]. It doubles with each call, as only processes that hang
     /// in the kernel take long.
     pub(crate) fn cleanup_pause(&self) -> Duration {

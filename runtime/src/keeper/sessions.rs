@@ -1,4 +1,5 @@
-//! Sessions: commands that callers run in the container, each for as long as its caller's connection lasts.
+//! Sessions: commands that callers run in the container, each for as long as its caller's connection lasts. A
+//! detached command and its descendants run until they exit or the container stops.
 //!
 //! The command's input and output go directly to the caller. The keeper only passes the descriptors, so it neither
 //! waits for a slow caller nor buffers data for it.
@@ -13,7 +14,7 @@ use super::clients::{read_commands, send_report};
 use super::join::{JoinEvent, JoinedCommand, command_in};
 use crate::cgroups::Cgroups;
 use crate::copy;
-use crate::outcome::{Failure, OrFailure, Stage};
+use crate::outcome::{Exit, Failure, OrFailure, Stage};
 use crate::protocol::{Command, Decoder, JoinRequest, Report};
 use crate::setup::{Function, RunningContainer, Stdio};
 
@@ -25,7 +26,9 @@ const MAX_SESSIONS: usize = 256;
 pub(crate) struct Sessions(Vec<Session>);
 
 struct Session {
-    caller: UnixStream,
+    /// None once the command runs detached.
+    caller: Option<UnixStream>,
+    detaches: bool,
     decoder: Decoder,
     command: JoinedCommand,
     /// The caller's ends of the command's input and output, sent when the command runs.
@@ -55,7 +58,14 @@ impl Sessions {
         match started {
             Ok((command, ends)) => {
                 let decoder = Decoder::default();
-                self.0.push(Session { caller, decoder, command, ends, has_ended: false });
+                self.0.push(Session {
+                    caller: Some(caller),
+                    detaches: request.detach,
+                    decoder,
+                    command,
+                    ends,
+                    has_ended: false,
+                });
             }
             // An error means that the caller has disconnected.
             Err(failure) => drop(send_report(&caller, &Report::Refused(failure), &[])),
@@ -66,7 +76,7 @@ impl Sessions {
     pub(crate) fn sources(&self) -> impl Iterator<Item = (usize, BorrowedFd<'_>)> {
         let running = self.0.iter().enumerate().filter(|(_, session)| !session.has_ended);
         running.flat_map(|(at, session)| {
-            let caller = Some(session.caller.as_fd());
+            let caller = session.caller.as_ref().map(AsFd::as_fd);
             session.command.source().into_iter().chain(caller).map(move |fd| (at, fd))
         })
     }
@@ -81,7 +91,7 @@ impl Sessions {
 
     /// Kills the remaining processes of finished sessions, and removes sessions that have none left.
     pub(crate) fn clean_up(&mut self) {
-        self.0.retain_mut(|session| !session.has_ended || !session.command.clean_up());
+        self.0.retain_mut(|session| !session.has_ended || !session.clean_up());
     }
 
     /// Time until the next call of [`Sessions::clean_up`].
@@ -92,8 +102,16 @@ impl Sessions {
 }
 
 impl Session {
+    fn clean_up(&mut self) -> bool {
+        if self.caller.is_some() { self.command.clean_up() } else { self.command.clean_up_if_empty() }
+    }
+
     fn handle_command_events(&mut self) {
         while let Some(event) = self.command.next() {
+            let Some(caller) = &self.caller else {
+                self.has_ended |= matches!(event, JoinEvent::Ended(_) | JoinEvent::Failed(_));
+                continue;
+            };
             let sent = match event {
                 JoinEvent::Terminal(terminal) => {
                     self.ends = vec![terminal];
@@ -102,15 +120,21 @@ impl Session {
                 JoinEvent::Running { pid } => {
                     let ends = std::mem::take(&mut self.ends);
                     let ends: Vec<BorrowedFd<'_>> = ends.iter().map(AsFd::as_fd).collect();
-                    send_report(&self.caller, &Report::Joined { pid: pid.unsigned_abs() }, &ends)
+                    let sent = send_report(caller, &Report::Joined { pid: pid.unsigned_abs() }, &ends);
+                    if self.detaches && sent.is_ok() {
+                        // The command runs on even if its caller has disconnected by now.
+                        let _ = send_report(caller, &Report::Left { status: Exit::Code(0) }, &[]);
+                        self.caller = None;
+                    }
+                    sent
                 }
                 JoinEvent::Failed(failure) => {
                     self.has_ended = true;
-                    send_report(&self.caller, &Report::Refused(failure), &[])
+                    send_report(caller, &Report::Refused(failure), &[])
                 }
                 JoinEvent::Ended(status) => {
                     self.has_ended = true;
-                    send_report(&self.caller, &Report::Left { status }, &[])
+                    send_report(caller, &Report::Left { status }, &[])
                 }
             };
             self.has_ended |= sent.is_err();
@@ -118,7 +142,8 @@ impl Session {
     }
 
     fn handle_caller_commands(&mut self) {
-        for command in read_commands(&self.caller, &mut self.decoder, &mut self.has_ended) {
+        let Some(caller) = &self.caller else { return };
+        for command in read_commands(caller, &mut self.decoder, &mut self.has_ended) {
             match command {
                 // Kills the command with its descendants; its exit is reported like any other.
                 Command::Signal { signal: libc::SIGKILL } => self.command.kill(),
@@ -134,12 +159,17 @@ fn start(
     container: &RunningContainer,
     cgroups: &Cgroups,
 ) -> Result<(JoinedCommand, Vec<OwnedFd>), Failure> {
-    let is_copy = request.argv.first().is_some_and(|name| name == copy::PROGRAM);
+    let function: Option<Function> = match request.argv.first().map(String::as_str) {
+        Some(copy::PROGRAM) => Some(copy::run),
+        Some(copy::processes::PROGRAM) => Some(copy::processes::run),
+        _ => None,
+    };
     let (stdio, ends) = match request.terminal {
         Some(size) => (Stdio::Terminal(size), Vec::new()),
         None => pipes().or_failure(Stage::Prepare, "failed to create pipes")?,
     };
-    let function = is_copy.then_some(copy::run as Function);
+    // The caller gets pipes that are already closed.
+    let stdio = if request.detach { Stdio::Files([None, None, None]) } else { stdio };
     Ok((command_in(container, cgroups, request, function, stdio)?, ends))
 }
 

@@ -25,7 +25,7 @@ use crate::outcome::{Exit, ExitRecord, Failure, KillReason};
 use crate::spec::{Limits, WindowSize};
 
 /// Version of the protocol, increased when a message or field is added.
-pub const VERSION: u32 = 7;
+pub const VERSION: u32 = 8;
 
 /// First version whose keepers support joining commands and attaching to the container's standard input.
 pub const VERSION_WITH_SESSIONS: u32 = 2;
@@ -41,6 +41,9 @@ pub const VERSION_WITH_MEMORY_LIMIT: u32 = 6;
 
 /// First version whose keepers pause their container.
 pub const VERSION_WITH_PAUSE: u32 = 7;
+
+/// First version whose keepers run detached commands and list the container's processes.
+pub const VERSION_WITH_DETACH: u32 = 8;
 
 /// Longest frame in bytes, without its length field; a longer one closes the connection.
 pub const MAX_FRAME: usize = 64 << 10;
@@ -110,6 +113,9 @@ pub struct JoinRequest {
     /// Size of a terminal that replaces the three pipes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terminal: Option<WindowSize>,
+    /// The command has no input and output, and outlives the connection. For the caller it exits with 0 once it runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub detach: bool,
 }
 
 /// From the keeper to the caller.

@@ -78,6 +78,7 @@ fn protocol_v2_matches_golden_frames() {
         user: Some("web".into()),
         forbidden_users: Vec::new(),
         terminal: Some(WindowSize { rows: 24, columns: 80 }),
+        detach: false,
     };
     let commands = [
         Command::Join(JoinRequest { argv: vec!["id".into()], ..JoinRequest::default() }),

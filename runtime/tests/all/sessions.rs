@@ -104,6 +104,27 @@ fn sleeper(world: &World, id: &str, change: impl Fn(&mut ContainerSpec)) -> (Con
     (spec, keeper)
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_detached_command_and_its_children_outlive_the_caller() {
+    let world = world();
+    let (spec, keeper) = sleeper(&world, "detach", |_| {});
+    let detached = |line: &str| JoinRequest { detach: true, ..script(line) };
+    let child = "(until [ -e go ]; do sleep 0.05; done; touch done) & echo unread; exit 3";
+    assert_eq!(output(&world, &spec, detached(child)), (String::new(), Exit::Code(0)));
+    output(&world, &spec, detached("exec sleep 2000"));
+    output(&world, &spec, script("touch go"));
+    eventually("the child goes on", || output(&world, &spec, script("test -e done")).1 == Exit::Code(0));
+    let list = JoinRequest { argv: vec![runtime::copy::processes::PROGRAM.into()], ..JoinRequest::default() };
+    eventually("only the two sleepers are listed", || {
+        let (text, _) = output(&world, &spec, list.clone());
+        text.lines().filter_map(|line| line.rsplit('\t').next()).eq(["sleep 1000", "sleep 2000"])
+    });
+    refused(&world, &spec, JoinRequest { argv: vec!["missing".into()], ..detached("") });
+    world.kill(keeper, Some(0));
+    world.assert_gone();
+}
+
 /// Prints a process' restrictions and environment.
 const PRINT_STATUS: &str = "grep -hE '^(Cap|NoNew|Seccomp:|Groups|Uid|Gid|Sig(Blk|Ign))' /proc/self/status; id; pwd; hostname
     for n in mnt pid ipc uts net user; do readlink /proc/self/ns/$n; done; grep -v name= /proc/self/cgroup; env | grep -v -e ^SHLVL -e ^_=

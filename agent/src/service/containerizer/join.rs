@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use runtime::copy::processes;
 use runtime::protocol::{
-    self, Command, JoinRequest, Report, VERSION_WITH_MEMORY_LIMIT, VERSION_WITH_SESSIONS,
-    VERSION_WITH_SIGNALS,
+    self, Command, JoinRequest, Report, VERSION_WITH_DETACH, VERSION_WITH_MEMORY_LIMIT,
+    VERSION_WITH_SESSIONS, VERSION_WITH_SIGNALS,
 };
 use runtime::{Exit, Failure};
 use tokio::io::AsyncWriteExt;
@@ -105,6 +106,7 @@ fn check_version(hello: &Report, command: &Command) -> Result<(), JoinError> {
     let first = match command {
         Command::Signal { .. } => VERSION_WITH_SIGNALS,
         Command::RaiseMemoryLimit { .. } => VERSION_WITH_MEMORY_LIMIT,
+        Command::Join(join) if join.detach || join.argv == [processes::PROGRAM] => VERSION_WITH_DETACH,
         _ => VERSION_WITH_SESSIONS,
     };
     match hello {
@@ -158,5 +160,14 @@ mod tests {
         let signal = Command::Signal { signal: 10 };
         let hello = Report::Hello { version: VERSION_WITH_SIGNALS - 1, keeper_pid: 1 };
         assert!(check_version(&hello, &signal).is_err());
+    }
+
+    #[test]
+    fn an_earlier_keeper_gets_no_detached_command() {
+        let hello = Report::Hello { version: VERSION_WITH_DETACH - 1, keeper_pid: 1 };
+        let check =
+            |detach| check_version(&hello, &Command::Join(JoinRequest { detach, ..JoinRequest::default() }));
+        assert!(check(false).is_ok());
+        assert!(matches!(check(true), Err(JoinError::Unsupported(_))));
     }
 }

@@ -36,6 +36,7 @@ pub(super) fn process(
         user: user.map(|user| if user == "root" { "0" } else { user }.to_owned()),
         forbidden_users: Vec::new(),
         terminal: tty.map(|tty| window_size(tty.window_size)),
+        detach: false,
     })
 }
 
@@ -82,8 +83,12 @@ pub(crate) fn join_request(
     }
     let parameters =
         container.and_then(|container| container.docker.as_ref()).map(|docker| &docker.parameters);
-    let workdir = parameters.into_iter().flatten().find(|parameter| parameter.key == WORKDIR);
-    process(command, container, None, workdir.map(|workdir| PathBuf::from(&workdir.value)))
+    let value = |key: &str| parameters?.iter().find(|one| one.key == key).map(|one| one.value.as_str());
+    let request = process(command, container, None, value(WORKDIR).map(PathBuf::from))?;
+    Ok(match value(DETACH) {
+        Some("true") => JoinRequest { detach: true, terminal: None, ..request },
+        _ => request,
+    })
 }
 
 /// The request as this agent may fulfil it. Mesos: `--no-switch_user` holds for all processes.
@@ -103,10 +108,11 @@ fn window_size(size: Option<v1::tty_info::WindowSize>) -> WindowSize {
     WindowSize { rows: cut(size.rows), columns: cut(size.columns) }
 }
 
-/// The only Docker parameter that a nested container supports: its working directory.
+/// The only Docker parameters that a nested container supports, as in `docker exec`.
 const WORKDIR: &str = "workdir";
+const DETACH: &str = "detach";
 
-/// Whether the container sets nothing but a terminal and a working directory. Mesos: sharing of processes, IPC and
+/// Whether the container sets nothing but a terminal and those parameters. Mesos: sharing of processes, IPC and
 /// cgroups is the default in a container for a session.
 fn shares_all(container: &v1::ContainerInfo) -> bool {
     let linux = container.linux_info.clone().map(|linux| v1::LinuxInfo {
@@ -115,7 +121,11 @@ fn shares_all(container: &v1::ContainerInfo) -> bool {
         ..linux
     });
     let docker = container.docker.clone().map(|docker| {
-        let others = docker.parameters.iter().filter(|parameter| parameter.key != WORKDIR).cloned();
+        let others = docker
+            .parameters
+            .iter()
+            .filter(|parameter| ![WORKDIR, DETACH].contains(&parameter.key.as_str()))
+            .cloned();
         DockerInfo { parameters: others.collect(), ..docker }
     });
     let rest = v1::ContainerInfo {
