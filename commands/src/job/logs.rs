@@ -9,6 +9,7 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use tokio::sync::watch;
 
+use super::service::OneShotService;
 use super::{job_argument, job_of};
 use crate::logs::{self, LogOptions};
 use crate::scheduler::logs::{TaskLocation, TaskLogs};
@@ -16,6 +17,7 @@ use crate::scheduler::logs::{TaskLocation, TaskLogs};
 model::flags! {
     pub struct LogsFlags {
         chronos: ChronosFlag,
+        marathon: connection::MarathonFlag,
         master: connection::OptionalMasterFlag,
         /// Task of an earlier run, as `tepui job history` lists them. Default: that of the last run.
         task: Option<String>,
@@ -37,7 +39,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let follows = options.follows;
     let wanted = own.task.text().map(str::trim);
     run_async(async {
-        let history = chronos.history(&job).await?;
+        let history = match chronos.history(&job).await {
+            Ok(history) => history,
+            Err(refusal) => {
+                let service = OneShotService::find(flags, &job, refusal).await?;
+                return Box::pin(service.print_logs(master, options, wanted)).await;
+            }
+        };
         let Some((location, runs)) = find(&history, wanted) else {
             match wanted {
                 Some(task) => {

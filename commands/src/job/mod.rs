@@ -7,6 +7,7 @@ mod history;
 mod list;
 mod logs;
 pub(super) mod run;
+mod service;
 mod show;
 
 use api::JobName;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
 use api::JobName;
 use clap::{Arg, ArgMatches, Command};
 use client::{Chronos, History, JobRun, WithJson, escape};
@@ -11,13 +11,16 @@ use command_line::flags::{FlagSet, Flags, all_values};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, visible};
 use http::Method;
+use serde_json::json;
 
 use super::history::{outcome, wait_reason};
+use super::service::OneShotService;
 use super::{job_argument, job_of};
 
 model::flags! {
     pub struct RunFlags {
         chronos: ChronosFlag,
+        marathon: connection::MarathonFlag,
         /// Wait for the run to finish, and exit with 1 unless it succeeds. --no-wait returns at once.
         wait: bool = "true",
         /// Stop waiting after this time, with exit code 1. The run continues.
@@ -48,7 +51,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let limit = own.timeout.get()?;
     run_async(async {
         let path = format!("/job/{}", escape(job.as_str()));
-        let before = last_requested(&chronos.history(&job).await?.typed);
+        let before = match chronos.history(&job).await {
+            Ok(history) => last_requested(&history.typed),
+            Err(refusal) => {
+                let service = OneShotService::find(flags, &job, refusal).await?;
+                ensure!(
+                    arguments.is_empty(),
+                    "{job} is a Compose service; `tepui compose run` replaces its command"
+                );
+                return Box::pin(run_service(&service, &job, waits, limit, as_json)).await;
+            }
+        };
         chronos.send(Method::PUT, &format!("{path}?{}", arguments.join("&")), None).await?;
         if !waits {
             let printed = match as_json {
@@ -68,6 +81,27 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         };
         report(&job, &run, as_json)
     })
+}
+
+async fn run_service(
+    service: &OneShotService,
+    job: &JobName,
+    waits: bool,
+    limit: Option<Duration>,
+    as_json: bool,
+) -> anyhow::Result<()> {
+    if !waits {
+        service.start(false).await?;
+        return Ok(print::result(
+            as_json,
+            &json!({"runs": []}),
+            &format!("{job}: will run as soon as it can"),
+        )?);
+    }
+    let end = async { service.wait_for_end(&service.start(true).await?).await };
+    let run = tokio::time::timeout(limit.unwrap_or(Duration::MAX), end).await;
+    let run = run.map_err(|_| anyhow!("{job} has not finished in time; see `tepui compose ps -a`"))??;
+    report(job, &serde_json::from_value(run)?, as_json)
 }
 
 /// Prints the outcome of a run, and fails unless it has succeeded.
@@ -139,7 +173,6 @@ async fn wait_for_end(chronos: &Chronos, job: &JobName, before: &str) -> anyhow:
 #[cfg(test)]
 mod tests {
     use client::view;
-    use serde_json::json;
 
     use super::*;
 

@@ -47,7 +47,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn print(master: &Master, options: LogOptions, wanted: &str) -> anyhow::Result<()> {
+pub(crate) async fn print(master: &Master, options: LogOptions, wanted: &str) -> anyhow::Result<()> {
     let answer = master.tasks().await?;
     let wanted = &expand_service(master, &answer, wanted).await?;
     let scope = Scope::of_stack(wanted.trim_matches('/'));
