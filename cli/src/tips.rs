@@ -93,13 +93,27 @@ const EQUIVALENTS: &[(&str, &str)] = &[
         "`tepui apply` builds the services of a Compose file; `tepui image push` uploads other images",
     ),
     ("agents show", "`tepui agents list --json`"),
-    ("compose cp", "`tepui cp SERVICE:PATH PATH`"),
-    ("compose kill", "`tepui compose stop`"),
-    ("compose port", "`tepui compose ps` lists the ports"),
+    ("compose attach", "`tepui attach SERVICE`, or `tepui compose logs -f SERVICE`"),
+    ("compose commit", "`tepui compose cp SERVICE:PATH PATH` fetches files for a Dockerfile"),
+    ("compose convert", "`tepui compose config`"),
+    (
+        "compose create",
+        "`tepui compose up -d` creates and starts services, `tepui compose pull` only fetches images",
+    ),
+    ("compose events", "`tepui app explain SERVICE` says what happened"),
+    ("compose export", "`tepui compose cp SERVICE:PATH PATH`, or `tepui volume export`"),
+    ("compose images", "`tepui compose ps` lists the images"),
+    ("compose pause", "`tepui compose stop`"),
+    ("compose publish", "`tepui compose build --push` pushes the images"),
     ("compose push", "`tepui compose build --push`"),
     ("compose rm", "`tepui compose down SERVICE`"),
     ("compose scale", "`tepui compose up -d --scale SERVICE=NUMBER`"),
-    ("compose top", "`tepui top`"),
+    ("compose stats", "`tepui top`"),
+    ("compose unpause", "`tepui compose start`"),
+    ("compose version", "`tepui --version`"),
+    ("compose volumes", "`tepui volume list`"),
+    ("compose wait", "`tepui compose run SERVICE` waits for its command, and exits with its code"),
+    ("compose watch", "`tepui compose up -d --build` after each edit"),
 ];
 
 /// The tip for an argument that belongs to another command, or that lacks its flag.
@@ -117,6 +131,10 @@ fn misplaced(path: &str, argument: &str) -> Option<&'static str> {
         ("compose run", "-p" | "-P" | "--publish" | "--service_ports") => {
             Some("`tepui port-forward TASK PORT` reaches a one-off container")
         }
+        ("compose cp", "-a" | "--archive") => {
+            Some("`tepui compose exec SERVICE chown` sets the owner after a copy")
+        }
+        ("compose cp", "-L" | "--follow_link") => Some("links are copied as links; name the link's target"),
         ("compose run", "-v" | "--volume") => {
             Some("add the mount to the service in an override file, or pass the data on standard input")
         }

@@ -1,19 +1,20 @@
 //! `tepui compose exec`: runs a command in a replica of a service.
 
 use std::io::{self, IsTerminal as _};
+use std::process::ExitCode;
 
-use anyhow::{Context as _, ensure};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::CommandResult;
-use command_line::print::visible;
 use compose::Options;
 
-use super::project::{Scope, replicas};
+use super::project::Scope;
+use super::replica::{index_argument, select_one};
 use super::switch;
 use crate::container_io::attach::{Input, Streams};
 use crate::task::exec::{command_of, exec};
+use crate::task::find_running;
 
 model::flags! {
     pub struct ExecFlags {
@@ -62,12 +63,11 @@ pub(super) fn streams(matches: &ArgMatches) -> Streams {
 }
 
 pub(super) fn describe(command: Command) -> Command {
-    let index =
-        Arg::new("index").long("index").value_name("NUMBER").value_parser(value_parser!(u16).range(1..));
     describe_process(command)
         .about("Run a command in a running service")
         .mut_arg("argv", |argv| argv.num_args(2..))
-        .arg(index.help("Number of the replica, as in `tepui compose ps`"))
+        .arg(switch("detach", "Return once the command runs, and discard its output").short('d'))
+        .arg(index_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
@@ -78,20 +78,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     with_master(flags, async |master| {
         scope.check_origin(&master).await?;
         let tasks = master.tasks().await?;
-        let own = scope.tasks(&tasks).remove(&service).unwrap_or_default();
-        let active = replicas(&own);
-        let service = visible(&service);
-        ensure!(!active.is_empty(), "the service {service} is not running; see `tepui compose ps -a`");
-        let task = match matches.get_one::<u16>("index") {
-            Some(index) => active.get(usize::from(*index) - 1),
-            // Docker: the first replica. That matters with volumes, which make updates stop-first.
-            None if client::has_label(&active[0].labels, ("TEPUI_UPDATE_ORDER", "stop-first")) => {
-                active.iter().find(|task| task.state == "TASK_RUNNING").or(active.first())
-            }
-            // The newest, since an old instance may still be draining after `up -d`.
-            None => own.iter().rfind(|task| task.state == "TASK_RUNNING").or(active.first()),
-        };
-        let task = task.with_context(|| format!("the highest --index of {service} is {}", active.len()))?;
+        let task = select_one(&scope, &tasks, &service, matches)?;
+        if matches.get_flag("detach") {
+            let task = find_running(&master, &task.id).await?;
+            task.containers().launch_detached(&task.nested_id()?, command, workdir).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
         exec(&master, &task.id, command, workdir, streams(matches)).await
     })
 }

@@ -3,20 +3,25 @@
 
 mod build;
 mod config;
+mod cp;
 mod down;
 mod earlier_logs;
 mod exec;
+mod kill;
 mod list;
 pub(crate) mod logs;
 mod one_off;
+mod port;
 pub(crate) mod project;
 mod ps;
 mod pull;
+mod replica;
 mod restart;
 mod run;
 mod services;
 mod start;
 mod stop;
+mod top;
 mod up;
 
 use std::path::{Path, PathBuf};
@@ -47,7 +52,8 @@ macro_rules! verbs {
     };
 }
 
-const VERBS: &[Verb] = verbs![up, down, ps, logs, exec, run, restart, stop, start, pull, build, list];
+const VERBS: &[Verb] =
+    verbs![up, down, ps, logs, exec, run, restart, stop, start, kill, cp, top, port, pull, build, list];
 
 /// The arguments that select a project.
 pub fn args() -> [Arg; 4] {

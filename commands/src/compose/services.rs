@@ -35,6 +35,8 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     Stop,
+    /// With this signal.
+    Kill(u32),
     Start,
     Restart,
 }
@@ -91,7 +93,7 @@ fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&App>> {
     tiers
 }
 
-async fn put(marathon: &Marathon, app: &App, change: &Value) -> anyhow::Result<Accepted> {
+pub(super) async fn put(marathon: &Marathon, app: &App, change: &Value) -> anyhow::Result<Accepted> {
     let id = PathId::new(&app.id);
     let (path, body) = match app.pod {
         Some(_) => (pod_path(&id), change_pod(marathon.get(&pod_path(&id)).await?, change)),
@@ -124,6 +126,7 @@ pub(super) async fn change(
         }
         match kind {
             Change::Stop => stop(clients, scope, &services).await?,
+            Change::Kill(signal) => super::kill::stop(clients, scope, &services, signal).await?,
             Change::Start | Change::Restart => {
                 start(clients, scope, &services, kind == Change::Restart).await?;
             }

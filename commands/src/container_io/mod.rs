@@ -77,12 +77,36 @@ impl ContainerClient {
         workdir: Option<&str>,
         terminal: Option<WindowSize>,
     ) -> anyhow::Result<OutputReader> {
-        // Mesos has no field for the working directory. tepui's agents accept the option of `docker run`.
-        let workdir = workdir.map(|path| Parameter { key: "workdir".to_owned(), value: path.to_owned() });
-        let container = (terminal.is_some() || workdir.is_some()).then(|| ContainerInfo {
+        self.launch_with(id, command, workdir.map(workdir_parameter).into_iter().collect(), terminal).await
+    }
+
+    /// Starts a command without input and output, which runs until it exits or its container stops.
+    pub async fn launch_detached(
+        &self,
+        id: &ContainerId,
+        command: CommandInfo,
+        workdir: Option<&str>,
+    ) -> anyhow::Result<()> {
+        let detach = Parameter { key: "detach".to_owned(), value: "true".to_owned() };
+        let parameters = workdir.map(workdir_parameter).into_iter().chain([detach]).collect();
+        let mut output = self.launch_with(id, command, parameters, None).await?;
+        while output.next().await?.is_some() {}
+        Ok(())
+    }
+
+    /// Mesos has no fields for the `parameters`. tepui's agents accept them as options of `docker exec`.
+    async fn launch_with(
+        &self,
+        id: &ContainerId,
+        command: CommandInfo,
+        parameters: Vec<Parameter>,
+        terminal: Option<WindowSize>,
+    ) -> anyhow::Result<OutputReader> {
+        let docker = (!parameters.is_empty()).then(|| DockerInfo { parameters, ..DockerInfo::default() });
+        let container = (terminal.is_some() || docker.is_some()).then(|| ContainerInfo {
             r#type: container_info::Type::Mesos.into(),
             tty_info: terminal.map(|size| TtyInfo { window_size: Some(size) }),
-            docker: workdir.map(|workdir| DockerInfo { parameters: vec![workdir], ..DockerInfo::default() }),
+            docker,
             ..Default::default()
         });
         let launch = call::LaunchNestedContainerSession {
@@ -151,6 +175,10 @@ impl ContainerClient {
         let response = response.into_whole(MAX_MESSAGE).await?;
         bail!("agent {}: {} ({})", self.agent, response.message(), response.status.as_u16())
     }
+}
+
+fn workdir_parameter(path: &str) -> Parameter {
+    Parameter { key: "workdir".to_owned(), value: path.to_owned() }
 }
 
 /// Decodes an exit status of wait(2).

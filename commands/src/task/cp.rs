@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use background::spawn_blocking;
 use clap::{Arg, ArgMatches, Command};
 use client::Master;
@@ -57,7 +57,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Endpoint {
+pub(crate) enum Endpoint {
     Local(PathBuf),
     InTask { task: String, path: String },
 }
@@ -77,7 +77,7 @@ fn endpoints(from: &OsStr, to: &OsStr) -> Result<(Endpoint, Endpoint), CommandEr
     }
 }
 
-fn endpoint(text: &OsStr, may_be_app: bool) -> Result<Endpoint, CommandError> {
+pub(crate) fn endpoint(text: &OsStr, may_be_app: bool) -> Result<Endpoint, CommandError> {
     let here = || Ok(Endpoint::Local(text.into()));
     let bytes = text.as_bytes();
     let Some(colon) = bytes.iter().position(|byte| *byte == b':') else { return here() };
@@ -109,6 +109,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Runs one of tepui's built-in programs in a task, and returns its output, which may have at most `limit` bytes.
+pub(crate) async fn read_builtin(task: &RunningTask, program: &str, limit: usize) -> anyhow::Result<Vec<u8>> {
+    let mut process = CopyProcess::launch(task, vec![program.to_owned()]).await?;
+    let mut output = Vec::new();
+    while let Some(part) = process.next().await? {
+        output.extend(part);
+        ensure!(output.len() <= limit, "task {}: {program} printed more than {limit} bytes", task.id);
+    }
+    process.finish(task).await?;
+    Ok(output)
+}
+
 struct CopyProcess {
     client: ContainerClient,
     id: ContainerId,
@@ -118,11 +130,15 @@ struct CopyProcess {
 
 impl CopyProcess {
     async fn start(task: &RunningTask, verb: &str, path: String) -> anyhow::Result<CopyProcess> {
+        CopyProcess::launch(task, vec![file_copy::PROGRAM.to_owned(), verb.to_owned(), path]).await
+    }
+
+    async fn launch(task: &RunningTask, arguments: Vec<String>) -> anyhow::Result<CopyProcess> {
         let (client, id) = (task.containers(), task.nested_id()?);
         let command = CommandInfo {
             shell: Some(false),
-            value: Some(file_copy::PROGRAM.to_owned()),
-            arguments: vec![file_copy::PROGRAM.to_owned(), verb.to_owned(), path],
+            value: arguments.first().cloned(),
+            arguments,
             ..CommandInfo::default()
         };
         let output = client.launch(&id, command, None, None).await?;
@@ -160,7 +176,7 @@ fn note(text: &str) {
     print::note(format_args!("tepui: {text}"));
 }
 
-async fn download(master: &Master, wanted: &str, from: String, to: PathBuf) -> anyhow::Result<()> {
+pub(crate) async fn download(master: &Master, wanted: &str, from: String, to: PathBuf) -> anyhow::Result<()> {
     let task = find_running(master, wanted).await?;
     let is_content = file_copy::is_content(Path::new(&from));
     let requested = Path::new(&from).file_name().map(OsStr::to_owned);
@@ -191,7 +207,7 @@ async fn download(master: &Master, wanted: &str, from: String, to: PathBuf) -> a
     Ok(received?)
 }
 
-async fn upload(master: &Master, wanted: &str, from: PathBuf, to: String) -> anyhow::Result<()> {
+pub(crate) async fn upload(master: &Master, wanted: &str, from: PathBuf, to: String) -> anyhow::Result<()> {
     let task = find_running(master, wanted).await?;
     let verb = if file_copy::is_content(&from) { file_copy::FILL } else { file_copy::PUT };
     let mut other = CopyProcess::start(&task, verb, to).await?;

@@ -24,13 +24,17 @@ model::flags! {
         master: connection::MasterFlag,
         marathon: connection::MarathonFlag,
         json: connection::JsonFlag,
-        /// TERM (15): SIGTERM, and SIGKILL after the grace period. KILL (9): SIGKILL at once. Others are refused.
+        /// TERM (15): SIGTERM, and SIGKILL after the grace period. KILL (9): SIGKILL at once. Others, such as HUP, go
+        /// to the main process.
         signal: String = "TERM",
         connection: connection::ConnectionFlags,
     }
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<KillFlags>();
+/// The signals that stop a task, with their numbers on Linux.
+pub(crate) const FATAL_SIGNALS: [u32; 2] = [9, 15];
+const SIGSTOP: i32 = 19;
 /// A kill must work without Marathon.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -43,19 +47,16 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(task_argument().num_args(1..))
 }
 
-/// Parses a signal that can be sent to a whole task.
-fn signal(text: &str) -> Result<u32, BadFlag> {
-    let name = text.trim().to_ascii_uppercase();
-    match name.strip_prefix("SIG").unwrap_or(&name) {
-        "TERM" | "15" => Ok(15),
-        "KILL" | "9" => Ok(9),
-        other => {
-            let why = format!(
-                "only TERM or KILL can be sent to a task; send other signals with `tepui exec TASK kill \
-                 -{other} 1`"
-            );
-            Err(invalid_flag("signal", text, &why))
+/// Parses the name or number of a signal that can be sent to a task.
+pub(crate) fn signal(text: &str) -> Result<u32, BadFlag> {
+    match model::docker::signal(text.trim()) {
+        None => {
+            Err(invalid_flag("signal", text, "expected a signal's name such as HUP, or its number up to 63"))
         }
+        Some(SIGSTOP) => {
+            Err(invalid_flag("signal", text, "the container's init can't forward STOP; try TSTP"))
+        }
+        Some(number) => Ok(number.unsigned_abs()),
     }
 }
 
@@ -90,7 +91,9 @@ async fn kill(
     as_json: bool,
 ) -> anyhow::Result<()> {
     let task = find_launched(master, wanted).await?;
-    if let Some(marathon) = marathon {
+    if let Some(marathon) = marathon
+        && FATAL_SIGNALS.contains(&signal)
+    {
         follow_moved_tag(marathon, task.id.as_str()).await;
     }
     send_signal(&task, signal).await?;
@@ -115,7 +118,7 @@ async fn follow_moved_tag(marathon: &Marathon, task: &str) -> Option<()> {
 }
 
 /// Sends a signal through the task's agent, because the master has no call that kills one task of another framework.
-pub(super) async fn send_signal(task: &RunningTask, signal: u32) -> anyhow::Result<()> {
+pub(crate) async fn send_signal(task: &RunningTask, signal: u32) -> anyhow::Result<()> {
     let (agent, container) = (&task.agent, &task.container.value);
     let kill =
         call::KillContainer { container_id: task.container.clone(), signal: Some(i32::try_from(signal)?) };
@@ -138,11 +141,17 @@ mod tests {
 
     #[test]
     fn signals_are_parsed_by_name_or_number() {
-        for (text, number) in
-            [("KILL", Some(9)), ("sigkill", Some(9)), ("9", Some(9)), ("TERM", Some(15)), ("HUP", None)]
-        {
+        for (text, number) in [
+            ("KILL", Some(9)),
+            ("sigkill", Some(9)),
+            ("9", Some(9)),
+            ("TERM", Some(15)),
+            ("HUP", Some(1)),
+            ("STOP", None),
+            ("0", None),
+            ("HOP", None),
+        ] {
             assert_eq!(signal(text).ok(), number, "{text}");
         }
-        assert!(signal("HUP").unwrap_err().to_string().contains("kill -HUP 1"));
     }
 }

@@ -1,10 +1,10 @@
 //! `tepui task …`: manages tasks of all frameworks, one file for each command.
 
 mod attach;
-mod cp;
+pub(crate) mod cp;
 pub(crate) mod exec;
 mod find;
-mod kill;
+pub(crate) mod kill;
 mod list;
 pub(crate) mod logs;
 pub(crate) mod names;
@@ -86,7 +86,7 @@ pub async fn pick_running(master: &Master, wanted: &str) -> anyhow::Result<Runni
 }
 
 /// Finds a task that runs or is being launched. Until it runs, only its agent knows the container.
-async fn find_launched(master: &Master, wanted: &str) -> anyhow::Result<RunningTask> {
+pub(crate) async fn find_launched(master: &Master, wanted: &str) -> anyhow::Result<RunningTask> {
     let (task, agent) = find_active(master, wanted).await?;
     let container = match task.container_id() {
         Some(container) => Some(container.to_owned()),
@@ -125,7 +125,7 @@ impl RunningTask {
         ContainerClient::new(self.agent.clone())
     }
 
-    fn nested_id(&self) -> anyhow::Result<ContainerId> {
+    pub(crate) fn nested_id(&self) -> anyhow::Result<ContainerId> {
         let mut random = [0; 8];
         getrandom::fill(&mut random).map_err(|error| anyhow!("no random bytes: {error}"))?;
         let value = format!("tepui-{:016x}", u64::from_le_bytes(random));

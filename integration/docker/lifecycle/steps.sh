@@ -38,6 +38,9 @@ see 'log of a finished service' log_of once
 see 'log without health checks' compose logs --no-color web
 see 'health of the image' field Health web
 see projects compose ls -q
+see 'published port' compose port web 80
+step exec -d client sh -c 'sleep 1; echo late >/tmp/detached'
+await 'detached command' late inside client 'cat /tmp/detached'
 address=$(inside client 'nslookup -type=a web. 127.0.0.11' | sed -n 's/^Address: \([0-9.]*\)$/\1/p')
 
 step up -d

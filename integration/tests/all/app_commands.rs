@@ -18,7 +18,8 @@ use crate::progress::random_bytes;
 /// A cluster of `tepui dev`.
 pub struct Dev {
     daemon: Daemon,
-    /// Address of Marathon and Chronos.
+    /// Addresses of the master, Marathon and Chronos.
+    pub master: String,
     pub marathon: String,
     chronos: String,
     pub env: TestEnv,
@@ -48,13 +49,13 @@ impl Dev {
             command.arg(format!("--{name}={}", env.dir().join(name).display()));
         }
         let mut daemon = Daemon::start("tepui dev", &mut command, &env.dir().join("log"));
-        let [marathon, chronos] = eventually("the addresses are printed", || {
+        let [master, marathon, chronos] = eventually("the addresses are printed", || {
             assert!(daemon.runs(), "{}", daemon.log());
             let log = daemon.log();
             let address = |of: &str| Some(log.split_once(of)?.1.split_whitespace().next()?.to_owned());
-            Some([address("marathon http://")?, address("chronos http://")?])
+            Some([address("master http://")?, address("marathon http://")?, address("chronos http://")?])
         });
-        Dev { daemon, marathon, chronos, env, scope, _ports: ports }
+        Dev { daemon, master, marathon, chronos, env, scope, _ports: ports }
     }
 
     /// Starts a command of `tepui job`.

@@ -14,6 +14,7 @@ mod chronos;
 mod chronos_client;
 mod cli;
 mod clusters_on_one_host;
+mod compose_commands;
 mod console;
 mod container_attacks;
 mod container_networks;

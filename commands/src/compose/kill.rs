@@ -1,0 +1,102 @@
+//! `tepui compose kill`: sends a signal to all replicas of services, as `tepui task kill` does for one task.
+
+use std::process::ExitCode;
+
+use anyhow::ensure;
+use clap::{Arg, ArgMatches, Command};
+use client::stack_apps::stop_change;
+use client::{Master, Task, escape};
+use command_line::flags::Flags;
+use command_line::invocation::CommandResult;
+use command_line::print::{self, visible};
+use compose::Options;
+use futures_util::future::join_all;
+use http::Method;
+
+use super::project::{Scope, replicas};
+use super::services::{self, Change, Services, job_name};
+use super::{services_argument, with_clients};
+use crate::stack::{Clients, MAX_PARALLEL, watch};
+use crate::task::find_launched;
+use crate::task::kill::{FATAL_SIGNALS, send_signal, signal};
+
+pub(super) use super::services::FLAGS;
+
+pub(super) fn describe(command: Command) -> Command {
+    let signal = Arg::new("signal").long("signal").short('s').value_name("SIGNAL").default_value("KILL");
+    command
+        .about("Kill services, or send them a signal")
+        .after_help(
+            "After KILL or TERM, a service stays stopped until `tepui compose start` or `up`.\n\n\
+             Example: tepui compose kill -s HUP proxy",
+        )
+        .args([signal.help("Name or number of the signal"), services_argument()])
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
+    let signal = signal(matches.get_one::<String>("signal").map_or("", String::as_str))?;
+    let scope = Scope::read(matches, options)?;
+    if FATAL_SIGNALS.contains(&signal) {
+        return services::run(flags, &scope, Change::Kill(signal));
+    }
+    with_clients(flags, async |clients| {
+        scope.check_origin(&clients.master).await?;
+        check_delivery(signal_all(&clients.master, &scope, signal).await?)
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Kills services and scales them to 0, since Docker doesn't restart a container that its user has killed.
+pub(super) async fn stop(
+    clients: &Clients,
+    scope: &Scope,
+    services: &Services,
+    signal: u32,
+) -> anyhow::Result<()> {
+    // The signal comes first: scaling down begins with the service's stop signal.
+    let failures = signal_all(&clients.master, scope, signal).await?;
+    let mut stopping = Vec::new();
+    for app in &services.apps {
+        if let Some(change) = stop_change(app) {
+            services::put(&clients.marathon, app, &change).await?;
+            stopping.push(app.id.as_str());
+        }
+    }
+    for job in &services.jobs {
+        clients.chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(job_name(job))), None).await?;
+    }
+    check_delivery(failures)?;
+    watch::stopped(&clients.marathon, &scope.stack, stopping).await
+}
+
+/// Sends the signal to each replica, and returns the number of those that didn't get it.
+async fn signal_all(master: &Master, scope: &Scope, signal: u32) -> anyhow::Result<usize> {
+    let tasks = master.tasks().await?;
+    let mut all: Vec<(String, &Task)> = Vec::new();
+    for (service, own) in scope.tasks(&tasks) {
+        all.extend(
+            (1..).zip(replicas(&own)).map(|(number, task)| (format!("{}-{number}", visible(&service)), task)),
+        );
+    }
+    if all.is_empty() {
+        print::note(format_args!("{}: nothing to kill", scope.stack));
+    }
+    let send = async |task: &Task| send_signal(&find_launched(master, &task.id).await?, signal).await;
+    let mut failures = 0;
+    for batch in all.chunks(MAX_PARALLEL) {
+        let results = join_all(batch.iter().map(|(_, task)| Box::pin(send(task)))).await;
+        for ((name, _), result) in batch.iter().zip(results) {
+            failures += usize::from(result.is_err());
+            match result {
+                Ok(()) => print::note(format_args!("{name}: signal {signal} sent")),
+                Err(error) => print::note(format_args!("tepui: {name}: {error:#}")),
+            }
+        }
+    }
+    Ok(failures)
+}
+
+fn check_delivery(failures: usize) -> anyhow::Result<()> {
+    ensure!(failures == 0, "{failures} of the replicas didn't get the signal; see `tepui compose ps -a`");
+    Ok(())
+}

@@ -1,0 +1,76 @@
+//! The commands that runbooks and scripts use on a running Compose project, against a cluster of `tepui dev`.
+
+use std::fs;
+
+use integration::images::busybox;
+use integration::{CommandOutput, OrFail, Registry, eventually, needs};
+
+use crate::app_commands::{Dev, assert_contains};
+
+const PROJECT: &str = r#"
+name: tools
+services:
+  app:
+    image: IMAGE
+    command: [sh, -c, 'trap "echo reloaded" HUP; trap "echo terminated; exit" TERM; echo ready; while :; do sleep 0.1; done']
+    network_mode: host
+    restart: always
+    scale: 2
+  seed:
+    image: IMAGE
+    command: [sh, -c, 'cat /proc/sys/kernel/random/uuid']
+    network_mode: host
+    restart: "no"
+"#;
+
+#[track_caller]
+fn run(dev: &Dev, line: &str, code: i32) -> CommandOutput {
+    dev.start_stack_command(&line.split(' ').collect::<Vec<_>>()).wait().expect(code)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn runbook_commands_act_on_the_replicas_of_a_service() {
+    needs!("docker-registry", "skopeo");
+    let registry = Registry::start();
+    let image = registry.push("tools", &busybox());
+    let dev = Dev::start();
+    let file = |name: &str| dev.env.dir().join(name);
+    fs::write(file("compose.yaml"), PROJECT.replace("IMAGE", &image.name)).or_fail("compose.yaml");
+    let master = format!("--master={}", dev.master);
+    let compose = |line: &str, code: i32| {
+        let (verb, rest) = line.split_once(' ').or_fail("a verb");
+        run(&dev, &format!("compose {verb} {master} {rest}"), code)
+    };
+    let count_in_logs = |word: &str| compose("logs app", 0).stdout.matches(word).count();
+    compose("up -d", 0);
+    eventually("both replicas have set their traps", || (count_in_logs("ready") == 2).then_some(()));
+
+    compose("kill -s HUP app", 0);
+    eventually("both replicas reload", || (count_in_logs("reloaded") == 2).then_some(()));
+
+    fs::write(file("in"), "content").or_fail("in");
+    compose("cp in app:/copied", 0);
+    for index in [1, 2] {
+        compose(&format!("cp --index={index} app:/copied out-{index}"), 0);
+        assert_eq!(fs::read_to_string(file(&format!("out-{index}"))).or_fail("the copy"), "content");
+    }
+
+    compose("exec -d --index=2 app sleep 4321", 0);
+    compose("exec -d app no-such-program", 1);
+    let top = compose("top app", 0).stdout;
+    let (first, second) = top.split_once("app-2\n").or_fail("the second replica");
+    assert!(first.contains("PPID") && !first.contains("4321") && second.contains("sleep 4321"), "{top}");
+    assert_contains(&compose("port app 80", 1).stderr, &["app doesn't publish 80/tcp"]);
+
+    let seeded = || run(&dev, &format!("job logs {master} tools-seed"), 0).stdout;
+    let before = eventually("the service has printed", || Some(seeded()).filter(|text| !text.is_empty()));
+    assert_eq!(run(&dev, "job run tools-seed", 0).stdout, "tools-seed: succeeded\n");
+    let after = seeded();
+    assert!(after.len() == before.len() && after != before, "{before} {after}");
+    run(&dev, "job run tools-app", 1);
+
+    compose("kill app", 0);
+    assert_contains(&compose("ps -a app", 0).stdout, &["Stopped"]);
+    assert_eq!(count_in_logs("terminated"), 0);
+}
